@@ -175,7 +175,7 @@ async def create(call: Call) -> Response:
     if namespace is not None and "/" not in volume:
         volume = qualified(namespace, volume)
     spec = replace(_spec(call, body), volume=call.resolve_key("volumes", volume))
-    await call.propose(CreateBackupSchedule(_complete_dump(call, spec, None, approve=True)))
+    await call.propose(CreateBackupSchedule(_complete_dump(call, spec, None, approve=True), body.run_now))
     row = call.state.volumes.get(spec.volume)
     warnings = [] if row is None else warn_of_retention(spec, row.namespace)
     warnings += await _check_target(call, spec)

@@ -1,26 +1,34 @@
-"""Kept copies of volumes' data: list, read, restore, delete."""
+"""Kept copies of volumes' data: list, read, restore and delete them, and recover the files that only they have."""
 
 from __future__ import annotations
 
-from msgspec import Struct
+from collections.abc import Iterable
+from typing import Annotated
+
+from msgspec import Meta, Struct
 
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.http.byte_body import Archive
 from api.http.errors import Conflict
+from api.http.parameter import Parameter
 from api.http.responses import Message, Response, Stream
 from api.resources.listing import Listing
 from api.resources.noun import Noun
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes.volume_data import COMPRESSION, MEDIA_TYPES, read_compression
+from api.routes.volume_files import format_file_time
 from api.views.volume import KeptCopyItem, kept_copy_item
 from consensus.commands import DeleteKeptCopy, RestoreKeptCopy
 from consensus.model.copy_record import KeptCopy
 from consensus.model.namespace import Name, short
-from consensus.queries.copy_records import is_away
+from consensus.queries.copy_records import describe_reason, is_away
 from consensus.rights.access import Access
 from consensus.store import lookups
+from runtime.volumes.browsing import split_path
+from runtime.volumes.gateway import LIST_KEPT, RECOVER_KEPT, KeptSelection
+from runtime.volumes.kept.changes import ChangeKind
 
 
 class RestoreCopyBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -32,6 +40,45 @@ class RestoreCopyBody(Struct, frozen=True, forbid_unknown_fields=True):
     """
 
     volume: Name | None = None
+
+
+class KeptFile(Struct, frozen=True, kw_only=True):
+    """A file, link or empty directory whose last change did not reach the replica that took over.
+
+    Attributes:
+        change: `missing` if only the kept copy has it, `modified` if the copy has another version, or `deleted`.
+        recoverable: whether it is missing, and neither a part of a database nor a lock file.
+    """
+
+    path: str
+    change: ChangeKind
+    bytes: int
+    modified_at: str
+    recoverable: bool
+
+
+class KeptFileList(Struct, frozen=True):
+    """`files` has at most 5,000 of `total`: the recoverable ones first, then by path."""
+
+    files: list[KeptFile]
+    total: int
+
+
+class RecoverFilesBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """The files to copy back.
+
+    Attributes:
+        paths: files or directories, from the volume's root; by default all.
+    """
+
+    paths: Annotated[list[str], Meta(max_length=5000)] = []
+
+
+class RecoveredFiles(Struct, frozen=True):
+    """`recovered` is the number of files that the volume has again."""
+
+    recovered: int
+    message: str
 
 
 KEPT_COPY = Noun(
@@ -50,11 +97,64 @@ def _find(call: Call) -> KeptCopy:
     return call.require_row(call.state.kept_copies, "copy_id", "kept copy")
 
 
-async def backup(call: Call) -> Stream:
-    """Read a kept copy as a compressed tar archive."""
-    copy, compression = _find(call), read_compression(call)
+def _find_reachable(call: Call) -> KeptCopy:
+    copy = _find(call)
     if is_away(call.state, copy.node_id):
         raise Conflict(f"kept copy {copy.id} is on node {copy.node_id}, which is away")
+    return copy
+
+
+def _select(call: Call, paths: Iterable[str]) -> tuple[KeptCopy, KeptSelection]:
+    """Raises Conflict if the copy has no list of changes."""
+    copy = _find_reachable(call)
+    if copy.comparison is None or copy.comparison.problem:
+        raise Conflict(
+            f"kept copy {copy.id} has no list of unreplicated files ({describe_reason(copy)}):"
+            f" `hivemind volume kept backup {copy.id} FILE -n {copy.namespace}` downloads all its files"
+        )
+    return copy, KeptSelection(copy.id, tuple("/" + "/".join(split_path(path)) for path in paths))
+
+
+async def list_kept_files(call: Call) -> Response:
+    """List the changes in a kept copy that were not replicated before the failover."""
+    copy, selection = _select(call, filter(None, [call.query.text("under")]))
+    found = await call.deps.nodes.call(copy.node_id, LIST_KEPT, selection)
+    files = [
+        KeptFile(
+            path="/" + each.path.decode(errors="replace"),
+            change=each.kind,
+            bytes=each.size,
+            modified_at=format_file_time(each.modified_s),
+            recoverable=each.is_recoverable,
+        )
+        for each in found.changes
+    ]
+    return Response(KeptFileList(files, found.total))
+
+
+async def fetch_kept_files(call: Call) -> Stream:
+    """Read the missing and modified files of a kept copy as a gzipped tar archive."""
+    copy, selection = _select(call, filter(None, [call.query.text("under")]))
+    pieces = call.deps.volumes.pack_kept(copy.node_id, selection)
+    call.note()
+    return Stream(Archive(pieces, call.services.closing), MEDIA_TYPES["gzip"])
+
+
+async def recover_kept_files(call: Call) -> Response:
+    """Copy the files that only a kept copy has back into its volume, which may be in use. No file is replaced."""
+    body = await call.decode_body(RecoverFilesBody) if await call.has_body() else RecoverFilesBody()
+    copy, selection = _select(call, body.paths)
+    count = await call.deps.nodes.call(copy.node_id, RECOVER_KEPT, selection)
+    message = f"Copied {count} file{'s' * (count != 1)} back into volume {short(copy.volume)}"
+    call.note(f"recovered {count} files")
+    if left := (await call.deps.nodes.call(copy.node_id, LIST_KEPT, KeptSelection(copy.id))).total:
+        message += f". Changes left in the copy: {left}; see `hivemind volume kept files {copy.id} -n {copy.namespace}`"
+    return Response(RecoveredFiles(count, message))
+
+
+async def backup(call: Call) -> Stream:
+    """Read a kept copy as a compressed tar archive."""
+    compression, copy = read_compression(call), _find_reachable(call)
     pieces = call.deps.volumes.backup(copy.node_id, copy.volume, compression, kept=copy.engine_name)
     call.note()
     return Stream(Archive(pieces, call.services.closing), MEDIA_TYPES[compression])
@@ -81,6 +181,7 @@ async def delete(call: Call) -> Response:
 
 
 _COPY = Subject("kept_copies", "copy_id")
+_UNDER = Parameter("under", description="only this file or directory, from the volume's root")
 ROUTES = (
     make_list_route(
         KEPT_COPY, "/kept-copies", "kept_copies.list_kept_copies", "List the kept copies of volumes, oldest first."
@@ -96,6 +197,39 @@ ROUTES = (
         parameters=(COMPRESSION,),
         media_type=MEDIA_TYPES["zstd"],
         batchable=False,
+    ),
+    Route(
+        method="GET",
+        path="/kept-copies/{copy_id}/files",
+        access=Access.OPERATE,
+        permission="volumes:update",
+        handler=list_kept_files,
+        owner=_COPY,
+        parameters=(_UNDER,),
+        answer=KeptFileList,
+    ),
+    Route(
+        method="GET",
+        path="/kept-copies/{copy_id}/files/archive",
+        access=Access.OPERATE,
+        permission="volumes:update",
+        handler=fetch_kept_files,
+        owner=_COPY,
+        parameters=(_UNDER,),
+        media_type=MEDIA_TYPES["gzip"],
+        batchable=False,
+    ),
+    Route(
+        method="POST",
+        path="/kept-copies/{copy_id}/recover",
+        access=Access.OPERATE,
+        permission="volumes:update",
+        handler=recover_kept_files,
+        body=RecoverFilesBody,
+        answer=RecoveredFiles,
+        owner=_COPY,
+        batchable=False,
+        replicated=False,
     ),
     Route(
         method="POST",

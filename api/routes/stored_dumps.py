@@ -8,7 +8,7 @@ from api.http.errors import Conflict
 from consensus.model.backup import BackupSpec, DirectoryTarget
 from consensus.model.namespace import short
 from consensus.model.volume import Volume
-from consensus.queries.dumps import map_apps
+from consensus.queries.dumps import add_loader, map_apps
 from consensus.queries.recovery import mention_archive
 from runtime.volumes.backups.dump_restores import RestoreDumpRequest
 from runtime.volumes.backups.names import explain_doubt, list_candidates, parse_name
@@ -49,6 +49,8 @@ async def choose_backup(call: Call, spec: BackupSpec, node_id: str) -> str:
 
 def require_loader(call: Call, spec: BackupSpec, volume: Volume, node_id: str, backup: str | None) -> str:
     """Return the app that mounts `volume`, and may load the schedule's dumps on that node. Raises ApiError."""
+    if (name := parse_name(backup or "")) is not None:
+        spec = add_loader(call.state, spec, name.dump)
     if spec.dump is None:
         raise Conflict(f"{backup} is a dump: give schedule {short(spec.name)!r} the commands that load it first")
     authorise_schedule(call.state, call.identity, spec)

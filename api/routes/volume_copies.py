@@ -22,7 +22,7 @@ from consensus.model.namespace import short
 from consensus.model.origin import Guard
 from consensus.model.quantity import Duration, Memory, duration_s, memory_bytes, unreadable
 from consensus.model.volume import Volume
-from consensus.model.volume_group import MOST_COPIES, VolumeGroup, VolumePolicy
+from consensus.model.volume_group import MOST_COPIES, PolicyRequest, VolumeGroup, VolumePolicy
 from consensus.outcomes import Refusal
 from consensus.queries.copy_records import is_away
 from consensus.queries.volume_groups import find_companions, find_group, find_policy, find_promotable, is_in_pool
@@ -118,8 +118,7 @@ def read_policy(body: PolicyFields, volume: Volume, base: VolumePolicy) -> Volum
         refuse_problems((name, f"only local volumes have it, and this one is {kind}") for name in given)
     if body.max_loss is not None:
         refuse_problems(unreadable("max_loss", duration_s, body.max_loss))
-        given["max_loss_s"] = duration_s(given.pop("max_loss"))
-    policy = replace(base, **given)
+    policy = PolicyRequest(**given).apply_to(base)
     refuse_problems(policy.problems())
     return policy
 

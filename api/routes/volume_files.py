@@ -57,13 +57,16 @@ class UploadedFile(Struct, frozen=True, kw_only=True):
     message: str
 
 
+def format_file_time(unix_s: float) -> str:
+    return format_utc(min(max(unix_s, 0.0), _LAST_S))
+
+
 def _describe(entry: FileEntry) -> VolumeFile:
-    modified_at = format_utc(min(max(entry.modified_s, 0.0), _LAST_S))
     return VolumeFile(
         name=entry.name,
         type=entry.type,
         size=entry.size,
-        modified_at=modified_at,
+        modified_at=format_file_time(entry.modified_s),
         version=entry.version,
         target=entry.target,
     )

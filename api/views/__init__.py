@@ -24,6 +24,7 @@ certificate.py     certificates of domains
 versions.py        secrets, config files and their versions
 volume.py          volumes; replication.py: their copies on other nodes
 durable_responses.py  whether the guarantee of durable responses holds now
+replication_progress.py  what a volume waits for until it is protected
 domain.py          domains, with their routes and certificates
 differences.py     the differences between two specs or two texts
 env.py             hides the values of environment variables

@@ -45,12 +45,14 @@ class ScheduleBody(BackupTiming, frozen=True, kw_only=True, omit_defaults=True, 
         dump: if given, the backups are the output of a command, and not archives of the volume's files.
         approve: whether the dump's commands may have the access to its node that the app has now, also if they do not
             change. New commands always get it. The user must have that access.
+        run_now: for a new schedule, whether to make the first backup as soon as the volume's apps serve.
     """
 
     target: DirectoryTarget | S3Body
     passphrase: str | None = None
     dump: Dump | None = None
     approve: bool = False
+    run_now: bool = False
 
 
 class BackupResultItem(Struct, frozen=True, kw_only=True):

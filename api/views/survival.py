@@ -7,6 +7,7 @@ from typing import Literal
 
 from msgspec import Struct
 
+from api.views.durable_responses import make_durability
 from api.views.replication import ReplicationView
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App
@@ -16,6 +17,7 @@ from consensus.model.node import NodeStatus
 from consensus.model.task import Task
 from consensus.model.volume import Volume
 from consensus.queries.addresses import list_candidates
+from consensus.queries.databases import find_confirmer, list_volume_databases
 from consensus.queries.protection import find_best_schedule, list_app_volumes, list_data_volumes
 from consensus.queries.recovery import Recovery, find_recovery
 from consensus.queries.stack_backups import find_last_point, is_excluded
@@ -201,6 +203,11 @@ class MachineLoss:
         if copies is not None and self._fails_over(volume):
             outcome, remedy = "moves", backups
             message = f"a copy takes over, and lacks at most the last {copies.max_loss:g} s"
+            databases = list_volume_databases(self._state, volume.name)
+            if names := [short(each.app) for each in databases if find_confirmer(self._state, each)]:
+                message = f"a copy takes over, and database {', '.join(names)} loses no acknowledged commit"
+            elif (durability := make_durability(self._state, volume.namespace)) and durability.state == "active":
+                message += ", but no write that a durable response has acknowledged"
         elif copies is not None and any(
             each.role == "copy" and each.state in ("ready", "late") for each in copies.copies
         ):

@@ -11,6 +11,7 @@ from msgspec import Struct
 
 from api.views.on_demand import OnDemand
 from api.views.replication import ReplicationView
+from api.views.replication_progress import ReplicationProgress, make_progress
 from consensus.encoding.timestamp import format_utc
 from consensus.model.alert import AlertKind
 from consensus.model.copy_record import KeptCopy
@@ -58,6 +59,8 @@ class VolumeItem(Struct, frozen=True, kw_only=True):
         in_pool: whether the data is in the storage pool of its node.
         replication: the copies as they are; null if the volume is to have none, and is not being moved.
         recovery: null if no schedule has made a backup of it.
+        awaits_replica: whether it gets a replica automatically once the cluster has three nodes and room.
+        progress: null once it has the storage pool and the replicas that its settings ask for.
     """
 
     name: str
@@ -84,6 +87,8 @@ class VolumeItem(Struct, frozen=True, kw_only=True):
     in_pool: bool = False
     replication: ReplicationView | None = None
     recovery: RecoveryView | None = None
+    awaits_replica: bool = False
+    progress: ReplicationProgress | None = None
 
 
 def users_by_volume(state: State) -> Mapping[str, list[str]]:
@@ -172,7 +177,21 @@ def volume_item(
         in_pool=is_in_pool(state, volume.name),
         replication=replication,
         recovery=_make_recovery(state, volume),
+        awaits_replica=policy.awaits_replica,
+        progress=make_progress(state, volume, (state.tasks[key] for key in used_by)),
     )
+
+
+class UnreplicatedCounts(Struct, frozen=True):
+    """The numbers of files whose last change did not reach the replica that took over.
+
+    Attributes:
+        missing: files that only the kept copy has.
+    """
+
+    missing: int
+    modified: int
+    deleted: int
 
 
 class KeptCopyItem(Struct, frozen=True, kw_only=True):
@@ -184,8 +203,9 @@ class KeptCopyItem(Struct, frozen=True, kw_only=True):
         reason: why the copy is not in use.
         bytes: the size of its files; null until the node has measured it.
         changed_at: the time of the newest change in it.
-        expires_at: when the copy is deleted at the latest; null unless it is only kept for an undo.
+        expires_at: when the copy is deleted at the latest; null unless it is for an undo, or was fully replicated.
         is_undo: whether `POST /volumes/{volume_name}/undo` goes back to this copy.
+        unreplicated: null unless the copy is from a failover, and its node has compared it.
     """
 
     id: str
@@ -200,10 +220,15 @@ class KeptCopyItem(Struct, frozen=True, kw_only=True):
     kept_at: str
     expires_at: str | None = None
     is_undo: bool = False
+    unreplicated: UnreplicatedCounts | None = None
 
 
 def kept_copy_item(state: State, copy: KeptCopy) -> KeptCopyItem:
     size, volume = copy.size, state.volumes.get(copy.volume)
+    end_s, found = compute_end_s(state, copy), copy.comparison
+    counts = (
+        None if found is None or found.problem else UnreplicatedCounts(found.missing, found.modified, found.deleted)
+    )
     return KeptCopyItem(
         id=copy.id,
         volume=short(copy.volume),
@@ -215,6 +240,7 @@ def kept_copy_item(state: State, copy: KeptCopy) -> KeptCopyItem:
         files=None if size is None else size.files,
         changed_at=None if size is None else format_utc(size.changed_at_s),
         kept_at=format_utc(copy.kept_at_s),
-        expires_at=format_utc(compute_end_s(state, copy)) if copy.expires else None,
+        expires_at=None if end_s == math.inf else format_utc(end_s),
+        unreplicated=counts,
         is_undo=volume is not None and copy.undo is not None and find_undo(state, volume) is copy,
     )

@@ -40,7 +40,9 @@ def create(draft: Draft, command: CreateBackupSchedule) -> AnyOutcome:
     if refusal is not None:
         return refusal
     now_s = draft.time_s
-    schedule = BackupSchedule(spec=spec, created_at_s=now_s, updated_at_s=now_s, scheduled_until_s=now_s)
+    schedule = BackupSchedule(
+        spec=spec, created_at_s=now_s, updated_at_s=now_s, scheduled_until_s=now_s, run_now=command.run_now
+    )
     draft.put(schedule if spec.verify_schedule is None else replace(schedule, verified_until_s=now_s))
     return Done()
 
@@ -150,7 +152,7 @@ def _begin(draft: Draft, schedule: BackupSchedule) -> AnyOutcome:
         return conflict(reason)
     node_id = draft.state.volumes[schedule.spec.volume].node_id or ""
     run = BackupRun(number=schedule.next_number, node_id=node_id, started_at_s=draft.time_s)
-    draft.put(replace(schedule, running=run, next_number=run.number + 1))
+    draft.put(replace(schedule, running=run, next_number=run.number + 1, run_now=False))
     _emit(draft, EventType.BACKUP_STARTED, schedule, run)
     return BackupStarted(number=run.number)
 

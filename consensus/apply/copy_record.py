@@ -1,7 +1,7 @@
 """The records of volumes' copies, and the alerts about them.
 
 Only `discard` lets a node remove data. Its callers are a user's deletion of a volume or a kept copy, a move, and the
-limits of automatic snapshots and of the copies for an undo.
+limits of automatic snapshots, of the copies for an undo, and of those that a failover has replicated in full.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from consensus.commands import (
     ExpireKeptCopy,
     KeepForUndo,
     RenewCopy,
+    ReportComparisons,
     ReportCopies,
     ReportReversion,
 )
@@ -25,6 +26,7 @@ from consensus.model.copy_record import (
     CopyName,
     DiscardedCopy,
     DumpLoad,
+    FailoverBase,
     FoundCopy,
     KeptCopy,
     KeptReason,
@@ -48,6 +50,7 @@ from consensus.queries.copy_records import (
     list_live_copies,
     records_copies,
 )
+from consensus.queries.failover_losses import describe_losses, list_newer_copies, name_alert_subject
 from consensus.queries.recovery import describe_missing
 from consensus.queries.undo import may_expire
 from consensus.queries.volume_groups import belongs_in_pool, can_have_pool
@@ -83,7 +86,15 @@ def disown(draft: Draft, copy: LiveCopy) -> None:
     _put_live(draft, copy.volume, copy.node_id, "", copy.line, "missing")
 
 
-def retire(draft: Draft, volume: Volume, node_id: str, reason: KeptReason, undo: Undo | None = None) -> None:
+def retire(
+    draft: Draft,
+    volume: Volume,
+    node_id: str,
+    reason: KeptReason,
+    undo: Undo | None = None,
+    *,
+    base: FailoverBase | None = None,
+) -> None:
     """End the volume's live copy on the node, if it has one, and keep its data."""
     copy = find_live_copy(draft.state, volume.name, node_id)
     if copy is None:
@@ -94,7 +105,7 @@ def retire(draft: Draft, volume: Volume, node_id: str, reason: KeptReason, undo:
         found = FoundCopy(volume=volume.name, namespace=volume.namespace, engine_name=copy.engine_name, reason=reason)
         if undo is not None and is_away(draft.state, node_id):
             undo = replace(undo, expires=False)
-        _keep(draft, node_id, found, undo)
+        _keep(draft, node_id, found, undo, base)
 
 
 def discard(draft: Draft, volume: Volume, copy: LiveCopy, *, moved: bool = False) -> None:
@@ -276,7 +287,9 @@ def _discard_kept(draft: Draft, copy: KeptCopy) -> None:
     )
 
 
-def _keep(draft: Draft, node_id: str, found: FoundCopy, undo: Undo | None = None) -> KeptCopy:
+def _keep(
+    draft: Draft, node_id: str, found: FoundCopy, undo: Undo | None = None, base: FailoverBase | None = None
+) -> KeptCopy:
     copy = KeptCopy(
         id=copy_id(found.engine_name),
         volume=found.volume,
@@ -288,6 +301,7 @@ def _keep(draft: Draft, node_id: str, found: FoundCopy, undo: Undo | None = None
         # The node has had it a moment ago, and an undo must not wait until the node has measured it.
         found=undo is not None and undo.expires,
         undo=undo,
+        base=base,
     )
     draft.put(copy)
     emit(draft, EventType.KEPT_COPY_CREATED, copy)
@@ -302,6 +316,8 @@ def _forget_unused(draft: Draft, key: str) -> None:
     if copy is not None:
         alert.resolve_kind(draft, AlertKind.COPY_KEPT, key)
         draft.delete(KeptCopy, key)
+        if copy.comparison is not None:
+            _update_failover_alert(draft, copy.namespace)
         _update_missing_alert(draft, copy.volume)
 
 
@@ -357,13 +373,40 @@ def _note_found(draft: Draft, node_id: str, found: FoundCopy) -> None:
         draft.delete(DiscardedCopy, key)
     copy = replace(copy or _keep(draft, node_id, found), node_id=node_id, found=True, size=found.size)
     draft.put(copy)
-    if not copy.expires:
+    if not copy.expires and copy.base is None:
         severity = Severity.CRITICAL if copy.reason == "newer" else Severity.WARNING
         alert.raise_kind(draft, AlertKind.COPY_KEPT, key, severity, f"kept-copy/{key}", describe_kept(copy))
     _update_missing_alert(draft, copy.volume)
 
 
+def report_comparisons(draft: Draft, command: ReportComparisons) -> AnyOutcome:
+    namespaces = set()
+    for key, comparison in sorted(command.comparisons.items()):
+        copy = draft.state.kept_copies.get(key)
+        if copy is None or copy.base is None or copy.node_id != command.node_id:
+            continue
+        if copy.comparison is None and comparison.may_be_newer:
+            # An acknowledged alert about an earlier failover must not hide this one.
+            alert.resolve_kind(draft, AlertKind.COPY_KEPT, name_alert_subject(copy.namespace))
+        draft.put(replace(copy, comparison=comparison))
+        namespaces.add(copy.namespace)
+    for namespace in sorted(namespaces):
+        _update_failover_alert(draft, namespace)
+    return Done()
+
+
 # -- alerts
+
+
+def _update_failover_alert(draft: Draft, namespace: str) -> None:
+    kind, subject = AlertKind.COPY_KEPT, name_alert_subject(namespace)
+    if not (copies := list_newer_copies(draft.state, namespace)):
+        alert.resolve_kind(draft, kind, subject)
+        return
+    resource = f"kept-copy/{copies[0].id}"
+    alert.raise_kind(draft, kind, subject, Severity.WARNING, resource, describe_losses(copies))
+    # The resource decides who may see the alert, so it must be a copy that still exists.
+    draft.put(replace(draft.state.alerts[kind.id_of(subject)], resource=resource))
 
 
 def _update_missing_alert(draft: Draft, name: str) -> None:

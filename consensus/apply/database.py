@@ -28,7 +28,7 @@ from consensus.queries.databases import (
     may_commit_alone,
     may_confirm,
 )
-from consensus.queries.volume_groups import count_database_copies, count_pool_hosts, make_default_policy
+from consensus.queries.volume_groups import count_pool_hosts, make_database_policy
 
 
 def protect_volumes(draft: Draft, spec: AppSpec) -> None:
@@ -39,8 +39,7 @@ def protect_volumes(draft: Draft, spec: AppSpec) -> None:
         volume = state.volumes.get(mount.name)
         is_data = volume is not None and volume.type == "local" and not (mount.read_only or volume.snapshot)
         if is_data and mount.name not in state.volume_policies:
-            policy = make_default_policy(state, mount.name)
-            draft.put(replace(policy, pooled=True, copies=count_database_copies(state, mount.name, hosts)))
+            draft.put(make_database_policy(state, mount.name, hosts))
 
 
 def report(draft: Draft, command: ReportDatabase) -> AnyOutcome:

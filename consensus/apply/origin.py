@@ -12,7 +12,7 @@ from consensus.apply import apply_command, apply_resolved, batch, naming, owners
 from consensus.apply.draft import Draft
 from consensus.apply.tenant import overdraft, trespass
 from consensus.apply.wording import reworded
-from consensus.commands import AnyCommand, Batch, DeployPipelineRun, PushImage, ScaleApp
+from consensus.commands import AddReplica, AnyCommand, Batch, DeployPipelineRun, PushImage, ScaleApp
 from consensus.encoding.digest import digest_row
 from consensus.log.entry import Entry
 from consensus.model.audit import AuditNote
@@ -31,9 +31,9 @@ def apply_entry(draft: Draft, entry: Entry) -> Steps[tuple[Draft, AnyOutcome]]:
     if origin is None:
         outcome = _worded(draft, apply_command(draft, entry.command))
         yield from draft.count_use()
-        # What the leader does keeps apps as their users want them, so only its scaling can exceed a quota. What nodes
-        # build and deploy for users can, too.
-        if type(entry.command) in (ScaleApp, PushImage, DeployPipelineRun):
+        # What the leader does keeps apps as their users want them, so only its scaling and its new replicas can exceed
+        # a quota. What nodes build and deploy for users can, too.
+        if type(entry.command) in (ScaleApp, AddReplica, PushImage, DeployPipelineRun):
             outcome = overdraft(draft) or outcome
         if isinstance(outcome, Refusal):
             return draft.start_over(), outcome

@@ -12,8 +12,10 @@ from msgspec.structs import replace
 
 from consensus.apply.draft import Draft
 from consensus.commands import (
+    AddReplica,
     ArrangeGroups,
     BoundLags,
+    DelayReplica,
     ExtendLease,
     ForgetMirrors,
     NoteRoom,
@@ -41,7 +43,15 @@ from consensus.model.volume_group import (
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
 from consensus.queries.copy_records import is_away, is_member
 from consensus.queries.undo import can_undo
-from consensus.queries.volume_groups import find_group, has_lost_writer, is_in_pool, list_with_data, make_default_policy
+from consensus.queries.volume_groups import (
+    find_companions,
+    find_group,
+    has_lost_writer,
+    is_in_pool,
+    list_with_data,
+    make_default_policy,
+    may_add_replica,
+)
 
 
 def require_group(draft: Draft, group_id: str, epoch: int) -> VolumeGroup | Refusal:
@@ -91,9 +101,30 @@ def set_default_policy(draft: Draft, volume: str, *, per_node: bool = False) -> 
     """
     policy = make_default_policy(draft.state, volume)
     if per_node:
-        policy = replace(policy, copies=1)
-    if volume not in draft.state.volume_policies and policy != VolumePolicy(volume=volume):
+        policy = replace(policy, copies=1, auto_copies=False)
+    if volume not in draft.state.volume_policies and replace(policy, auto_copies=False) != VolumePolicy(volume=volume):
         draft.put(policy)
+
+
+def add_replica(draft: Draft, command: AddReplica) -> AnyOutcome:
+    state, names = draft.state, command.volumes
+    if not names or not may_add_replica(state, names):
+        return conflict("the volumes have changed meanwhile")
+    if list_with_data(state, find_companions(state, names[0]), command.writer) != list(names):
+        return conflict("the volumes have moved, or are mounted with other ones")
+    for name in names:
+        draft.put(replace(state.volume_policies[name], copies=2, growth_problem=""))
+    # The leader's next plan decides about the fence.
+    plan = GroupPlan(names, (command.node_id,), "its first replica is being added")
+    return arrange(draft, ArrangeGroups(command.writer, {}, (plan,)))
+
+
+def delay_replica(draft: Draft, command: DelayReplica) -> AnyOutcome:
+    policy = draft.state.volume_policies.get(command.volume)
+    if policy is None or not policy.awaits_replica:
+        return conflict("the volume has changed meanwhile")
+    draft.put(replace(policy, growth_problem=command.problem))
+    return Done()
 
 
 def report_pool(draft: Draft, command: ReportPool) -> AnyOutcome:

@@ -24,7 +24,7 @@ from consensus.commands import (
 )
 from consensus.encoding.timestamp import format_utc
 from consensus.log.features import OBSERVED_DATABASES, UNDO, WRITERS_STAY_UP
-from consensus.model.copy_record import DumpLoad, copy_id, is_pooled
+from consensus.model.copy_record import DumpLoad, FailoverBase, copy_id, is_pooled
 from consensus.model.event import EventType
 from consensus.model.namespace import short
 from consensus.model.volume_group import Failover, Handover, Mirror, Setback, VolumeGroup
@@ -271,9 +271,10 @@ def finish_failover(draft: Draft, command: FinishFailover) -> AnyOutcome:
             task.retire(draft, each)
     for name in group.volumes:
         source = find_live_copy(draft.state, name, group.writer)
-        copy_record.retire(draft, draft.state.volumes[name], group.writer, "failed_over")
         # A copy that a person has accepted may be older than the backups, which then must not be thinned out.
         line = draft.mint() if source is None or failover.ordered else source.line
+        base = _make_base(draft, group, name, command.snapshots[name], line) if name in command.snapshots else None
+        copy_record.retire(draft, draft.state.volumes[name], group.writer, "failed_over", base=base)
         _bind(draft, name, to, command.engine_names[name], line, None if source is None else source.load)
     _change_writer(draft, replace(group, failover=None, promotion=promotion), to)
     losses: dict[str, Any] = {
@@ -285,6 +286,12 @@ def finish_failover(draft: Draft, command: FinishFailover) -> AnyOutcome:
         losses["lossless_databases"] = [short(name) for name in group.lossless_databases]
     _emit(draft, EventType.VOLUME_FAILED_OVER, group, to, data_at=format_utc(promotion.data_at_s), **losses)
     return Done()
+
+
+def _make_base(draft: Draft, group: VolumeGroup, volume: str, snapshot: str, line: str) -> FailoverBase:
+    lossless = (draft.state.databases[name].data for name in group.lossless_databases)
+    directories = tuple(data.directory for data in lossless if data is not None and data.volume == volume)
+    return FailoverBase(key=group.keys[volume], snapshot=snapshot, line=line, databases=directories)
 
 
 # -- both

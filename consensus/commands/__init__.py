@@ -272,6 +272,7 @@ from consensus.commands.volume import (
     KeepForUndo,
     RecordUpdateSnapshot,
     RenewCopy,
+    ReportComparisons,
     ReportCopies,
     ReportReversion,
     ResetVolume,
@@ -280,6 +281,7 @@ from consensus.commands.volume import (
     UndoVolume,
 )
 from consensus.commands.volume_group import (
+    AddReplica,
     ArrangeGroups,
     BeginFailover,
     BeginHandover,
@@ -288,6 +290,7 @@ from consensus.commands.volume_group import (
     CancelHandover,
     DelayFailover,
     DelayHandover,
+    DelayReplica,
     ExtendLease,
     FinishFailover,
     FinishHandover,
@@ -386,6 +389,7 @@ AnyCommand = (
     | RewindSchedules
     | ReportReversion
     | KeepForUndo
+    | ReportComparisons
     | UndoVolume
     | ExpireKeptCopy
     | EndDumpLoad
@@ -412,6 +416,8 @@ AnyCommand = (
     | BoundLags
     | NoteRoom
     | SetInSync
+    | AddReplica
+    | DelayReplica
     | StopForHandover
     | FinishHandover
     | ReportCopies

@@ -8,6 +8,7 @@ from consensus.model.backup import BackupSpec
 
 class CreateBackupSchedule(Command, frozen=True):
     spec: BackupSpec
+    run_now: bool = False
 
 
 class UpdateBackupSchedule(Command, frozen=True):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from consensus.commands.base import Command
-from consensus.model.copy_record import CopyName, DumpLoad, FoundCopy
+from consensus.model.copy_record import Comparison, CopyName, DumpLoad, FoundCopy
 from consensus.model.volume import Volume
 from consensus.model.volume_group import VolumePolicy
 
@@ -72,6 +72,13 @@ class DeleteKeptCopy(Command, frozen=True):
     copy_id: str
 
 
+class ReportComparisons(Command, frozen=True):
+    """A former writer has compared its kept copies, by id, with the data that took over."""
+
+    node_id: str
+    comparisons: dict[str, Comparison]
+
+
 class KeepForUndo(Command, frozen=True, kw_only=True):
     """A node has made `engine_name`, a copy of the volume's live copy `source`, which it is about to change.
 
@@ -94,7 +101,7 @@ class UndoVolume(Command, frozen=True):
 
 
 class ExpireKeptCopy(Command, frozen=True):
-    """The leader's decision that a copy which was kept for an undo may go. Refused for all other copies."""
+    """The leader's decision that a copy for an undo, or a redundant one, may go. Refused for all other copies."""
 
     copy_id: str
 

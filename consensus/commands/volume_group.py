@@ -5,7 +5,7 @@ A command with `group` and `epoch` is refused if the group no longer has this ep
 
 from __future__ import annotations
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from consensus.commands.base import Command
 from consensus.model.quantity import Memory
@@ -63,6 +63,21 @@ class ArrangeGroups(Command, frozen=True):
     plans: tuple[GroupPlan, ...]
 
 
+class AddReplica(Command, frozen=True):
+    """Gives volumes that are mounted together their first replica, on `node_id`, unless a user has set their copies."""
+
+    volumes: tuple[str, ...]
+    writer: str
+    node_id: str
+
+
+class DelayReplica(Command, frozen=True):
+    """Says why a volume that awaits its first replica gets none. An empty `problem` clears the last one."""
+
+    volume: str
+    problem: str
+
+
 class DelayHandover(Command, frozen=True):
     """Says why the group cannot leave its writer, which drains. With `problem` "", the last reason is void."""
 
@@ -97,6 +112,7 @@ class FinishFailover(Command, frozen=True):
     """Makes a mirror the writer. `engine_names`: by volume, the copies that it has made of a complete round.
 
     `whole_databases`: with an order, the databases whose received WAL the mirror has said to be complete.
+    `snapshots`: by volume, the name of its snapshot in that round.
     """
 
     group: str
@@ -105,6 +121,7 @@ class FinishFailover(Command, frozen=True):
     engine_names: dict[str, str]
     promotion: Promotion
     whole_databases: tuple[str, ...] = ()
+    snapshots: dict[str, str] = field(default_factory=dict)
 
 
 # -- from nodes

@@ -167,6 +167,7 @@ from consensus.commands.volume import (
     KeepForUndo,
     RecordUpdateSnapshot,
     RenewCopy,
+    ReportComparisons,
     ReportCopies,
     ReportReversion,
     ResetVolume,
@@ -175,6 +176,7 @@ from consensus.commands.volume import (
     UndoVolume,
 )
 from consensus.commands.volume_group import (
+    AddReplica,
     ArrangeGroups,
     BeginFailover,
     BeginHandover,
@@ -183,6 +185,7 @@ from consensus.commands.volume_group import (
     CancelHandover,
     DelayFailover,
     DelayHandover,
+    DelayReplica,
     ExtendLease,
     FinishFailover,
     FinishHandover,
@@ -232,7 +235,7 @@ from consensus.model.task import TaskStatus
 from consensus.model.tenant import Tenant
 from consensus.model.user import ApiKey, User
 from consensus.model.volume import Volume
-from consensus.model.volume_group import Failover, StoragePoolReport, VolumeGroup
+from consensus.model.volume_group import Failover, StoragePoolReport, VolumeGroup, VolumePolicy
 from consensus.model.wait import AwaitsDevice, AwaitsMove
 from consensus.store.tables import TABLES, find_command_table
 
@@ -294,6 +297,10 @@ GIT_STACKS = 4
 PATIENT_ROLLOUTS = 6
 """Rollouts record the progress that their deadline needs, hooks have no default timeout, and the single replica of a
 compose service that listens on no port stops before its successor starts."""
+GROWING_PROTECTION = 6
+"""Policies record whether Hivemind chose the number of copies, and the leader adds replicas to such volumes."""
+COMPARED_FAILOVERS = 6
+"""A former writer compares its data with the replica that took over, and a stack gets one alert about the result."""
 FINDINGS = 5
 """From this level on, tasks have findings, cloud machines a stage, and closed domains their reasons."""
 AWAITED_REPLICAS = 5
@@ -471,9 +478,12 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     BoundLags: WRITERS_STAY_UP,
     NoteRoom: WRITERS_STAY_UP,
     SetInSync: DURABLE_RESPONSES,
+    AddReplica: GROWING_PROTECTION,
+    DelayReplica: GROWING_PROTECTION,
     ReportReversion: COMPARED_AGES,
     RewindSchedules: COMPARED_AGES,
     KeepForUndo: UNDO,
+    ReportComparisons: COMPARED_FAILOVERS,
     UndoVolume: UNDO,
     ExpireKeptCopy: UNDO,
     EndDumpLoad: UNDO,
@@ -674,6 +684,9 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (TaskStatus, "excused_restarts"): 6,
     (TaskStatus, "listens"): PATIENT_ROLLOUTS,
     (FinishFailover, "whole_databases"): OBSERVED_DATABASES,
+    (FinishFailover, "snapshots"): COMPARED_FAILOVERS,
+    (VolumePolicy, "auto_copies"): GROWING_PROTECTION,
+    (VolumePolicy, "growth_problem"): GROWING_PROTECTION,
     (NodeCondition, "domains"): FINDINGS,
     (CloudMachine, "stage"): FINDINGS,
     (CloudMachine, "failure"): FINDINGS,
@@ -687,6 +700,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (StartNode, "not_serving"): AWAITED_REPLICAS,
     (CancelPipelineRun, "message"): WHOLE_DEPLOYS,
     (EndBackup, "stored_number"): COMPARED_AGES,
+    (CreateBackupSchedule, "run_now"): ADAPTED_TEMPLATES,
     (BackupSpec, "verify_schedule"): VERIFIED_BACKUPS,
     (BackupSpec, "incremental"): INCREMENTAL_BACKUPS,
     (DeleteUser, "heir"): OWNERS,

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from consensus.model.alert import Alert, AlertKind
+from consensus.model.namespace import split
 
 TITLES: Mapping[AlertKind, str] = {
     AlertKind.MASS_NODE_LOSS: "Many nodes were lost at once",
@@ -68,4 +69,6 @@ def make_title(alert: Alert) -> str:
     kind, subject = alert.topic
     if kind is None:
         return _WITHOUT_KIND
+    if kind is AlertKind.COPY_KEPT and (namespace := split(subject)[0]):
+        return f"Failover of {namespace} left data behind"
     return TITLES[kind].format(subject=subject, resource=alert.resource.partition("/")[2] or subject)

@@ -232,6 +232,7 @@ class BackupSchedule(Struct, frozen=True, kw_only=True, omit_defaults=True):
         failures: the number of consecutive failures.
         skipped: the last due time at which no backup was made, and the reason.
         verifying, last_verification, verified_until_s: as `running`, `last` and `scheduled_until_s`, for verifications.
+        run_now: whether the first backup is due as soon as the volume's apps serve.
     """
 
     spec: BackupSpec
@@ -247,6 +248,7 @@ class BackupSchedule(Struct, frozen=True, kw_only=True, omit_defaults=True):
     verifying: BackupRun | None = None
     last_verification: BackupResult | None = None
     verified_until_s: float = 0.0
+    run_now: bool = False
 
     @property
     def name(self) -> str:

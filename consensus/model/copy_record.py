@@ -4,7 +4,7 @@ The read-only copies that follow a writer are mirrors: see volume_group.py.
 
 live        containers on its node mount it. A volume has one, and one more for each further node of a global app.
 kept        nothing mounts it any more, and no user has deleted it. It stays until a user restores or deletes it,
-            unless it is only there to undo a user's order: see `Undo`.
+            unless it is only there to undo a user's order (`Undo`), or a failover has replicated all of it.
 discarded   its node may remove it: a user has deleted it, or its data has moved to another node.
 
 The engine's name of a copy is its identity. A name is given once, so a copy that has vanished is never mistaken for a
@@ -129,12 +129,48 @@ class Undo(Struct, frozen=True, kw_only=True, omit_defaults=True):
     is_sync: bool = False
 
 
+class Comparison(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The numbers of files by which a former writer's data differs from the replica that took over.
+
+    Attributes:
+        missing: files that only the former writer has.
+        is_identical: whether all files were compared, and none ever differed.
+        problem: why nothing is known.
+    """
+
+    missing: int = 0
+    modified: int = 0
+    deleted: int = 0
+    is_identical: bool = False
+    problem: str = ""
+
+    @property
+    def may_be_newer(self) -> bool:
+        return bool(self.missing or self.modified or self.deleted or self.problem)
+
+
+class FailoverBase(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The data with which a replica took over from a kept copy.
+
+    Attributes:
+        key, snapshot: name the promoted snapshot among the rounds of the former writer.
+        line: the `LiveCopy.line` of the volume after the failover.
+        databases: the data directories of the databases that lost no acknowledged commit. They are not compared.
+    """
+
+    key: str
+    snapshot: str
+    line: str
+    databases: tuple[str, ...] = ()
+
+
 class KeptCopy(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """Data that was once that of `volume`, which may no longer exist.
 
     Attributes:
         found: whether the node has reported the copy. Until then the cluster only expects it there.
         size: None until it is found, and if the daemon cannot read the engine's files.
+        comparison: with `base`; None until the node has made it.
     """
 
     id: str
@@ -147,10 +183,13 @@ class KeptCopy(Struct, frozen=True, kw_only=True, omit_defaults=True):
     found: bool = False
     size: CopySize | None = None
     undo: Undo | None = None
+    base: FailoverBase | None = None
+    comparison: Comparison | None = None
 
     @property
     def expires(self) -> bool:
-        return self.undo is not None and self.undo.expires
+        is_redundant = self.comparison is not None and self.comparison.is_identical
+        return is_redundant or (self.undo is not None and self.undo.expires)
 
 
 class DiscardedCopy(Struct, frozen=True, kw_only=True, omit_defaults=True):

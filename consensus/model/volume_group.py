@@ -41,6 +41,8 @@ class VolumePolicy(Struct, frozen=True, kw_only=True, omit_defaults=True):
         copies: the number of nodes with the data, including the writer.
         pooled: whether the data belongs in the storage pool although it has no further copies.
         max_loss_s: the greatest lag of a copy that is promoted without a person's order.
+        auto_copies: whether Hivemind chose `copies`. The leader then adds a replica once the cluster is large enough.
+        growth_problem: why the leader has not added that replica.
     """
 
     volume: str
@@ -48,6 +50,12 @@ class VolumePolicy(Struct, frozen=True, kw_only=True, omit_defaults=True):
     pooled: bool = False
     max_loss_s: float = 60.0
     failover: Literal["auto", "manual"] = "auto"
+    auto_copies: bool = False
+    growth_problem: str = ""
+
+    @property
+    def awaits_replica(self) -> bool:
+        return self.auto_copies and self.pooled and self.copies == 1
 
     @property
     def needs_pool(self) -> bool:
@@ -84,6 +92,8 @@ class PolicyRequest(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             pooled=policy.pooled if self.pooled is None else self.pooled,
             max_loss_s=policy.max_loss_s if self.max_loss is None else duration_s(self.max_loss),
             failover=self.failover or policy.failover,
+            auto_copies=policy.auto_copies and self.copies is None,
+            growth_problem=policy.growth_problem if self.copies is None else "",
         )
 
     def problems(self) -> Iterator[tuple[str, str]]:

@@ -35,6 +35,8 @@ devices.py          which devices of a node are in use
 owners.py           whether an object may act for its owner; delegates.py: the objects that act without a request
 pipeline_turns.py   which runs of pipelines have to wait for others of their tenant
 undo.py             the copies that are kept to undo a restore or a deploy
+failover_losses.py  what former writers have that their replicas did not get
+pool_moves.py       rollouts that share their restart with a move into the storage pool
 previews.py         what is due for the previews of pull requests
 progress.py         the progress of a deployment; deadline.py: when it fails for lack of progress
 singletons.py       compose services whose replica stops before its successor starts

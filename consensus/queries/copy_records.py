@@ -9,6 +9,7 @@ from consensus.model.namespace import short
 from consensus.model.node import NodeStatus
 from consensus.model.task import Task
 from consensus.model.volume import Volume
+from consensus.queries.failover_losses import describe_comparison
 from consensus.store import lookups
 from consensus.store.state import State
 
@@ -102,6 +103,8 @@ def suggest_promotion(state: State, volume: Volume) -> str:
 
 def describe_reason(copy: KeptCopy) -> str:
     """Say why a copy is not in use."""
+    if copy.base is not None:
+        return f"the volume failed over; {describe_comparison(copy)}"
     return REASONS[copy.reason] if copy.undo is None else f"the data from before {copy.undo.cause}"
 
 

@@ -17,6 +17,7 @@ from consensus.model.strategy import BaseStrategy, RollingUpdate
 from consensus.model.task import Task, TaskState
 from consensus.queries.endings import list_awaited_apps, list_dependency_replicas, must_complete
 from consensus.queries.migrations import find_lost_node
+from consensus.queries.pool_moves import find_move_failed_at_s, rollout_awaits_move
 from consensus.queries.stack_deploys import find_open_deploy
 from consensus.queries.stop_order import compute_longest_stop_s, may_run
 from consensus.store.state import State
@@ -52,7 +53,7 @@ def find_deadline_s(
     moved_at_s = max(since_s, stopped_at_s, *(_find_moved_at_s(task, wall_s) for task in (*tasks, *dependencies)))
     awaited = list_awaited_apps(state, app, revision)
     lost_nodes = filter(None, (find_lost_node(state, each) for each in (app, *awaited)))
-    moved_at_s = max([moved_at_s, *(node.status_since_s for node in lost_nodes)])
+    moved_at_s = max([moved_at_s, find_move_failed_at_s(state, app), *(node.status_since_s for node in lost_nodes)])
     if awaits_work(state, app, awaited):
         moved_at_s = max(moved_at_s, wall_s)
     elif stops_s := list(_list_longest_stops_s(state, app)):
@@ -66,10 +67,12 @@ def find_deadline_s(
 
 
 def awaits_work(state: State, app: App, awaited: Sequence[App]) -> bool:
-    """Return whether a migration, or the rollout of one of the `awaited` apps, suspends the app's deadline."""
+    """Return whether a migration, a move into the pool, or the rollout of an `awaited` app suspends the deadline."""
     # A rollback can restore a dependency that closes a cycle, in which each app would wait for the others forever.
     awaits_rollout = all(each.name != app.name for each in awaited) and any(_rolls_out(state, each) for each in awaited)
-    return awaits_rollout or any(_is_migrating(state, each) for each in (app, *awaited))
+    return (
+        awaits_rollout or rollout_awaits_move(state, app) or any(_is_migrating(state, each) for each in (app, *awaited))
+    )
 
 
 def find_patience_s(state: State, app: App, strategy: BaseStrategy) -> float:

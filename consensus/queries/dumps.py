@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import re
 
+from msgspec.structs import replace
+
 from consensus.model.app import App
-from consensus.model.backup import BackupSpec, DumpApproval
+from consensus.model.backup import BackupSpec, Dump, DumpApproval
 from consensus.model.host_access import TRUST_LABEL, host_access, is_delegated, is_open_to_roles
 from consensus.model.mounts import BindMount
 from consensus.model.namespace import in_command, short
@@ -26,6 +28,13 @@ def map_apps(state: State, volume: str) -> dict[str, App]:
         and app.spec.namespace == state.volumes[volume].namespace
         and (key in users or any(mount.may_mean(volume) for mount in app.spec.all_volumes))
     }
+
+
+def add_loader(state: State, spec: BackupSpec, kind: str) -> BackupSpec:
+    """Let the schedule of a managed database load dumps of `kind`, which are from before it was managed."""
+    apps = map_apps(state, spec.volume) if spec.dump is None and spec.volume in state.volumes else {}
+    name = next((name for name, app in apps.items() if app.spec.database == kind), None)
+    return spec if name is None else replace(spec, dump=Dump(app=name, preset=apps[name].spec.database))
 
 
 def list_replicas(state: State, volume: str, app: str | None) -> list[Task]:

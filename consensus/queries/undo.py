@@ -13,7 +13,13 @@ from consensus.model.quantity import duration_text
 from consensus.model.setting import section_of
 from consensus.model.volume import Volume
 from consensus.model.volume_settings import VolumeSettings
-from consensus.queries.copy_records import find_live_copy, is_away, list_full_volumes, list_kept_copies
+from consensus.queries.copy_records import (
+    find_live_copy,
+    is_away,
+    list_full_volumes,
+    list_kept_copies,
+    list_live_copies,
+)
 from consensus.queries.databases import list_volume_databases
 from consensus.queries.restores import find_newest_restore
 from consensus.store.state import State
@@ -46,7 +52,12 @@ def find_load(state: State, volume: Volume) -> DumpLoad | None:
 
 def compute_end_s(state: State, copy: KeptCopy) -> float:
     """Return when the copy expires at the latest, in Unix seconds; infinity if it does not."""
-    return copy.kept_at_s + get_undo_s(state) if copy.expires else math.inf
+    return copy.kept_at_s + get_undo_s(state) if copy.expires and not _is_last_of_line(state, copy) else math.inf
+
+
+def _is_last_of_line(state: State, copy: KeptCopy) -> bool:
+    """Return whether the data that took over from the copy in a failover has since been deleted, reset or replaced."""
+    return copy.base is not None and all(live.line != copy.base.line for live in list_live_copies(state, copy.volume))
 
 
 def may_expire(state: State, copy: KeptCopy) -> bool:
@@ -54,6 +65,8 @@ def may_expire(state: State, copy: KeptCopy) -> bool:
     volume = state.volumes.get(copy.volume)
     restore = find_newest_restore(state, copy.namespace)
     if restore is not None and (restore.lacks_data or not restore.status.is_final):
+        return False
+    if _is_last_of_line(state, copy):
         return False
     if not copy.expires or volume is None:
         return copy.expires

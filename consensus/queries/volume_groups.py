@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping
+from itertools import islice
 
 from msgspec.structs import replace
 
-from consensus.log.features import WRITERS_STAY_UP
+from consensus.log.features import GROWING_PROTECTION, WRITERS_STAY_UP
 from consensus.model.alert import Alert, AlertKind
 from consensus.model.cloud_machine import ZONE_LABEL
 from consensus.model.container_values import capability
@@ -78,12 +79,53 @@ def find_policy(state: State, volume: str) -> VolumePolicy:
     row = state.volumes.get(volume)
     if row is None or (row.type == "local" and row.node_id is None):
         return make_default_policy(state, volume)
-    return VolumePolicy(volume=volume)
+    return VolumePolicy(volume=volume, auto_copies=_is_default_provisional(state))
 
 
 def make_default_policy(state: State, volume: str) -> VolumePolicy:
     settings = section_of(state.settings, VolumeSettings)
-    return VolumePolicy(volume=volume, copies=settings.copies, pooled=settings.pooled, max_loss_s=settings.max_loss_s)
+    return VolumePolicy(
+        volume=volume,
+        copies=settings.copies,
+        pooled=settings.pooled,
+        max_loss_s=settings.max_loss_s,
+        auto_copies=_is_default_provisional(state),
+    )
+
+
+def _is_default_provisional(state: State) -> bool:
+    """Return whether a single copy is nobody's decision. In a large cluster, a user could have asked for more."""
+    is_unset = state.feature_level >= GROWING_PROTECTION and "volumes.copies" not in state.settings
+    return is_unset and not has_pools_for_failover(state)
+
+
+def has_pools_for_failover(state: State) -> bool:
+    usable = (report for report in state.storage_pools.values() if not report.problem)
+    return len(list(islice(usable, LEAST_NODES_TO_FENCE))) == LEAST_NODES_TO_FENCE
+
+
+def may_add_replica(state: State, volumes: Collection[str]) -> bool:
+    """Return whether volumes that are mounted together can get a replica with no restart and against nobody's wish."""
+    policies = [state.volume_policies.get(name) for name in volumes]
+    is_wanted = all(policy is not None and policy.awaits_replica for policy in policies)
+    return is_wanted and all(is_in_pool(state, name) and name not in state.group_by_volume for name in volumes)
+
+
+def awaits_pool_move(state: State, volume: str) -> bool:
+    """Return whether the volume's data is moving into the storage pool, or is about to. That restarts its apps."""
+    group, row = find_group(state, volume), state.volumes.get(volume)
+    if group is not None and group.handover is not None:
+        return group.handover.reason == "pool"
+    node = None if row is None else state.nodes.get(row.node_id or "")
+    if node is None or not node.schedulable or not can_have_pool(state, node.id) or is_in_pool(state, volume):
+        return False
+    copy = find_live_copy(state, volume, node.id)
+    if copy is None or copy.status != "present" or not belongs_in_pool(state, volume):
+        return False
+    if group is not None:
+        return group.setback is None and not has_lost_writer(state, group)
+    # Volumes with other data on each node get no group.
+    return not explain_spread(state, find_companions(state, volume), state.nodes)
 
 
 def merge_policies(state: State, volumes: Collection[str]) -> VolumePolicy:
@@ -123,9 +165,11 @@ def count_pool_hosts(state: State, namespace: str) -> int:
     return sum(can_have_pool(state, node.id) and node.belongs_to(tenant) for node in state.nodes.values())
 
 
-def count_database_copies(state: State, volume: str, hosts: int) -> int:
-    """Return the copies for a database's volume without a policy. `hosts` is from `count_pool_hosts`."""
-    return max(make_default_policy(state, volume).copies, 1 + (hosts >= LEAST_NODES_TO_FENCE))
+def make_database_policy(state: State, volume: str, hosts: int) -> VolumePolicy:
+    """Return the policy for a database's volume that has none. `hosts` is from `count_pool_hosts`."""
+    policy = make_default_policy(state, volume)
+    copies = max(policy.copies, 1 + (hosts >= LEAST_NODES_TO_FENCE))
+    return replace(policy, pooled=True, copies=copies, auto_copies=state.feature_level >= GROWING_PROTECTION)
 
 
 def belongs_in_pool(state: State, volume: str) -> bool:

@@ -243,6 +243,9 @@ AUTOMATIC_SNAPSHOTS: Lookup[str] = _declare(
     "volumes", "automatic snapshot", lambda _, row: (row.namespace,) if row.is_automatic_snapshot else ()
 )
 """By namespace."""
+GROWING_POLICIES: Lookup[str] = _declare(
+    "volume_policies", "awaits replica", lambda _, row: ("",) if row.awaits_replica else ()
+)
 COPYING_POLICIES: Lookup[str] = _declare(
     "volume_policies", "copies", lambda key, row: (split(key)[0], "") if row.copies > 1 else ()
 )

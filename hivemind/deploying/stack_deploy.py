@@ -11,6 +11,7 @@ class ObjectChange(Struct, frozen=True, kw_only=True):
     kind: str
     name: str
     change: str
+    fields: tuple[str, ...] = ()
 
 
 class ServiceProgress(Struct, frozen=True, kw_only=True):

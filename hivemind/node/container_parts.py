@@ -54,6 +54,7 @@ from runtime.volumes.fence.override import OverrideFile
 from runtime.volumes.folders.copies import FolderCopies
 from runtime.volumes.folders.store import FolderStore
 from runtime.volumes.gateway import RESTORE_DUMP, VolumeGateway
+from runtime.volumes.kept.node import KeptFiles
 from runtime.volumes.mirrors.node import NodeMirrors
 from runtime.volumes.pool.growth import Growth
 from runtime.volumes.pool.place import find_directory
@@ -211,6 +212,15 @@ class ContainerParts:
             complete=lambda *arguments: self.databases.receivers.complete(*arguments),
             is_unfenced=OverrideFile(config.data_dir).taken.exists,
         )
+        self._kept_files = KeptFiles(
+            fsm=fsm,
+            proposer=core.proposer,
+            nodes=core.nodes,
+            engine=core.engine,
+            store=self.mirrors.store,
+            data=volume_data,
+            caught_up=caught_up,
+        )
         database_deps = WatchDeps(
             fsm=fsm,
             proposer=core.proposer,
@@ -250,6 +260,7 @@ class ContainerParts:
             Part("backups", self.backup_runner.run),
             Part("backup-targets", self._target_watch.run, outbound=True),
             Part("captures", self._captures.run, outbound=True),
+            Part("kept-files", self._kept_files.run),
             Part("volume-copies", self.mirrors.run),
             Part("databases", self.databases.run),
             Part("copy-watch", self.copy_watch.run),

@@ -49,6 +49,7 @@ from hivemind.orchestrator.image_updates import ImageWatcher
 from hivemind.orchestrator.loop import Orchestrator
 from hivemind.orchestrator.owner_alerts import OwnerWatcher
 from hivemind.orchestrator.reference_alerts import ReferenceWatcher
+from hivemind.orchestrator.volumes.growth import ReplicaGrowth
 from hivemind.orchestrator.volumes.keeper import VolumeKeeper
 from hivemind.reboots.keeper import RebootKeeper
 from hivemind.reboots.machine import Machine
@@ -125,6 +126,7 @@ class Parts:
         self.orchestrator = _make_orchestrator(core, cluster, self.containers.gateway)
         keeper = VolumeKeeper(core.fsm, core.leader_proposer, LeaderRaft(core.raft), core.nodes, clock.now_s)
         self._keep_volumes = partial(keeper.run, safe_mode=config.safe_mode)
+        self._growth = ReplicaGrowth(core.fsm, core.leader_proposer, LeaderRaft(core.raft), core.nodes)
         self._reboots = RebootKeeper(core.fsm, core.leader_proposer, LeaderRaft(core.raft), core.nodes, clock.now_s)
         self._machine = Machine(
             core.fsm, core.nodes, daemon=core.boot_id, command=config.reboot_command, safe_mode=config.safe_mode
@@ -222,6 +224,7 @@ class Parts:
             Part("stack-deploys", self._deploy_driver.run),
             Part("restores", self._restore_driver.run),
             Part("volume-groups", self._keep_volumes, optional=False),
+            Part("replica-growth", self._growth.run),
             Part("image-updates", self._image_watcher.run, outbound=True),
             Part("stack-backups", self._backup_driver.run, outbound=True),
             Part("owners", self._owner_watcher.run),

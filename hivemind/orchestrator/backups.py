@@ -11,7 +11,10 @@ from consensus.commands import BeginBackup, EndBackup
 from consensus.model.backup import BackupRun, BackupSchedule
 from consensus.model.node import NodeStatus
 from consensus.model.schedule import last_due_s, next_due_s
+from consensus.queries.copy_records import find_live_copy
 from consensus.queries.owners import explain_stop
+from consensus.queries.stack_deploys import find_open_deploy
+from consensus.queries.volume_groups import awaits_pool_move
 from consensus.store.state import State
 from runtime.supervision.containment import contained
 
@@ -35,6 +38,8 @@ def due_s(schedule: BackupSchedule) -> float:
         return compute_deadline_s(schedule, schedule.running)
     if schedule.spec.suspended:
         return _NEVER
+    if schedule.run_now:
+        return schedule.created_at_s
     spec = schedule.spec
     return min(retry_at_s(schedule), next_due_s(spec.schedule, spec.time_zone, schedule.scheduled_until_s))
 
@@ -100,6 +105,8 @@ def _begun(state: State, schedule: BackupSchedule, wall_s: float) -> BeginBackup
     instant_s = last_due_s(spec.schedule, spec.time_zone, schedule.scheduled_until_s, wall_s)
     if stop := explain_stop(state, "backup-schedule", schedule.name, wall_s):
         return None if instant_s is None else BeginBackup(schedule.name, schedule.next_number, instant_s, stop)
+    if schedule.run_now and instant_s is None and not _has_started(state, spec.volume):
+        return None
     reason = obstacle(state, schedule)
     if not reason:
         return BeginBackup(name=schedule.name, number=schedule.next_number, scheduled_at_s=instant_s)
@@ -107,3 +114,13 @@ def _begun(state: State, schedule: BackupSchedule, wall_s: float) -> BeginBackup
     if state.volumes[spec.volume].node_id not in state.nodes and instant_s is not None:
         return BeginBackup(schedule.name, schedule.next_number, instant_s, reason)
     return None
+
+
+def _has_started(state: State, name: str) -> bool:
+    """Return whether the volume's apps have created their data, and a database could be dumped."""
+    volume = state.volumes[name]
+    copy = find_live_copy(state, name, volume.node_id)
+    if copy is None or copy.status != "present" or find_open_deploy(state, volume.namespace) is not None:
+        return False
+    users = (task for task in state.list_volume_users(name) if task.wanted and not task.run)
+    return not awaits_pool_move(state, name) and all(state.serves(task) or task.has_completed for task in users)

@@ -20,6 +20,7 @@ from consensus.model.deployment import DeploymentStatus
 from consensus.model.task import Task
 from consensus.queries.drain import awaits_migration, is_held, waits_for_handover
 from consensus.queries.endings import list_awaited
+from consensus.queries.pool_moves import rollout_awaits_move
 from consensus.queries.writers import awaits_end_of
 from consensus.store.state import State
 from hivemind.orchestrator.batches import batched
@@ -33,7 +34,7 @@ def plan(state: State, apps: Iterable[str]) -> list[CreateTasks | RemoveTasks]:
     commands: list[CreateTasks | RemoveTasks] = []
     for name in sorted(apps):
         app = state.apps.get(name)
-        if app is not None:
+        if app is not None and not rollout_awaits_move(state, app):
             limits = limits_of(state, app, state.find_deployment(app))
             if limits.unavailable and _awaits_apps(state, app):
                 # Old replicas would stop although the new ones cannot start yet, and perhaps never will.
@@ -47,11 +48,14 @@ def plan(state: State, apps: Iterable[str]) -> list[CreateTasks | RemoveTasks]:
 
 
 def list_dependent_rollouts(state: State) -> list[str]:
-    """List the apps whose deployment may go on because another app has changed."""
+    """List the apps whose deployment may go on because another app, or the move of a volume, has changed."""
 
     def select(name: str) -> list[str]:
         deployment = state.find_deployment(state.apps[name])
-        return [name] if deployment is not None and state.specs[name, deployment.new_revision].depends_on else []
+        if deployment is None:
+            return []
+        may_await_move = state.volume_policies and state.apps[name].spec.all_volumes
+        return [name] if may_await_move or state.specs[name, deployment.new_revision].depends_on else []
 
     return collect("app", state.changing_apps, select)
 

@@ -11,8 +11,9 @@ diagnosis.py            why the containers of an app do not serve
 events.py               prints the progress that the deploy library reports
 older_clusters.py       coordinates a stack deploy on a cluster below feature level 6
 polling.py              polls the API until a condition holds
-release_progress.py     waits for the hooks and the apps of a release
 restore_progress.py     waits for the restore of a stack
+release_progress.py     waits for the hooks of a release
+replication.py          waits until volumes are in the storage pool and replicated
 rollout_progress.py     waits for the steps of a deployment, and shows them
 run_progress.py         waits for the run of a job
 stack_progress.py       waits for a stack deploy, and prints its progress and its result

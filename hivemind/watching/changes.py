@@ -37,6 +37,15 @@ def show_changes(connection: OutputConnection, answer: dict[str, Any]) -> None:
                     click.echo(f"  {sign} {field['field']}: {line}")
 
 
+def wait_for_changes(connection: OutputConnection, changes: list[dict[str, Any]], timeout_s: float) -> None:
+    """Return when the apps are ready and the volumes replicated. Exits 1 if an app fails, or takes over `timeout_s`."""
+    from hivemind.watching.replication import list_changed_volumes, wait_for_replication
+
+    for change in changes:
+        wait_for(connection, change, timeout_s)
+    wait_for_replication(connection, list_changed_volumes(changes))
+
+
 def wait_for(connection: OutputConnection, change: dict[str, Any], timeout_s: float) -> None:
     """Wait for the deployment of a changed app, or else for its replicas. Exits 1 if they fail."""
     from hivemind.watching.app_progress import wait_for_replicas

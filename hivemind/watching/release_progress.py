@@ -1,16 +1,14 @@
-"""Waits for the hooks and the apps of a release."""
+"""Waits for the hooks of a release."""
 
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from hivemind.client.address import path_part
 from hivemind.terminal.remarks import Exit
-from hivemind.watching.changes import wait_for
 from hivemind.watching.connection import OutputConnection
 
 if TYPE_CHECKING:
@@ -53,9 +51,3 @@ async def _follow(client: Client, namespace: str, name: str) -> dict[str, Any] |
         return None
     path = f"/helm/releases/{path_part(name)}"
     return dict((await client.request("GET", path, params={"namespace": namespace})).data)
-
-
-def wait_for_apps(connection: OutputConnection, changes: Iterable[dict[str, Any]], timeout_s: float) -> None:
-    """Return when all apps among `changes` are ready. Exits 1 if one fails, or after `timeout_s` for one."""
-    for change in changes:
-        wait_for(connection, change, timeout_s)

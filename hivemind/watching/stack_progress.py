@@ -45,8 +45,10 @@ class DeployUnsuccessful(DeployError):
         self.exit_code = exit_code
 
 
-def wait_for_submission(connection: OutputConnection, submission: Submission, timeout_s: float | None) -> None:
-    """Return when the deploy has succeeded. Raises DeployUnsuccessful and ClientError.
+def wait_for_submission(
+    connection: OutputConnection, submission: Submission, timeout_s: float | None
+) -> StackDeploy | None:
+    """Return the deploy when it has succeeded; None below level 6. Raises DeployUnsuccessful and ClientError.
 
     `timeout_s` is the longest wait without progress; None for a push, which only the cluster's deadlines limit.
     """
@@ -55,13 +57,14 @@ def wait_for_submission(connection: OutputConnection, submission: Submission, ti
         limit_s = math.inf if timeout_s is None else timeout_s
         deploy = follow_deploy(own, submission.stack, submission.number, limit_s)
         require_success(submission.stack, deploy, submission.list_kept_edits())
-        return
+        return deploy
     from hivemind.watching.older_clusters import StagedDeploy
 
     try:
         StagedDeploy(own, submission, timeout_s).finish()
     except DeployError as error:
         raise DeployUnsuccessful(str(error)) from None
+    return None
 
 
 @contextmanager

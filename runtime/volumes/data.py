@@ -34,6 +34,7 @@ from runtime.volumes.disk_errors import disk_errors
 from runtime.volumes.folder_plan import SyncReport
 from runtime.volumes.folder_sync import sync_folder
 from runtime.volumes.pool import btrfs
+from runtime.volumes.pool.pool import PoolUnavailable
 from runtime.volumes.pool.volumes import PoolFailed
 from runtime.volumes.provider import VolumeProvider, made_whole
 from runtime.volumes.results import (
@@ -76,6 +77,12 @@ class VolumeData:
         directory = self._directory(name, await self._find(name))
         with disk_errors(name):
             return await trio.to_thread.run_sync(contents, directory)
+
+    async def measure_pool_room(self) -> int:
+        try:
+            return 0 if self._provider.pool is None else await self._provider.pool.measure_room()
+        except (OSError, PoolUnavailable) as error:
+            raise VolumeError(f"the storage pool is not available: {error}") from error
 
     async def locate(self, name: str) -> VolumeState:
         """The live copy of the volume, whose files this daemon can reach."""
@@ -315,19 +322,26 @@ class VolumeData:
         self, name: str, path: str, pieces: AsyncIterator[bytes], *, version: str, in_place: bool
     ) -> tuple[browsing.FileEntry, str]:
         """Return the file as `browsing.write_file` does, and what has become of the one that it replaces."""
-        if self._provider.uses.is_replacing(name):
-            raise VolumeBusy(f"volume {name!r} is being moved or restored: try again")
         remark = ""
 
         def keep() -> None:
             nonlocal remark
             remark = trio.from_thread.run(self._keep_before_sync, name, False, f"the upload of {path[-100:]}")
 
-        with self._provider.uses.syncing(name), self._reading(name), disk_errors(name):
-            directory, read = self._directory(name, await self._find(name)), cast(IO[bytes], ThreadReader(pieces))
-            self._provider.uses.note_write(name)
+        async with self.editing(name) as directory:
+            read = cast(IO[bytes], ThreadReader(pieces))
             write = partial(browsing.write_file, directory, path, read, version=version, in_place=in_place, keep=keep)
             return await trio.to_thread.run_sync(write), remark
+
+    @asynccontextmanager
+    async def editing(self, name: str) -> AsyncIterator[Path]:
+        """Yield the directory of the volume, to write single files while containers may use it."""
+        if self._provider.uses.is_replacing(name):
+            raise VolumeBusy(f"volume {name!r} is being moved or restored: try again")
+        with self._provider.uses.syncing(name), self._reading(name), disk_errors(name):
+            directory = self._directory(name, await self._find(name))
+            self._provider.uses.note_write(name)
+            yield directory
 
     async def report_reversion(self, name: str, evidence: str) -> None:
         """Tell the cluster that this node's disk went back to an earlier state, as volume `name` shows."""

@@ -17,6 +17,7 @@ from runtime.volumes.backups.volume_backups import VolumeBackups
 from runtime.volumes.browsing import Directory, FileEntry
 from runtime.volumes.data import VolumeData
 from runtime.volumes.folder_plan import SyncReport
+from runtime.volumes.kept.changes import Change
 from runtime.volumes.results import (
     KINDS,
     ArchiveRefused,
@@ -103,10 +104,30 @@ class WrittenFile(Struct, frozen=True):
     remark: str
 
 
+class KeptSelection(Struct, frozen=True):
+    """The unreplicated changes of a kept copy at or below absolute `paths`; all if there are none."""
+
+    copy_id: str
+    paths: tuple[str, ...] = ()
+
+
+class KeptChanges(Struct, frozen=True):
+    """The first of `total` changes."""
+
+    changes: list[Change]
+    total: int
+
+
+LIST_KEPT = Service("volume.list_kept", KeptSelection, KeptChanges, _READ_TIMEOUT_S, VOLUME_ERRORS)
+PACK_KEPT = declare_download("volume.pack_kept", KeptSelection, VOLUME_ERRORS)
+RECOVER_KEPT = Service("volume.recover_kept", KeptSelection, int, _COPY_TIMEOUT_S, VOLUME_ERRORS)
+"""Copies missing files back, and returns their number. `KeptFiles` handles these three on the node of the copy."""
 LIST_FILES = Service("volume.list_files", FileRequest, Directory, _READ_TIMEOUT_S, VOLUME_ERRORS)
 READ_FILE = declare_download("volume.read_file", FileRequest, VOLUME_ERRORS)
 WRITE_FILE = declare_upload("volume.write_file", FileRequest, WrittenFile, VOLUME_ERRORS, ArchiveRefused)
 USAGE = Service("volume.usage", str, VolumeContents, _READ_TIMEOUT_S, VOLUME_ERRORS)
+POOL_ROOM = Service("volume.pool_room", NOTHING, int, _READ_TIMEOUT_S, VOLUME_ERRORS)
+"""The bytes that the node's storage pool could still take, also before it is created."""
 COPY = Service("volume.copy", CopyRequest, ArrivedData, _COPY_TIMEOUT_S, VOLUME_ERRORS)
 FETCH = Service("volume.fetch", FetchRequest, ArrivedData, _COPY_TIMEOUT_S, VOLUME_ERRORS)
 ARRIVED = Service("volume.arrived", str, NOTHING, _READ_TIMEOUT_S, VOLUME_ERRORS)
@@ -137,6 +158,7 @@ class VolumeGateway:
         self._nodes = nodes
         self._local = local
         nodes.serve(USAGE, local.usage)
+        nodes.serve(POOL_ROOM, lambda _: local.measure_pool_room())
         nodes.serve(COPY, lambda request: local.copy(request.source, request.name))
         nodes.serve(KEEP_LACK, local.explain_lack)
         nodes.serve_streaming(SYNC_BASE, self._send_base)
@@ -186,6 +208,10 @@ class VolumeGateway:
         The iterator raises VolumeError if the archive is incomplete.
         """
         return self._nodes.call_streaming(node_id, BACKUP, BackupRequest(name, compression, kept=kept))
+
+    def pack_kept(self, node_id: str, selection: KeptSelection) -> Download:
+        """Open a gzipped tar of a kept copy's unreplicated files, in pieces."""
+        return self._nodes.call_streaming(node_id, PACK_KEPT, selection)
 
     def read_file(self, node_id: str, name: str, path: str) -> Download:
         """Open a file of the volume, in pieces."""

@@ -67,6 +67,9 @@ class FakeVolumes:
         self.held[node_id, request.name] = b"".join([piece async for piece in pieces])
         return WrittenFile((await self.list_files(node_id, request.name)).entries[0], "")
 
+    def pack_kept(self, node_id: str, selection: Any) -> Any:
+        return self.backup(node_id, "kept", "gzip")
+
     def read_file(self, node_id: str, name: str, path: str) -> Any:
         return self.backup(node_id, name, path)
 

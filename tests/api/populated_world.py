@@ -36,6 +36,8 @@ from runtime.pipelines.logs import READ_LOG, LogPart
 from runtime.proxy.handled_request import HandledRequest
 from runtime.user_urls import UserUrls
 from runtime.volumes import sealing
+from runtime.volumes.gateway import LIST_KEPT, RECOVER_KEPT, KeptChanges
+from runtime.volumes.kept.changes import Change
 from tests.api import git_stacks
 from tests.api.conftest import NOW_S, Client, FakeCommand, FakeContainers, pieces
 from tests.api.copied_volumes import CopyWorld, mount
@@ -162,6 +164,8 @@ class PopulatedWorld(CopyWorld):
         self.databases.ranges = [TimeRange(schedule="wal", first_s=1, last_s=int(NOW_S), is_present=True)]
         self.requests.handled["node-1"] = [_make_example(HandledRequest)]
         self.scans.found["scanned:1"] = [_make_example(Vulnerability)]
+        self._respond(LIST_KEPT, KeptChanges([Change(b"late", "missing", 4, NOW_S)], 1))
+        self._respond(RECOVER_KEPT, 1)
         self._respond(READ_LOG, LogPart(["build: done"], 12))
         self.report_upgrade(upgrade.UpgradeStatus.COMPLETED)
 

@@ -8,10 +8,13 @@ from typing import Any
 import pytest
 
 from api.formats.catalog import adapting
-from consensus.commands import ReportPool
+from consensus.apply.stack_rollouts import find_coming_spec
+from consensus.commands import ReportPool, SetBackupPolicy, SetStackBackupSettings
 from consensus.log.features import LEVEL
 from consensus.model.app_spec import AppSpec
-from consensus.model.backup import BackupSpec, Retention
+from consensus.model.backup import BackupSpec, DirectoryTarget, Retention
+from consensus.model.backup_policy import OFF, StackBackupSettings
+from consensus.model.recovery_point import RepositoryAccess
 from consensus.model.volume_group import StoragePoolReport
 from runtime.engine.image_facts import ImageFacts
 from tests.api.test_catalog_readers import coolify, dokploy
@@ -74,7 +77,7 @@ async def test_a_new_install_mounts_and_backs_up_the_data_directory(
     image: str, given: str, more: dict[str, Any], mounted: str, preset: str | None
 ) -> None:
     shop = await Shop().start(make(image, given, **more), nodes=1)
-    assert ("instead of the template's" in tell(await shop.install(backups=BACKUPS))) == bool(mounted)
+    assert ("instead of the template's" in tell(await shop.install(backups=BACKUPS, protect=False))) == bool(mounted)
     assert [each.mount_path for each in get_app(shop).volumes] == [mounted or given]
     dump = get_schedule(shop).dump
     assert (dump and dump.preset) == preset
@@ -121,9 +124,11 @@ async def test_an_existing_stack_keeps_a_wrong_mount_and_gets_no_promise(is_remo
     assert "the data does not follow" in tell(await shop.install(dry_run=True))
 
 
-async def test_an_existing_stack_gets_neither_the_pool_nor_a_retention() -> None:
+async def test_an_existing_stack_gets_no_pool_and_an_existing_schedule_no_retention() -> None:
     shop = await Shop().start(make("mongo", "/data/db"), nodes=1)
     await install_as_released(shop)
+    assert "beyond the newest 7" in tell(await shop.install(backups=BACKUPS, dry_run=True)), "for a new schedule"
+    await shop.install(backups=BACKUPS | {"keep": {}})
     for backups in (BACKUPS, None, BACKUPS | {"keep": {"count": 2}}):
         text = tell(await shop.install(backups=backups))
         assert (get_schedule(shop).keep, len(shop.world.fsm.state.volume_policies)) == (Retention(), 0)
@@ -221,12 +226,53 @@ async def test_a_port_that_nothing_names_has_a_warning(files: dict[str, str]) ->
     assert "so 80 is assumed" in tell(await shop.install(template="app", domain="app.test", dry_run=True))
 
 
-async def test_a_pooled_stack_gets_copies_when_the_cluster_grows_and_its_dumps_are_not_called_an_archive() -> None:
+async def test_an_earlier_stack_gets_copies_when_the_cluster_grows_and_its_dumps_are_not_called_an_archive() -> None:
     shop = await Shop().start(make("postgres:18", PG), nodes=1)
-    await shop.install(backups=BACKUPS)
+    await install_as_released(shop, backups=BACKUPS)
     for node in ("node-2", "node-3"):
         await shop.world.add_node(node)
         await shop.world.do(ReportPool(StoragePoolReport(node_id=node, kind="file")))
     text = tell(await shop.install())
     assert shop.world.fsm.state.volume_policies["book/v0"].copies == 2
     assert ("none is lost" in text, "a dump of db" in text, "WAL" in text) == (True, True, False)
+
+
+@pytest.mark.parametrize("protect", [None, False])
+async def test_an_install_on_one_node_is_ready_to_grow_unless_that_is_declined(protect: bool | None) -> None:
+    shop = await Shop().start(make("postgres:18", PG), nodes=1)
+    text, grows = tell(await shop.install(protect=protect, backups=BACKUPS)), protect is None
+    assert shop.world.fsm.state.volume_policies["book/v0"].awaits_replica == grows
+    assert ("replicas are added automatically" in text, get_app(shop).database == "postgres") == (grows, grows)
+    assert [each.run_now for each in shop.world.fsm.state.backup_schedules.values()] == [True]
+
+
+async def test_declining_protection_later_deletes_no_replica() -> None:
+    shop = await Shop().start(make("app", "/data"))
+    await shop.install()
+    await shop.install(protect=False)
+    assert shop.world.fsm.state.volume_policies["book/v0"].copies == 2
+
+
+async def test_durable_responses_are_offered_with_their_latency_and_remembered() -> None:
+    shop = await Shop().start(make("app", "/data", environment=["SERVICE_URL_DB_80"]))
+    for choice, is_on in ((None, False), (True, True), (None, True), (False, False)):
+        text = tell(await shop.install(domain="book.example.com", durable_responses=choice))
+        assert "each write waits for replication" in text
+        assert ("loses no acknowledged HTTP write" in text, "--durable-responses" in text) == (is_on, not is_on)
+        state = shop.world.fsm.state
+        assert find_coming_spec(state, state.apps["book/db"]).has_durable_routes == is_on
+
+
+async def test_the_plan_says_whether_the_backup_policy_covers_the_application() -> None:
+    shop = await Shop().start(make("app", "/data", "/cache"), nodes=1)
+    text = tell(await shop.install(backups=BACKUPS))
+    assert ("`hivemind backup init" in text, "lack the generated passwords" in text) == (True, True)
+    await shop.world.do(SetBackupPolicy(RepositoryAccess(target=DirectoryTarget(path="/b"), key_sealed=b"k"), "r"))
+    for settings, expected in (
+        (StackBackupSettings(), "its settings, secrets and local volumes. `hivemind backup run book`"),
+        (StackBackupSettings(exclude=("v1",)), "local volumes except v1."),
+        (StackBackupSettings(schedule=OFF), "No backup policy covers this application, because its schedule is off"),
+    ):
+        await shop.world.do(SetStackBackupSettings("book", settings))
+        text = tell(await shop.install(dry_run=True))
+        assert (expected in text, "backup init" in text) == (True, False)

@@ -112,6 +112,8 @@ WITHOUT = {
     "GET /backup-schedules/{name}/backups": "a node lists the backup store at each call",
     "GET /backup-schedules/{name}/backups/{backup}": BYTES,
     "GET /volumes/{volume_name}/backup": BYTES,
+    "GET /kept-copies/{copy_id}/files": "asks the copy's node",
+    "GET /kept-copies/{copy_id}/files/archive": BYTES,
     "GET /kept-copies/{copy_id}/backup": BYTES,
     "GET /volumes/{volume_name}/file": BYTES,
     "GET /volumes/{volume_name}/files": "asks the volume's node",

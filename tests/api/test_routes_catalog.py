@@ -185,7 +185,7 @@ async def test_a_mistake_names_its_field(body: dict[str, Any], message: str) -> 
 async def test_protection_follows_the_size_of_the_cluster_unless_it_was_declined() -> None:
     shop = await Shop().start(make_coolify(), nodes=1)
     assert "With 3 nodes" in (await shop.install(**BOOK))["protection"][0]
-    assert shop.world.fsm.state.apps["book/db"].spec.database is None
+    assert shop.world.fsm.state.apps["book/db"].spec.database == "postgres"
     large = await Shop().start(make_coolify())
     for protect in (False, None):
         await large.install(**BOOK, protect=protect)

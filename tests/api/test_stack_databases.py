@@ -11,7 +11,7 @@ from api.formats.compose.model import ComposeProject
 from api.formats.compose.project import translate_project
 from consensus import commands
 from consensus.model.database import DataFacts
-from consensus.model.volume_group import StoragePoolReport
+from consensus.model.volume_group import StoragePoolReport, VolumePolicy
 from tests.api.conftest import Client
 from tests.api.copied_volumes import CopyWorld
 from tests.api.test_routes_stacks import put
@@ -116,7 +116,7 @@ async def test_the_copies_are_announced_once(has_data: bool) -> None:
 
 async def test_a_volume_without_a_copy_or_a_pool_is_named() -> None:
     _, admin = await start(2)
-    assert "needs 3 nodes with a pool" in await warn(admin, describe(**LINE), dry_run=True)
+    assert "once there are 3 nodes with a pool" in await warn(admin, describe(**LINE), dry_run=True)
     assert "without the storage pool" in await warn(admin, describe({"x-hivemind": {"max_loss": "30s"}}, **LINE))
 
 
@@ -127,6 +127,11 @@ async def test_a_database_from_a_single_machine_is_named_once_it_could_have_a_co
         assert "volume data" not in await warn(admin, describe(**LINE))
         await world.add_node(node_id)
         await world.do(commands.ReportPool(StoragePoolReport(node_id=node_id, kind="file")))
+    (key,) = world.fsm.state.volumes
+    assert world.fsm.state.volume_policies[key].awaits_replica
+    assert "volume data" not in await warn(admin, describe(**LINE))
+    # As released versions stored it.
+    await world.do(commands.SetVolumePolicy(VolumePolicy(volume=key, pooled=True)))
     for volume in ({}, {"x-hivemind": {"pooled": True}}):
         assert "volume data: has no copy on another node" in await warn(admin, describe(volume, **LINE))
     for volume in ({"x-hivemind": {"copies": 1}}, {"x-hivemind": {"copies": 2}}, {}):

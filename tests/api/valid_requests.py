@@ -21,7 +21,7 @@ from api.interfaces.upgrade import UpgradeStatus
 from api.openapi.examples import example_of
 from api.resources.route import Route
 from consensus import commands
-from consensus.model.copy_record import unique_name
+from consensus.model.copy_record import Comparison, unique_name
 from consensus.model.deployment import Move
 from tests.api.conftest import NOW_S
 from tests.api.populated_world import (
@@ -222,6 +222,14 @@ _REBOOT = {"nodes": ["node-3"], "accept_gap": True}
 _POSTGRES = {"image": "postgres:17"}
 _TOTP = Case({"password": "admin-password", "code": "$code"}, before=[_enable_totp])
 _BACKUPS = [PopulatedWorld.add_backups]
+
+
+async def _leave_file_behind(world: PopulatedWorld) -> None:
+    await world.copy("uploads")
+    (world.values["copy"],) = await world.fail_over_and_return("uploads")
+    await world.do(commands.ReportComparisons("node-1", {world.values["copy"]: Comparison(missing=1)}))
+
+
 _FILE = Case(query={"path": "/data"})
 _CASES = {
     "POST /deploy": Case({"name": "new", "image": "web:1", "replicas": 2}),
@@ -296,6 +304,9 @@ _CASES = {
     "POST /volumes/{volume_name}/undo": Case({}, before=[_replace_data]),
     "GET /volumes/{volume_name}/file": _FILE,
     "PUT /volumes/{volume_name}/file": _FILE,
+    "GET /kept-copies/{copy_id}/files": Case(before=[_leave_file_behind]),
+    "GET /kept-copies/{copy_id}/files/archive": Case(before=[_leave_file_behind]),
+    "POST /kept-copies/{copy_id}/recover": Case({"paths": ["/late"]}, before=[_leave_file_behind]),
     "POST /kept-copies/{copy_id}/restore": Case({"volume": "new"}),
     "POST /databases/{app_name}/restore": Case({"to": "2025-06-15T15:00:00Z", "new_name": "new"}),
     "POST /databases/{app_name}/upgrade": Case(_POSTGRES),

@@ -49,9 +49,14 @@ class Gitea(Application):
         self._git("push", f"ssh://git@{self.visitor.address}:{self.ssh_port}/{_USER}/code.git", "HEAD:main")
         assert self.visitor.get(f"{_REPOSITORY}/raw/latest.txt").raise_for_status().content == make_content(key)
 
-    def store(self, key: str) -> None:
+    def attach(self, key: str) -> str:
+        """Upload an attachment, and return its URL."""
         files = {"attachment": (f"{key}.txt", make_content(key))}
-        self.visitor.post(f"{_REPOSITORY}/issues/1/assets", files=files).raise_for_status()
+        created = self.visitor.post(f"{_REPOSITORY}/issues/1/assets", files=files).raise_for_status()
+        return str(created.json()["browser_download_url"])
+
+    def store(self, key: str) -> None:
+        self.attach(key)
         (self.folder / "code/latest.txt").write_bytes(make_content(key))
         self._git("add", ".")
         self._git("commit", "-m", key)

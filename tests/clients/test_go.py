@@ -29,6 +29,7 @@ STREAMED = {
     "GET /stacks/{}/logs",
     "GET /jobs/{}/runs/{}/logs",
     "GET /volumes/{}/backup",
+    "GET /kept-copies/{}/files/archive",
     "GET /kept-copies/{}/backup",
     "GET /backup-schedules/{}/backups/{}",
     "PUT /volumes/{}/restore",

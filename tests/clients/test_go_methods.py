@@ -39,6 +39,7 @@ HANDWRITTEN = {
     "Events": ("GET /stream/events", [{"Since": FIRST_EVENT}], "node"),
     "BackupCluster": ("GET /cluster/backup", [], "onetwo"),
     "BackupVolume": ("GET /volumes/{volume_name}/backup", ["gzip"], "gzipdata"),
+    "FetchKeptFiles": ("GET /kept-copies/{copy_id}/files/archive", ["/late"], "gzipdata"),
     "BackupKeptCopy": ("GET /kept-copies/{copy_id}/backup", ["gzip"], "gzipdata"),
     "ReadStoredBackup": ("GET /backup-schedules/{name}/backups/{backup}", [], "data"),
     "BuildImage": ("POST /images/build", ["new:1"], "sha256:1"),

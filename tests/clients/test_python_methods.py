@@ -35,6 +35,7 @@ HANDWRITTEN = {
     "events": ("GET /stream/events", [], "node"),
     "backup": ("GET /cluster/backup", [len], "None"),
     "backup_volume": ("GET /volumes/{volume_name}/backup", [], "zstd"),
+    "fetch_kept_files": ("GET /kept-copies/{copy_id}/files/archive", [], "gzip"),
     "backup_kept_copy": ("GET /kept-copies/{copy_id}/backup", [], "zstd"),
     "read_stored_backup": ("GET /backup-schedules/{name}/backups/{backup}", [], "data"),
     "build_image": ("POST /images/build", ["new:1", ARCHIVE], "Step 1"),

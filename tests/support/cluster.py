@@ -184,10 +184,17 @@ class Cluster:
 
     def form(self) -> None:
         """Start the founder, and then the other nodes with its token."""
+        self.found()
+        self.join_others()
+
+    def found(self) -> None:
         founder = self.node(1)
         founder.argv += ["--admin-password-file", str(self._password_file)]
         founder.start()
         self.wait_ready([1])
+
+    def join_others(self) -> None:
+        founder = self.node(1)
         token_file = _write_secret(self.data_dir / "join-token", self.join_token())
         for node in self.nodes[1:]:
             node.argv += ["--join", f"{founder.address}:{PEER_PORT}", "--token-file", str(token_file)]

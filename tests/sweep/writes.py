@@ -465,6 +465,7 @@ def _volumes(scene: Scene) -> dict[str, Any]:
         f"POST {one}/snapshots": of_volume(lambda name: Write({"name": f"{name}-copy"}, [name])),
         f"POST {one}/reset": of_volume(lambda name: Write(None, [name], status=409)),
         # Only a node that was lost has kept copies.
+        "POST /kept-copies/{copy_id}/recover": lambda name: Write({}, [name], status=404),
         "POST /kept-copies/{copy_id}/restore": lambda name: Write({}, [name], status=404),
         "DELETE /kept-copies/{copy_id}": lambda name: Write(None, [name], status=404),
         f"POST {one}/rollback": of_volume(rollback),

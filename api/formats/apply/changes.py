@@ -332,6 +332,9 @@ def _plan_policy(state: State, namespace: str, volume: Volume, request: PolicyRe
     name, present = short(volume.name), find_policy(state, volume.name)
     update = _make_operation("PATCH", f"/volumes/{name}", namespace, _make_body(request))
     before, after = describe_policy(present), describe_policy(request.apply_to(present))
+    if present.auto_copies and request.copies == present.copies:
+        # The file pins the number that Hivemind had chosen.
+        before = replace(before, copies=None)
     return Planned("volume", name, "update", update, before=before, after=after)
 
 

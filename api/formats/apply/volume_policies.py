@@ -17,11 +17,11 @@ from consensus.queries.namespaces import map_namespaces
 from consensus.queries.replica_volumes import OWNER
 from consensus.queries.volume_groups import (
     count_copies,
-    count_database_copies,
     count_pool_hosts,
     find_policy,
     is_in_pool,
     list_with_data,
+    make_database_policy,
     make_default_policy,
 )
 from consensus.store import lookups
@@ -59,7 +59,8 @@ def note_policies(state: State, namespace: str, wanted: Wanted, *, dry_run: bool
     for volume, request in _list_existing(state, namespace, wanted):
         place, before = f"volume {short(volume.name)}", find_policy(state, volume.name)
         after = request.apply_to(before)
-        implied = max(make_default_policy(state, volume.name).copies, 2 if volume.name in of_databases else 1)
+        has_own_replica = volume.name in of_databases or (before.auto_copies and request.pooled)
+        implied = max(make_default_policy(state, volume.name).copies, 2 if has_own_replica else 1)
         if not _has_policy(volume):
             if after.needs_pool and volume.type != "folder":
                 yield Note(place, "gets no copies and no pool: it exists already, and is a snapshot or not local")
@@ -97,19 +98,21 @@ def _note_protection(state: State, namespace: str, wanted: Wanted, of_databases:
             yield Note(place, f"no node can have a storage pool, which database {app} needs for copies and archives")
         elif request is not None or key in state.volume_policies:
             asked = request or PolicyRequest()
-            if not asked.apply_to(find_policy(state, key)).needs_pool:
+            policy = asked.apply_to(find_policy(state, key))
+            is_single = count_copies(state, key) == 1 and not policy.auto_copies
+            if not policy.needs_pool:
                 advice = "give it `x-hivemind: {copies: 2}`, or `{pooled: true}`"
                 yield Note(place, f"has settings of its own, without the storage pool that {app} needs: {advice}")
-            elif asked.copies is None and hosts >= LEAST_NODES_TO_FENCE and count_copies(state, key) == 1:
-                # A volume keeps the one copy that it got in a smaller cluster.
+            elif asked.copies is None and hosts >= LEAST_NODES_TO_FENCE and is_single:
+                # Earlier versions did not record who chose the number.
                 advice = "give it `x-hivemind: {copies: 2}`, or `{copies: 1}` to leave it so"
                 yield Note(place, f"has no copy on another node, so {app} does not survive its machine: {advice}")
         else:
             before = find_policy(state, key)
-            copies = count_database_copies(state, key, hosts)
+            copies = make_database_policy(state, key, hosts).copies
             message = f"gets the storage pool{f' and {copies} copies' if copies > 1 else ''}, as {app} is a database"
             if copies == 1:
-                message += f"; a copy that takes over by itself needs {LEAST_NODES_TO_FENCE} nodes with a pool"
+                message += f"; a replica is added automatically once there are {LEAST_NODES_TO_FENCE} nodes with a pool"
             if existing is not None and not before.needs_pool and _is_outside(state, existing):
                 message += "; its data moves into the pool, which restarts its apps once"
             yield Note(place, message)

@@ -10,7 +10,7 @@ from api.formats.catalog.layout import Layout
 from api.formats.catalog.model import TemplateInstallBody
 from api.formats.catalog.mounts import correct_mounts, find_corrections, map_storage
 from api.formats.catalog.ports import check_ports, choose_route_ports, list_published, remap_ports
-from api.formats.catalog.protection import add_databases, add_volume_default, can_protect
+from api.formats.catalog.protection import add_databases, add_volume_default, can_protect, has_replicas
 from api.formats.catalog.records import Record
 from api.http.errors import translate_refusal
 from consensus.log.features import ADAPTED_TEMPLATES
@@ -37,7 +37,7 @@ def adapt(
     """
     # A node of an earlier version would drop the choices from the record, and undo them with its next update.
     can_record = state.feature_level >= ADAPTED_TEMPLATES
-    if body.ports and not can_record:
+    if (body.ports or body.durable_responses) and not can_record:
         raise translate_refusal(refuse_level(state.feature_level, ADAPTED_TEMPLATES))
     check_ports(body.ports, list_published(layout))
     protect = record.protect if body.protect is None else body.protect
@@ -46,6 +46,8 @@ def adapt(
     guessed = {each.service.lower() for each in layout.guesses}
     exposed = {name: ports for name, ports in (record.exposed | exposed).items() if name in guessed}
     record = replace(record, protect=protect, ports=record.ports | body.ports, exposed=exposed)
+    if body.durable_responses is not None:
+        record = replace(record, durable_responses=body.durable_responses)
     storage = map_storage(wanted, images.facts)
     if is_new and can_record:
         pooled = count_pool_hosts(state, stack) > 0 and (protect is not False or body.backups is not None)
@@ -54,10 +56,17 @@ def adapt(
     remap_ports(layout, record.ports)
     choose_route_ports(layout, record.exposed)
     layout.warnings += correct_mounts(layout, record.mounts)
+    if record.durable_responses is not None:
+        layout.get_extension()["durable_responses"] = "true" if record.durable_responses else "false"
     if record.pooled:
         add_volume_default(layout, wanted, "pooled", "true")
     if protect:
         add_volume_default(layout, wanted, "copies", "2")
+    elif protect is False and record.pooled and not has_replicas(state, stack):
+        # Without a number, the cluster would add replicas later. With it, a deploy would delete existing ones.
+        add_volume_default(layout, wanted, "copies", "1")
+    # Also on one node, so that a later replica is synchronous without a restart, and backups keep their format.
+    if protect or (protect is None and record.pooled):
         in_volumes = (name for name, each in storage.items() if each.volume)
         managed = (name for name, app in images.running.items() if app.database)
         add_databases(layout, wanted, {*in_volumes, *record.mounts, *managed})

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 
 import msgspec
 from msgspec import Struct
@@ -12,8 +12,11 @@ from api.formats.catalog.model import DEFAULT_KEEP, TemplateBackups
 from api.formats.catalog.mounts import Storage
 from api.formats.catalog.protection import PlannedVolume
 from api.views.backup import ScheduleBody, warn_of_retention
-from consensus.model.backup import BackupSpec, DirectoryTarget, Dump, Retention
+from consensus.log.features import ADAPTED_TEMPLATES
+from consensus.model.backup import BackupSpec, DirectoryTarget, Dump
+from consensus.model.backup_policy import OFF
 from consensus.model.namespace import in_command, name_from, qualified
+from consensus.queries.stack_backups import explain_suspension, get_schedule, get_stack_backup
 from consensus.store.state import State
 
 
@@ -31,11 +34,9 @@ def plan_backups(
     volumes: Mapping[str, PlannedVolume],
     storage: Mapping[str, Storage],
     backups: TemplateBackups | None,
-    *,
-    is_new: bool,
 ) -> BackupPlan:
-    """Give each volume without a schedule one, and change no other. Only a new stack has a default retention."""
-    plan = BackupPlan()
+    """Give each volume without a schedule one, and change no other. Retention deletes only a schedule's own backups."""
+    plan, has_schedules = BackupPlan(), False
     for name, volume in volumes.items():
         schedules: list[BackupSpec | ScheduleBody]
         schedules = [each.spec for each in state.list_backup_schedules(volume.policy.volume)]
@@ -54,8 +55,9 @@ def plan_backups(
                 schedule=backups.schedule,
                 target=backups.target,
                 passphrase=backups.passphrase,
-                keep=backups.keep or (DEFAULT_KEEP if is_new else Retention()),
+                keep=backups.keep or DEFAULT_KEEP,
                 dump=_choose_dump(name, volume, storage),
+                run_now=state.feature_level >= ADAPTED_TEMPLATES,
             )
             operation = Operation("POST", "/backup-schedules", msgspec.to_builtins(body))
             plan.operations[f"backups of volume {name}"], schedules = operation, [body]
@@ -64,18 +66,39 @@ def plan_backups(
                 for app, each in storage.items()
                 if each.volume == name and each.server and each.server.why_no_dump
             ]
+        has_schedules |= bool(schedules)
         for each in schedules:
             plan.sentences.append(_describe_schedule(name, volume, each))
             plan.warnings += [*warn_of_retention(each, stack), *_warn_of_live_files(stack, name, volume, each)]
     if backups is not None and not volumes:
-        plan.sentences.append("Nothing is backed up, because the template has no local volume.")
+        plan.sentences.append("No backup schedule is created, because the template has no local volume.")
     elif backups is not None and plan.operations:
+        if state.feature_level >= ADAPTED_TEMPLATES:
+            plan.sentences.append("The first backups start as soon as the services run.")
         plan.sentences.append(
             "Backups in a directory are lost with their node, unless the directory is mounted from another machine."
             if isinstance(backups.target, DirectoryTarget)
             else "A versioned bucket keeps deleted backups until a lifecycle rule removes noncurrent versions."
         )
+    if sentence := _describe_policy(state, stack, volumes, has_schedules=has_schedules):
+        plan.sentences.append(sentence)
     return plan
+
+
+def _describe_policy(state: State, stack: str, volumes: Collection[str], *, has_schedules: bool) -> str:
+    """Say whether the cluster's backup policy covers the application; "" during an upgrade, when it can have none."""
+    if state.feature_level < ADAPTED_TEMPLATES:
+        return ""
+    schedule, reason = get_schedule(state, stack), explain_suspension(state)
+    if reason or schedule == OFF:
+        reason = reason or "its schedule is off: `hivemind backup set` changes that"
+        lack = " The volumes' own backups are taken separately, and lack the generated passwords and keys."
+        return f"No backup policy covers this application, because {reason}.{lack if has_schedules else ''}"
+    excluded = sorted(set(volumes).intersection(get_stack_backup(state, stack).settings.exclude))
+    return (
+        f"The cluster's backup policy covers this application ({schedule}): its settings, secrets and local volumes"
+        f"{' except ' + ', '.join(excluded) if excluded else ''}. `hivemind backup run {stack}` backs it up now."
+    )
 
 
 def _choose_dump(name: str, volume: PlannedVolume, storage: Mapping[str, Storage]) -> Dump | None:

@@ -32,7 +32,13 @@ from api.formats.catalog.model import (
 )
 from api.formats.catalog.mounts import map_storage, warn_of_moved_data, warn_of_storage
 from api.formats.catalog.ports import has_taken_port, list_published, warn_of_old_ports
-from api.formats.catalog.protection import describe_copies, describe_pool, describe_unprotected, plan_volumes
+from api.formats.catalog.protection import (
+    describe_copies,
+    describe_losses,
+    describe_pool,
+    describe_unprotected,
+    plan_volumes,
+)
 from api.formats.catalog.records import Record, Version, load_record, mark_files, plan_record
 from api.formats.catalog.sources import Catalog, list_sources
 from api.formats.catalog.templates import Template, list_templates
@@ -143,7 +149,7 @@ async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
     await images.read(project.wanted)
     storage = await trio.to_thread.run_sync(map_storage, project.wanted, images.facts)
     volumes = await trio.to_thread.run_sync(plan_volumes, state, stack, project.wanted, storage)
-    backups = plan_backups(state, stack, volumes, storage, body.backups, is_new=is_new)
+    backups = plan_backups(state, stack, volumes, storage, body.backups)
     notes += await trio.to_thread.run_sync(list, warn_of_moved_data(images.running, project.wanted, images.facts))
     notes += [
         *warn_of_storage(project.wanted, storage),
@@ -178,6 +184,7 @@ async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
         wants=list_wants(state, stack, project.wanted),
         protection=[
             *describe_copies(volumes, may_get_copies=record.protect is None),
+            *describe_losses(project.wanted, volumes),
             *describe_pool(state, volumes),
             *backups.sentences,
             *describe_unprotected(project.wanted, storage),

@@ -142,7 +142,7 @@ class TemplateBackups(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     """Where the backups of all volumes go. The fields are those of a backup schedule.
 
     Attributes:
-        keep: by default the newest 7 backups for a new stack, and all for an existing one. ``{}`` keeps all.
+        keep: by default the newest 7 backups. ``{}`` keeps all.
     """
 
     target: DirectoryTarget | S3Body
@@ -161,7 +161,9 @@ class TemplateInstallBody(Struct, frozen=True, kw_only=True, forbid_unknown_fiel
         domain: of the app. Further services with a domain get names below it.
         values: of the template's variables.
         ports: for a port that the template publishes on the nodes, the one to use instead.
-        protect: whether volumes get copies, and PostgreSQL is managed; by default if three nodes can have copies.
+        protect: whether volumes get copies, and PostgreSQL is managed. By default, the copies follow once three nodes
+            can have them.
+        durable_responses: whether responses to writes wait for replication, so that a failover loses none of them.
         backups: adds a backup schedule to each volume that has none.
         revision: from the answer of a dry run. The request is refused if the template has changed since.
         dry_run, stage, atomic, timeout: as for ``PUT /stacks/{stack_name}``.
@@ -174,6 +176,7 @@ class TemplateInstallBody(Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     values: dict[str, str] = {}
     ports: dict[str, Annotated[int, Meta(ge=1, le=65535)]] = {}
     protect: bool | None = None
+    durable_responses: bool | None = None
     backups: TemplateBackups | None = None
     revision: str | None = None
     dry_run: bool = False

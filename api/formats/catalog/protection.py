@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from api.formats.apply.wanted import Wanted
 from api.formats.catalog.layout import Layout
@@ -18,14 +17,17 @@ from consensus.queries.namespaces import map_namespaces
 from consensus.queries.update_snapshots import get_snapshot_limit
 from consensus.queries.volume_groups import (
     can_have_pool,
-    count_database_copies,
     count_pool_hosts,
     explain_unfenceable,
     find_policy,
     is_in_pool,
+    make_database_policy,
 )
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
+from consensus.store.tables import list_keys
+
+_LATENCY = "each write waits for replication, typically 0.1 to 0.5 s, and reads are not delayed"
 
 
 class PlannedVolume(Struct, frozen=True, kw_only=True):
@@ -44,12 +46,17 @@ class PlannedVolume(Struct, frozen=True, kw_only=True):
     can_be_pooled: bool
     is_pooled: bool
     is_copied: bool
+    is_written: bool
     fails_over: bool
 
 
 def can_protect(state: State, stack: str) -> bool:
     """Return whether enough nodes can have copies for one to take over by itself."""
     return count_pool_hosts(state, stack) >= LEAST_NODES_TO_FENCE
+
+
+def has_replicas(state: State, stack: str) -> bool:
+    return any(find_policy(state, key).copies > 1 for key in list_keys(state, "volumes", stack))
 
 
 def add_volume_default(layout: Layout, wanted: Wanted, field: str, value: str) -> None:
@@ -79,7 +86,7 @@ def plan_volumes(state: State, stack: str, wanted: Wanted, storage: Mapping[str,
         if name in wanted.volume_policies:
             policy = wanted.volume_policies[name].apply_to(policy)
         elif database and key not in state.volume_policies:
-            policy = replace(policy, pooled=True, copies=count_database_copies(state, key, hosts))
+            policy = make_database_policy(state, key, hosts)
         can_be_pooled = hosts > 0 if volume.node_id is None else can_have_pool(state, volume.node_id)
         is_pooled = is_in_pool(state, key) or (policy.needs_pool and can_be_pooled)
         planned[name] = PlannedVolume(
@@ -88,6 +95,7 @@ def plan_volumes(state: State, stack: str, wanted: Wanted, storage: Mapping[str,
             database=database,
             can_be_pooled=can_be_pooled,
             is_pooled=is_pooled,
+            is_written=any(name in app.written_volumes for app in users.values()),
             is_copied=is_pooled and min(policy.copies, hosts) > 1 and not any(app.is_global for app in users.values()),
             fails_over=can_fence and policy.failover == "auto" and not any(map(explain_unfenceable, users.values())),
         )
@@ -105,7 +113,25 @@ def describe_copies(volumes: Mapping[str, PlannedVolume], *, may_get_copies: boo
             )
     for database in filter(None, (each.database for each in copied.values())):
         yield f"{database} confirms each commit on a second node, so none is lost. Each waits for that node's disk."
-    if lagging := {name: each for name, each in copied.items() if not each.database}:
+    if alone := [name for name in volumes if name not in copied]:
+        advice = f" With {LEAST_NODES_TO_FENCE} nodes, installing again adds copies." if may_get_copies else ""
+        if all(volumes[name].is_pooled and volumes[name].policy.awaits_replica for name in alone):
+            advice = f" With {LEAST_NODES_TO_FENCE} nodes, replicas are added automatically if there is room."
+        yield f"This install makes no copy of {_list_volumes(alone)} on another node.{advice}"
+
+
+def describe_losses(wanted: Wanted, volumes: Mapping[str, PlannedVolume]) -> Iterator[str]:
+    """Yield what a failover can lose, and how durable responses change that."""
+    is_durable = any(app.has_durable_routes for app in wanted.apps.values())
+    lagging = {name: each for name, each in volumes.items() if each.is_copied and each.is_written and not each.database}
+    if is_durable and not any(each.is_copied for each in volumes.values()):
+        yield f"Durable responses take effect once the volumes have replicas. Then {_LATENCY}."
+    elif is_durable:
+        yield (
+            f"With durable responses, a failover loses no acknowledged HTTP write: {_LATENCY}. Writes through"
+            " WebSockets, published ports, GET requests and background jobs are not covered."
+        )
+    elif lagging:
         limit_s = max((each.policy.max_loss_s for each in lagging.values() if each.fails_over), default=0)
         limit = f", and up to {limit_s:g} s in an automatic failover" if limit_s else ""
         mismatch = " A database may then refer to files that are missing." if len(volumes) > 1 else ""
@@ -113,9 +139,8 @@ def describe_copies(volumes: Mapping[str, PlannedVolume], *, may_get_copies: boo
             f"A failover can lose the latest writes to the files in {_list_volumes(lagging)}: usually those of a few"
             f" seconds{limit}.{mismatch}"
         )
-    if alone := [name for name in volumes if name not in copied]:
-        advice = f" With {LEAST_NODES_TO_FENCE} nodes, installing again adds copies." if may_get_copies else ""
-        yield f"This install makes no copy of {_list_volumes(alone)} on another node.{advice}"
+        if any(app.routes for app in wanted.apps.values()):
+            yield f"`--durable-responses` prevents that for acknowledged HTTP writes: {_LATENCY}."
 
 
 def describe_pool(state: State, volumes: Mapping[str, PlannedVolume]) -> Iterator[str]:

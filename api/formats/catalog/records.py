@@ -51,6 +51,7 @@ class Record(Struct, frozen=True, kw_only=True):
     values: dict[str, str] = {}
     protect: bool | None = None
     pooled: bool = False
+    durable_responses: bool | None = None
     mounts: dict[str, dict[str, str]] = {}
     ports: dict[str, int] = {}
     exposed: dict[str, tuple[int, ...]] = {}

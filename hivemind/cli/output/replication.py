@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-_DEFAULTS = {"copies": 1, "pooled": False, "in_pool": False}
+_DEFAULTS = {"copies": 1, "pooled": False, "in_pool": False, "awaits_replica": False}
 _OF_COPIES = ("max_loss", "failover", "replication")
 _UNITS_S = (("d", 86400), ("h", 3600), ("m", 60))
 
@@ -53,8 +53,9 @@ def list_copy_notes(rows: Sequence[Mapping[str, Any]]) -> Iterator[str]:
 def format_volume(row: Mapping[str, Any]) -> dict[str, Any]:
     """Return the details of a volume, with its copies in place of the fields that only programs need."""
     shown = {key: value for key, value in row.items() if key not in _OF_COPIES and _DEFAULTS.get(key, ...) != value}
-    if recovery := shown.pop("recovery", None):
-        shown["recovery"] = recovery["message"]
+    for key in ("recovery", "progress"):
+        if detail := shown.pop(key, None):
+            shown[key] = detail["message"]
     replication = row.get("replication")
     if replication is None:
         return shown

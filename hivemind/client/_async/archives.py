@@ -48,6 +48,16 @@ class AsyncArchiveMethods(AsyncOperations):
         """Read a kept copy of a volume, as `backup_volume` reads the volume."""
         return self.download(f"/kept-copies/{path_part(copy_id)}/backup", compression=compression)
 
+    def fetch_kept_files(
+        self,
+        copy_id: str,
+        *,
+        under: str | None = None,
+    ) -> AbstractAsyncContextManager[AsyncIterator[bytes]]:
+        """Read the unreplicated files of a kept copy, or those `under` a path, as a gzipped tar archive."""
+        query = {} if under is None else {"under": under}
+        return self.download(f"/kept-copies/{path_part(copy_id)}/files/archive", **query)
+
     def read_stored_backup(
         self,
         schedule: str,

@@ -32,6 +32,7 @@ from hivemind.client._async.nodes import AsyncNodeMethods
 from hivemind.client._async.observability import AsyncObservabilityMethods
 from hivemind.client._async.pipelines import AsyncPipelineMethods
 from hivemind.client._async.previews import AsyncPreviewMethods
+from hivemind.client._async.restores import AsyncRestoreMethods
 from hivemind.client._async.secrets import AsyncSecretMethods
 from hivemind.client._async.security import AsyncSecurityMethods
 from hivemind.client._async.services import AsyncServiceMethods
@@ -48,6 +49,7 @@ class AsyncNounMethods(
     AsyncAppMethods,
     AsyncJobMethods,
     AsyncStackMethods,
+    AsyncRestoreMethods,
     AsyncStackDeployMethods,
     AsyncManifestMethods,
     AsyncHelmMethods,

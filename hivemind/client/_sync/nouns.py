@@ -32,6 +32,7 @@ from hivemind.client._sync.nodes import SyncNodeMethods
 from hivemind.client._sync.observability import SyncObservabilityMethods
 from hivemind.client._sync.pipelines import SyncPipelineMethods
 from hivemind.client._sync.previews import SyncPreviewMethods
+from hivemind.client._sync.restores import SyncRestoreMethods
 from hivemind.client._sync.secrets import SyncSecretMethods
 from hivemind.client._sync.security import SyncSecurityMethods
 from hivemind.client._sync.services import SyncServiceMethods
@@ -48,6 +49,7 @@ class SyncNounMethods(
     SyncAppMethods,
     SyncJobMethods,
     SyncStackMethods,
+    SyncRestoreMethods,
     SyncStackDeployMethods,
     SyncManifestMethods,
     SyncHelmMethods,

@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from hivemind.client import models
@@ -160,6 +160,15 @@ class SyncVolumeMethods(SyncOperations):
     def kept_copy(self, copy_id: str) -> models.KeptCopy:
         """Get a kept copy."""
         return typed(self.get(f"/kept-copies/{path_part(copy_id)}"), models.KeptCopy)
+
+    def kept_files(self, copy_id: str, *, under: str | None = None) -> models.KeptFileList:
+        """List the changes in a kept copy that were not replicated before the failover."""
+        return typed(self.get(f"/kept-copies/{path_part(copy_id)}/files", under=under), models.KeptFileList)
+
+    def recover_kept_files(self, copy_id: str, *, paths: Sequence[str] | None = None) -> models.RecoveredFiles:
+        """Copy the files that only a kept copy has back into its volume, which may be in use. No file is replaced."""
+        body = given({"paths": paths})
+        return typed(self.post(f"/kept-copies/{path_part(copy_id)}/recover", body), models.RecoveredFiles)
 
     def restore_kept_copy(self, copy_id: str, *, volume: str | None = None) -> models.Done:
         """Make a kept copy the data of a volume, on the copy's node. The volume's present data becomes a kept copy."""

@@ -33,6 +33,7 @@ observability  exports to other systems, and receivers of alerts
 owners         owners
 pipelines      pipelines
 previews       previews
+restores       restores
 secrets        secrets
 security       scans of images, and security policies
 stack_runs     stack runs
@@ -273,6 +274,7 @@ from hivemind.client.models.nodes import (
     RebootState,
     Recovery,
     Replication,
+    ReplicationProgress,
     Service,
     SyncReport,
     Taint,
@@ -315,6 +317,11 @@ from hivemind.client.models.pipelines import (
 )
 from hivemind.client.models.previews import (
     Preview,
+)
+from hivemind.client.models.restores import (
+    RestoreDetail,
+    RestoreStarted,
+    RestoreVolume,
 )
 from hivemind.client.models.secrets import (
     DeployKey,
@@ -361,8 +368,12 @@ from hivemind.client.models.volume_files import (
 )
 from hivemind.client.models.volumes import (
     KeptCopy,
+    KeptFile,
+    KeptFileList,
     Promotion,
+    RecoveredFiles,
     Replacement,
+    UnreplicatedCounts,
 )
 
 __all__ = [
@@ -464,6 +475,8 @@ __all__ = [
     "JobDetail",
     "JoinToken",
     "KeptCopy",
+    "KeptFile",
+    "KeptFileList",
     "LastFailover",
     "LeaderChanged",
     "Logging",
@@ -523,6 +536,7 @@ __all__ = [
     "RebootPlan",
     "RebootProgress",
     "RebootState",
+    "RecoveredFiles",
     "Recovery",
     "RecoveryCodes",
     "RecoveryPoint",
@@ -531,10 +545,14 @@ __all__ = [
     "Replacement",
     "ReplicaContainer",
     "Replication",
+    "ReplicationProgress",
     "RequestedBackups",
     "Resources",
+    "RestoreDetail",
     "RestoreRange",
     "RestoreRanges",
+    "RestoreStarted",
+    "RestoreVolume",
     "Revision",
     "Role",
     "RotatedJoinToken",
@@ -593,6 +611,7 @@ __all__ = [
     "TracingExport",
     "Trigger",
     "UnprotectedData",
+    "UnreplicatedCounts",
     "UnwantedManifests",
     "Updated",
     "Upgrade",

@@ -194,6 +194,18 @@ class Replication(Struct, frozen=True, kw_only=True):
     last_failover: LastFailover | None = None
 
 
+class ReplicationProgress(Struct, frozen=True, kw_only=True):
+    """What a volume waits for until it is protected as its settings say.
+
+    Attributes:
+        stage: `moving` into the storage pool, `syncing` a replica, `preparing` for short steps before and after these,
+            `starting` its apps, or `blocked` if waiting does not help.
+    """
+
+    stage: str
+    message: str
+
+
 class Volume(Struct, frozen=True, kw_only=True):
     """A volume.
 
@@ -210,6 +222,8 @@ class Volume(Struct, frozen=True, kw_only=True):
         in_pool: whether the data is in the storage pool of its node.
         replication: the copies as they are; null if the volume is to have none, and is not being moved.
         recovery: null if no schedule has made a backup of it.
+        awaits_replica: whether it gets a replica automatically once the cluster has three nodes and room.
+        progress: null once it has the storage pool and the replicas that its settings ask for.
     """
 
     name: str
@@ -236,6 +250,8 @@ class Volume(Struct, frozen=True, kw_only=True):
     in_pool: bool = False
     replication: Replication | None = None
     recovery: Recovery | None = None
+    awaits_replica: bool = False
+    progress: ReplicationProgress | None = None
 
 
 class VolumeUsage(Struct, frozen=True, kw_only=True):

@@ -49,6 +49,18 @@ class Replacement(Struct, frozen=True, kw_only=True):
     message: str
 
 
+class UnreplicatedCounts(Struct, frozen=True, kw_only=True):
+    """The numbers of files whose last change did not reach the replica that took over.
+
+    Attributes:
+        missing: files that only the kept copy has.
+    """
+
+    missing: int
+    modified: int
+    deleted: int
+
+
 class KeptCopy(Struct, frozen=True, kw_only=True):
     """A copy of a volume's data that is not in use, and that stays until a user restores or deletes it, or it
     expires.
@@ -59,8 +71,9 @@ class KeptCopy(Struct, frozen=True, kw_only=True):
         reason: why the copy is not in use.
         bytes: the size of its files; null until the node has measured it.
         changed_at: the time of the newest change in it.
-        expires_at: when the copy is deleted at the latest; null unless it is only kept for an undo.
+        expires_at: when the copy is deleted at the latest; null unless it is for an undo, or was fully replicated.
         is_undo: whether `POST /volumes/{volume_name}/undo` goes back to this copy.
+        unreplicated: null unless the copy is from a failover, and its node has compared it.
     """
 
     id: str
@@ -75,3 +88,33 @@ class KeptCopy(Struct, frozen=True, kw_only=True):
     kept_at: datetime
     expires_at: datetime | None = None
     is_undo: bool = False
+    unreplicated: UnreplicatedCounts | None = None
+
+
+class KeptFile(Struct, frozen=True, kw_only=True):
+    """A file, link or empty directory whose last change did not reach the replica that took over.
+
+    Attributes:
+        change: `missing` if only the kept copy has it, `modified` if the copy has another version, or `deleted`.
+        recoverable: whether it is missing, and neither a part of a database nor a lock file.
+    """
+
+    path: str
+    change: str
+    bytes: int
+    modified_at: datetime
+    recoverable: bool
+
+
+class KeptFileList(Struct, frozen=True, kw_only=True):
+    """`files` has at most 5,000 of `total`: the recoverable ones first, then by path."""
+
+    files: list[KeptFile]
+    total: int
+
+
+class RecoveredFiles(Struct, frozen=True, kw_only=True):
+    """`recovered` is the number of files that the volume has again."""
+
+    recovered: int
+    message: str

@@ -1,4 +1,4 @@
-"""The leader's decisions about volumes with copies (`consensus.model.volume_group`). All but `keeper` are pure.
+"""The leader's decisions about volumes with copies (`consensus.model.volume_group`). The first five are pure.
 
 hosts.py      which nodes may have a copy of a group, and which could run its apps
 groups.py     forms the groups, chooses their mirrors, and says whether they need a fence
@@ -7,4 +7,5 @@ leases.py     the leases that one term has granted
 failover.py   when a lost writer is replaced, and by which copy
 durable_alerts.py  the alerts about durable responses that no mirror confirms
 keeper.py     runs them while this node leads, and answers requests for leases
+growth.py     adds the first replica once the cluster is large enough
 """

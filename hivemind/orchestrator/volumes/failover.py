@@ -19,11 +19,12 @@ from runtime.volumes.mirrors.services import MirrorStatus
 
 
 class Choice(Struct, frozen=True):
-    """The copy to promote, and its rounds by volume. `promised_s`: as in `MirrorStatus`."""
+    """The copy to promote, and its rounds and snapshots by volume. `promised_s`: as in `MirrorStatus`."""
 
     promotion: Promotion
     rounds: dict[str, str]
     promised_s: float = -math.inf
+    snapshots: dict[str, str] = {}
 
 
 def select_complete(
@@ -116,7 +117,8 @@ def _make_choice(
         lag_s=round(max(0.0, alive_s - taken_s), 3),
         most_lost_s=round(max(0.0, served_s - taken_s), 3),
     )
-    return Choice(promotion, {name: status.round for name, status in found.items()}, promised_s)
+    snapshots = {name: status.snapshot for name, status in found.items() if status.snapshot}
+    return Choice(promotion, {name: status.round for name, status in found.items()}, promised_s, snapshots)
 
 
 def _explain_unsafe(group: VolumeGroup, found: Mapping[str, MirrorStatus], choice: Choice, max_loss_s: float) -> str:

@@ -179,6 +179,8 @@ class _Planner:
         obstacle = self._explain_obstacle(volumes, writer, needs_move=bool(to_adopt))
         if obstacle and (policy.copies > 1 or to_adopt):
             self._note_shortage(policy, obstacle)
+        elif policy.awaits_replica and policy.growth_problem:
+            self._note_delayed_growth(policy)
         if obstacle and not former:
             return None
         hosts = self._layout.make_hosts(volumes)
@@ -260,6 +262,14 @@ class _Planner:
         lack = f"has fewer than its {policy.copies} copies" if policy.copies > 1 else "is not in the storage pool"
         command = f"hivemind volume inspect {in_command(volume.name, volume.namespace)}"
         self.plan.shortages[volume.name] = f"volume {short(volume.name)} {lack}: {cause}; see `{command}`"
+
+    def _note_delayed_growth(self, policy: VolumePolicy) -> None:
+        volume = self._state.volumes[policy.volume]
+        update = f"hivemind volume update {in_command(volume.name, volume.namespace)} --copies"
+        self.plan.shortages[volume.name] = (
+            f"volume {short(volume.name)} did not get a replica automatically: {policy.growth_problem};"
+            f" `{update} 2` requests one anyway, and `{update} 1` keeps a single copy"
+        )
 
     # -- fences
 

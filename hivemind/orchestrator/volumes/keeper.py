@@ -17,7 +17,7 @@ from consensus.commands import (
     DelayFailover,
     FinishFailover,
 )
-from consensus.log.features import OBSERVED_DATABASES, WRITERS_STAY_UP
+from consensus.log.features import COMPARED_FAILOVERS, OBSERVED_DATABASES, WRITERS_STAY_UP
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.volume_group import Failover, VolumeGroup
 from consensus.queries.alerts import Problem, match_alerts
@@ -225,7 +225,10 @@ class VolumeKeeper:
         except VolumeError as error:
             return f"the copy on node {node_id} cannot be used ({error})"
         whole = await self._ask_lossless(state, group, choice) if failover.ordered else ()
-        finish = FinishFailover(group.id, failover.id, failover.ordered, engine_names, choice.promotion, whole)
+        snapshots = choice.snapshots if state.feature_level >= COMPARED_FAILOVERS else {}
+        finish = FinishFailover(
+            group.id, failover.id, failover.ordered, engine_names, choice.promotion, whole, snapshots
+        )
         if (await self._try(finish)).is_accepted:
             log.warning("volume_failed_over", volumes=group.volumes, node=node_id, lag_s=choice.promotion.lag_s)
         return ""

@@ -15,7 +15,7 @@ from consensus.commands import EndDumpLoad
 from consensus.model.backup import BackupSpec, Dump
 from consensus.model.copy_record import DumpLoad, LiveCopy, copy_id
 from consensus.queries.copy_records import find_live_copy
-from consensus.queries.dumps import list_replicas
+from consensus.queries.dumps import add_loader, list_replicas
 from consensus.queries.undo import can_undo, describe_keeping
 from consensus.replica.attempts import insist
 from consensus.replica.proposer import Proposer
@@ -154,6 +154,7 @@ class DumpRestores:
     async def _restore(self, request: RestoreDumpRequest) -> LoadedDump:
         schedule, name = request.schedule, request.backup
         spec, parsed, stderr = self._backups.find_spec(schedule), parse_name(name), StderrTail()
+        spec = spec if parsed is None else add_loader(self._fsm.state, spec, parsed.dump)
         if parsed is None or spec.dump is None or parsed.dump != spec.dump.kind:
             raise DumpFailed(f"the commands of schedule {schedule!r} are not those that have made {name!r}")
         progress = _Progress()

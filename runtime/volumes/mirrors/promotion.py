@@ -48,7 +48,11 @@ class Promoter:
         now, rounds = read_stamp(), {key: self._store.get_round(key) for key in keys}
         return {
             key: MirrorStatus(
-                round=held.id, epoch=held.epoch, data_at_s=held.data_at_s, age_s=measure_age(held.since, now)
+                round=held.id,
+                epoch=held.epoch,
+                data_at_s=held.data_at_s,
+                age_s=measure_age(held.since, now),
+                snapshot=held.snapshot,
             )
             for key, held in rounds.items()
             if held is not None

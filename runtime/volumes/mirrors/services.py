@@ -17,6 +17,7 @@ class MirrorStatus(Struct, frozen=True, kw_only=True):
         data_at_s: up to which time it has the writer's data, in Unix seconds by the writer's clock.
         age_s: how long ago that was, at most, by the mirror's clock.
         promised_s: for how much longer the writer may serve on this node's word; negative if that time has passed.
+        snapshot: the name of the volume's snapshot, which is the same on the writer.
     """
 
     round: str
@@ -24,6 +25,7 @@ class MirrorStatus(Struct, frozen=True, kw_only=True):
     data_at_s: float
     age_s: float
     promised_s: float | None = None
+    snapshot: str = ""
 
 
 class PrepareRequest(Struct, frozen=True, kw_only=True):

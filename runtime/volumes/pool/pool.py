@@ -135,6 +135,14 @@ class StoragePool:
         more = self._growth.find_largest(size, disks.measure(self.directory)) - size
         return Disk(inside.total + more, inside.free + more)
 
+    async def measure_room(self) -> int:
+        """Return how many more bytes fit, without creating the pool. Raises OSError and PoolUnavailable."""
+        if self.exists:
+            await self.open()
+            return self.measure().free
+        nearest = next(path for path in (self.root, *self.root.parents) if path.exists())
+        return self._growth.find_largest(0, disks.measure(nearest))
+
     async def set_limit(self, subvolume: Path, limit_bytes: int | None) -> None:
         """Limit the size of a subvolume, or with None lift its limit. Raises OSError.
 

@@ -11,19 +11,25 @@ import trio
 from click.testing import CliRunner, Result
 
 from consensus.commands import (
+    ArrangeGroups,
     BeginHandover,
     CancelHandover,
     DelayHandover,
     EndDumpLoad,
     RemoveTasks,
     RenewCopy,
+    ReportMirror,
     ReportTasks,
     StopForHandover,
 )
+from consensus.commands.volume_group import GroupPlan
+from consensus.model.alert import AlertKind, Severity
 from consensus.model.copy_record import DumpLoad
+from consensus.queries.alerts import raise_alert
 from hivemind.cli.main import cli
 from hivemind.cli.output.replication import describe_failover, list_copy_notes
 from hivemind.terminal.remarks import Exit
+from hivemind.watching import replication
 from tests.api.copied_volumes import CopyWorld
 from tests.hivemind.cli import test_namespaces
 
@@ -212,3 +218,22 @@ def test_a_lossless_failover_gives_the_lag_only_for_other_files() -> None:
         "database db lost no acknowledged commit; any other files are as of 2025-06-15T15:06:39Z (up to 11s behind)"
     )
     assert "up to 2.0s of writes were lost" in describe_failover(last)
+
+
+@pytest.mark.parametrize("succeeds", [True, False])
+async def test_an_update_waits_for_its_replica(world: Any, hivemind: Any, monkeypatch: Any, succeeds: bool) -> None:
+    await world.fill("data", pooled=True)
+
+    async def look_after_each_step(look: Any) -> None:
+        assert not await look()
+        await world.do(ArrangeGroups("node-1", {}, (GroupPlan(("data",), ("node-2",), "manual"),)))
+        assert not await look()
+        group, about = world.find_group("data"), {"resource": "volume/data", "message": "no room", "wall_s": 1.0}
+        late = raise_alert(world.fsm.state, AlertKind.COPY_LATE, "data@node-2", severity=Severity.WARNING, **about)
+        await world.do(ReportMirror(group.id, group.epoch, "node-2") if succeeds else late)
+        assert await look()
+
+    monkeypatch.setattr(replication, "look_until", look_after_each_step)
+    done = await hivemind("volume", "update", "data", "--copies", "2")
+    last = "volume data: replicated" if succeeds else "warning: volume data is not fully protected: no room"
+    assert (done.exit_code, done.stderr.splitlines()[-2:]) == (0, ["volume data: replicating to node node-2", last])

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 from consensus import commands as c
 from consensus.model.backup import BackupSpec
+from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
 from consensus.model.volume import Volume
 from consensus.store.tables import TABLES
 from hivemind.orchestrator.backups import BackupWatch, due_s
 from hivemind.orchestrator.rewinding import Rewinding
 from hivemind.orchestrator.verifications import VerificationWatch
+from tests.consensus import making
 from tests.consensus.apply.test_backup import feed_with, row, spec
 from tests.consensus.making import Feed
+from tests.hivemind.orchestrator.test_volume_groups import Cluster
 
 
 def test_missed_instants_cause_only_one_backup() -> None:
@@ -121,3 +124,16 @@ def test_a_verification_waits_for_a_backup_and_its_failure_is_an_alert() -> None
         feed.accepted(c.EndVerification("nightly", row(feed).verifying.number, error, stored="x"))
         alerts = [alert.message for alert in feed.state.alerts.values() if alert.kind == "backup-unreadable"]
         assert [error in message for message in alerts] == [True] * bool(error)
+
+
+def test_an_immediate_first_backup_waits_for_the_app_and_runs_once() -> None:
+    feed, watch = Cluster(), BackupWatch()
+    feed.create()
+    feed.settle()
+    feed.accepted(c.DeployApp(making.spec("db", volumes=[VolumeMount("data", "/data")])))
+    feed.accepted(c.CreateBackupSchedule(spec(schedule="@yearly", volume="data"), run_now=True))
+    assert watch.plan(feed.state, 5000.0) == []
+    feed.settle()
+    assert watch.plan(feed.state, 5000.0) == [c.BeginBackup("nightly", 1)]
+    feed.accepted(c.BeginBackup("nightly", 1), c.EndBackup("nightly", 1, stored="x"))
+    assert watch.plan(feed.state, 6000.0) == []

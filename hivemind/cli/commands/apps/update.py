@@ -128,8 +128,12 @@ def roll_out(session: Session, body: dict[str, Any], detach: bool, timeout_s: fl
     outcome = "being updated"
     if not detach:
         from hivemind.watching.deployment_progress import wait_for_deployment
+        from hivemind.watching.replication import wait_for_replication
 
         message = wait_for_deployment(session, answer["deployment_id"], timeout_s)
+        if body.get("database"):
+            names = [each["name"] for each in body.get("volumes", ()) if not each.get("per_replica")]
+            wait_for_replication(session, names)
         is_unchanged = _fetch_present(session, body["name"]) == before
         answer = {**answer, "message": "unchanged" if is_unchanged else message}
         outcome = "unchanged" if is_unchanged else "updated"

@@ -32,9 +32,9 @@ from hivemind.deploying.connection import fetch_all_rows
 from hivemind.deploying.sops import Keyring
 from hivemind.terminal.printing import format_yaml, show
 from hivemind.terminal.remarks import Exit
-from hivemind.watching.changes import show_changes
+from hivemind.watching.changes import show_changes, wait_for_changes
 from hivemind.watching.events import print_event
-from hivemind.watching.release_progress import follow, wait_for_apps
+from hivemind.watching.release_progress import follow
 
 if TYPE_CHECKING:
     pass
@@ -492,7 +492,7 @@ def _finish(session: Session, answer: dict[str, Any], options: dict[str, Any]) -
             if answer["status"].startswith("pending"):
                 release = follow(own, answer["name"]) or {}
                 answer = {**answer, "objects": release["apps"], "status": release["status"]}
-            wait_for_apps(own, answer["objects"], options["timeout"])
+            wait_for_changes(own, answer["objects"], options["timeout"])
         except SystemExit:
             if options.get("atomic"):
                 _undo(own, answer)

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.seconds import Seconds
 from hivemind.deploying.manifests import limit_files, read_documents
-from hivemind.watching.changes import show_changes, wait_for
+from hivemind.watching.changes import show_changes, wait_for_changes
 
 _FILES = click.option(
     "--file",
@@ -49,9 +49,7 @@ def apply(session: Session, files: Sequence[str], dry_run: bool, detach: bool, t
     for warning in answer["warnings"]:
         click.echo(f"warning: {warning}", err=True)
     if not (detach or dry_run):
-        own = replace(session, namespace=answer["namespace"])
-        for change in answer["objects"]:
-            wait_for(own, change, timeout)
+        wait_for_changes(replace(session, namespace=answer["namespace"]), answer["objects"], timeout)
     show_changes(session, answer)
 
 

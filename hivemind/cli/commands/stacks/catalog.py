@@ -210,12 +210,15 @@ def _read_backups(place: str | None, options: dict[str, Any]) -> Row | None:
 @click.option(
     "--protect/--no-protect",
     default=None,
-    help="Copy the volumes and PostgreSQL's commits to a second node (default: with three nodes).",
+    help="Copy the volumes and PostgreSQL's commits to a second node (default: once there are three nodes).",
+)
+@click.option(
+    "--durable-responses/--no-durable-responses",
+    default=None,
+    help="Lose no acknowledged HTTP write in a failover. Each write waits for replication, typically 0.1 to 0.5 s.",
 )
 @click.option("--backup-to", metavar="PLACE", help="Back up each volume daily to s3://BUCKET/PREFIX or a directory.")
-@click.option(
-    "--keep-count", type=click.IntRange(min=1), help="Number of backups to keep (default for a new stack: 7)."
-)
+@click.option("--keep-count", type=click.IntRange(min=1), help="Number of backups to keep (default: 7).")
 @click.option("--keep-age", help="Delete backups older than this, such as 30d; the newest three are kept.")
 @click.option("--keep-all", is_flag=True, default=None, help="Never delete backups.")
 @add_target_options
@@ -233,6 +236,7 @@ def install(
     values: dict[str, str],
     ports: dict[str, int],
     protect: bool | None,
+    durable_responses: bool | None,
     backup_to: str | None,
     dry_run: bool,
     detach: bool,
@@ -251,7 +255,8 @@ def install(
     is_local = is_local or Path(template, "template.toml").is_file()
     body: Row = {"template_files": _read_folder(Path(template))} if is_local else {"template": template}
     body |= {"name": name, "domain": domain, "values": values, "protect": protect}
-    # Nodes of earlier versions refuse the field.
+    # Nodes of earlier versions refuse these fields.
+    body |= {} if durable_responses is None else {"durable_responses": durable_responses}
     body |= {"ports": ports} if ports else {}
     body["backups"] = _read_backups(backup_to, target_options)
     send = partial(_send, session, "POST", "/catalog/install")

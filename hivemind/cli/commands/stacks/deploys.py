@@ -94,13 +94,18 @@ def conclude(session: Session, submission: Submission, mode: DeployMode) -> Resp
             print_remark(f"Submitted deploy {submission.number}. `{command}` waits for its result.")
         return submission.merge_deferred() if session.output == "table" else submission.response
     # Slow to import, and most commands for stacks do not wait.
+    from hivemind.watching.replication import list_changed_volumes, wait_for_replication
     from hivemind.watching.stack_progress import exit_on_failure, wait_for_submission
 
     with exit_on_failure():
-        wait_for_submission(session, submission, math.inf if mode.timeout_s is None else mode.timeout_s)
+        deploy = wait_for_submission(session, submission, math.inf if mode.timeout_s is None else mode.timeout_s)
+    response = submission.merge_deferred()
+    adds_database = deploy is not None and any("database" in each.fields for each in deploy.changes)
+    volumes = list_changed_volumes(response["objects"], adds_database=adds_database)
+    wait_for_replication(session.in_namespace(submission.stack), volumes)
     if submission.number is not None and session.output == "table":
         warn_of_unprotected_data(session, submission.stack)
-    return submission.merge_deferred()
+    return response
 
 
 def describe_deploy(stack: Mapping[str, Any]) -> str | None:

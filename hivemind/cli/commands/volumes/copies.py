@@ -41,8 +41,9 @@ add_policy_options = combine_options(
 @click.argument("name")
 @add_policy_options
 @click.option("--size", help="New limit of a volume in the storage pool, such as 20G; 0 for none.")
+@click.option("--detach", "-d", is_flag=True, help="Do not wait until the data is in the pool and replicated.")
 @pass_session
-def update(session: Session, name: str, **options: Any) -> None:
+def update(session: Session, name: str, detach: bool, **options: Any) -> None:
     """Change the copies, the failover or the size of a local volume.
 
     Data that is not in the storage pool yet moves there, which restarts its apps once. Volumes that are mounted
@@ -51,8 +52,17 @@ def update(session: Session, name: str, **options: Any) -> None:
     path, body = f"/volumes/{path_part(name)}", {key: value for key, value in options.items() if value is not None}
     if not body:
         raise click.UsageError("expected --copies, --pooled, --max-loss, --failover or --size")
-    answer = session.ask(lambda client: change_own(client, path, lambda: client.patch(path, body)))
-    show(session.output, print_warnings(session.output, answer))
+
+    async def change(client: AsyncRequests) -> tuple[Any, str | None]:
+        return await client.patch(path, body), client.namespace
+
+    answer, namespace = session.ask(lambda client: change_own(client, path, lambda: change(client)))
+    answer = print_warnings(session.output, answer)
+    if not detach and (body.get("pooled") or body.get("copies", 1) > 1):
+        from hivemind.watching.replication import wait_for_replication
+
+        wait_for_replication(session if namespace is None else session.in_namespace(namespace), [name])
+    show(session.output, answer)
 
 
 @click.command()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -9,9 +10,11 @@ import click
 
 from hivemind.cli.commands.volumes.requests import add_backup_options
 from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.templates.rows import Row, list_options
 from hivemind.cli.templates.verbs import add_list, add_request
 from hivemind.client.address import path_part
 from hivemind.terminal.printing import show
+from hivemind.terminal.remarks import warn
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
@@ -27,6 +30,14 @@ _COLUMNS = {
     "REASON": "reason",
     "EXPIRES": "expires_at",
 }
+_FILE_COLUMNS = {
+    "PATH": "path",
+    "CHANGE": "change",
+    "SIZE": "bytes",
+    "MODIFIED": "modified_at",
+    "RECOVERABLE": "recoverable",
+}
+_RECOVER_S = 86400.0
 
 
 @click.group()
@@ -68,3 +79,45 @@ def restore(session: Session, id: str, volume: str | None) -> None:
         return await client.post(f"/kept-copies/{path_part(id)}/restore", {"volume": volume})
 
     show(session.output, session.ask(work))
+
+
+@kept.command()
+@click.argument("id")
+@click.argument("directory", required=False)
+@list_options(_FILE_COLUMNS)
+def files(session: Session, id: str, directory: str | None) -> list[Row]:
+    """List the changes that were not replicated before a failover.
+
+    A file is `missing` if only the kept copy has it.
+    """
+    path, query = f"/kept-copies/{path_part(id)}/files", {"under": directory}
+    found = session.ask(lambda client: client.request("GET", path, params=query)).data
+    if found["total"] > len(found["files"]):
+        warn(f"showing {len(found['files'])} of {found['total']} changes: name a DIRECTORY to see others")
+    return list(found["files"])
+
+
+@kept.command()
+@click.argument("id")
+@click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
+@click.option("--path", help="Only this file or directory of the volume.")
+@pass_session
+def fetch(session: Session, id: str, file: Path, path: str | None) -> None:
+    """Download the missing and modified files to FILE, a .tar.gz archive."""
+    from hivemind.cli.commands.volumes.files import write_backup
+
+    size = session.run(lambda client: write_backup(client.fetch_kept_files(id, under=path), file, None))
+    click.echo(f"{file}: {size} bytes")
+
+
+@kept.command()
+@click.argument("id")
+@click.argument("paths", nargs=-1, metavar="[PATH]...")
+@pass_session
+def recover(session: Session, id: str, paths: Sequence[str]) -> None:
+    """Copy the files that only a kept copy has back into its volume.
+
+    The apps keep running. No file is replaced, and database files and lock files are skipped.
+    """
+    path, body = f"/kept-copies/{path_part(id)}/recover", {"paths": list(paths)}
+    show(session.output, session.ask(lambda client: client.request("POST", path, body=body, timeout_s=_RECOVER_S)).data)

@@ -44,7 +44,7 @@ export const REMEDIES = {
   "owner-lost": ["Check the object's settings, and adopt it.", "owners"],
   "pool-failed": ["Repair or replace the disk with the node's storage pool. Volumes with copies go on at other nodes.", "volumes"],
   "failover-waits": ["Start the lost machine, or promote a copy on the volume's page, which shows what would be lost.", "volumes"],
-  "copy-kept": ["Download the copy to see what it holds. Then restore it, or delete it.", "kept-copies"],
+  "copy-kept": ["Check what the copy holds, and recover the files that you need. Then delete it.", "kept-copies"],
   "node-lost": ["Check the machine and its network. Its replicas start elsewhere; remove the node if it does not come back.", "nodes"],
   "reboot-failed": ["Check the machine, and activate its node if it is still drained. hivemind node reboot --cancel resolves the alert.", "nodes"],
   "mass-node-loss": ["The network between the machines is the likely cause. Nothing is moved until a majority is back.", ""],

@@ -21,6 +21,16 @@ func (c *Client) BackupVolume(ctx context.Context, name, compression string) (io
 	return body, err
 }
 
+// FetchKeptFiles reads the unreplicated files of a kept copy as a gzipped tar archive. An empty path selects all.
+func (c *Client) FetchKeptFiles(ctx context.Context, copyID, path string) (io.ReadCloser, error) {
+	query := url.Values{}
+	if path != "" {
+		query.Set("under", path)
+	}
+	_, body, err := c.open(ctx, c.server(), "/kept-copies/"+part(copyID)+"/files/archive", query)
+	return body, err
+}
+
 // BackupKeptCopy reads a kept copy of a volume, as BackupVolume reads the volume.
 func (c *Client) BackupKeptCopy(ctx context.Context, copyID, compression string) (io.ReadCloser, error) {
 	query := url.Values{}

@@ -131,6 +131,20 @@ func (c *Client) KeptCopy(ctx context.Context, copyID string) (*types.KeptCopy, 
 	return one[types.KeptCopy](ctx, c, get, "/kept-copies/"+part(copyID), nil)
 }
 
+// KeptFiles lists the changes in a kept copy that were not replicated before the failover.
+func (c *Client) KeptFiles(ctx context.Context, copyID string) (*types.KeptFileList, error) {
+	return one[types.KeptFileList](ctx, c, get, "/kept-copies/"+part(copyID)+"/files", nil)
+}
+
+// RecoverKeptFiles copies the files that only a kept copy has back into its volume, which may be in use. No file is
+// replaced.
+func (c *Client) RecoverKeptFiles(ctx context.Context, copyID string, paths []string) (*types.RecoveredFiles, error) {
+	body := struct {
+		Paths []string `json:"paths,omitempty"`
+	}{paths}
+	return one[types.RecoveredFiles](ctx, c, post, "/kept-copies/"+part(copyID)+"/recover", body)
+}
+
 // RestoreKeptCopy makes a kept copy the data of a volume, on the copy's node. The volume's present data becomes a kept
 // copy.
 func (c *Client) RestoreKeptCopy(ctx context.Context, copyID, volume string) (*types.Done, error) {

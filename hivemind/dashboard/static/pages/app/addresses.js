@@ -8,6 +8,7 @@ import { portRanges, rangeText } from "../../core/ranges.js";
 import { may } from "../../core/session.js";
 import { Panel } from "../../parts/page.js";
 import { DomainState, Outside } from "../domains.js";
+import { Durability } from "../stacks/durability.js";
 
 /** @param {{app: any}} props */
 export function Addresses({ app }) {
@@ -33,5 +34,6 @@ export function Addresses({ app }) {
       })}
       ${service && html`<li><code>${namespace === "default" ? service : `${service}.${namespace}`}</code><span>${outside ? "inside the cluster" : "inside the cluster only"}</span></li>`}
     </ul>
-  <//>`;
+  <//>
+  ${app.durable_responses && html`<${Durability} of=${app.durable_responses} />`}`;
 }

@@ -12,12 +12,12 @@ import { Problem } from "../../parts/state.js";
 import { Plan } from "../deploy/compose-form.js";
 import { planAtomically } from "../stacks/atomic.js";
 import { CancelDeploy, DeployResult, useDeploy } from "../stacks/deploy-result.js";
+import { LATENCY } from "../stacks/durability.js";
 import { StackStatus } from "../stacks/sites.js";
 import { Logo } from "./logo.js";
 
 const UP = /** @type {[string, string][]} */ ([["Catalogue", "catalog"]]);
-const PROTECTION = [
-  ["", "With three nodes, or as before"],
+const YES_OR_NO = [
   ["true", "Yes"],
   ["false", "No"],
 ];
@@ -57,7 +57,7 @@ function readBackups({ place: text, endpoint, keyId, key, passphrase, keep, keep
 
 /** @param {{template: any, stack: string, done: (answer: any) => void}} props `stack`: the one to update; "": a new one */
 function InstallForm({ template, stack, done }) {
-  const { values: fields, field } = useFields({ name: stack, domain: "", protect: "", place: "", endpoint: "", keyId: "", key: "", passphrase: "", keep: "", keepAll: false });
+  const { values: fields, field } = useFields({ name: stack, domain: "", protect: "", durable: "", place: "", endpoint: "", keyId: "", key: "", passphrase: "", keep: "", keepAll: false });
   const [ports, setPorts] = useState(/** @type {Record<string, string>} */ ({}));
   const [given, setGiven] = useState(/** @type {Record<string, string>} */ ({}));
   const { plan, make } = usePlan([fields, ports, given]);
@@ -69,6 +69,7 @@ function InstallForm({ template, stack, done }) {
     values: Object.fromEntries(Object.entries(given).filter(([, value]) => value)),
     ports: Object.fromEntries(Object.entries(ports).filter(([, port]) => port).map(([old, port]) => [old, Number(port)])),
     protect: fields.protect ? fields.protect === "true" : null,
+    durable_responses: fields.durable ? fields.durable === "true" : undefined,
     backups: readBackups(fields),
   };
   const review = (/** @type {Event} */ event) => {
@@ -89,20 +90,22 @@ function InstallForm({ template, stack, done }) {
     html`<${Field} key=${old} label=${`Publish port ${old} on`} type="number" value=${ports[old] ?? ""} set=${(/** @type {string} */ port) => setPorts({ ...ports, [old]: port })}
       more=${{ min: 1, max: 65535, placeholder: stack ? "as before" : String(old) }} />`;
   const portFlags = Object.entries(body.ports).flatMap(([old, port]) => ["--port", `${old}=${port}`]);
+  const durableFlags = fields.durable ? [body.durable_responses ? "--durable-responses" : "--no-durable-responses"] : [];
   const isS3 = fields.place.startsWith("s3:");
   return html`<form onSubmit=${review}>
     <${Panel} title=${stack ? `Update ${stack}` : "Install"}>
       ${template.needs_domain && field("domain", "Domain", { required: !stack, hint: "Point its DNS records at your nodes. The certificate is ordered automatically.", more: { placeholder: stack ? "as before" : "app.example.com" } })}
       ${template.variables.filter((/** @type {any} */ one) => one.is_required).map(ask)}
-      ${field("place", "Backups", { hint: "Where each volume is backed up daily: s3://BUCKET/PREFIX, or a directory of the nodes. Leave it empty for no backups." })}
+      ${field("place", "Backups", { hint: "Where each volume is backed up daily: s3://BUCKET/PREFIX, or a directory of the nodes. Leave it empty if the cluster's backup policy is enough." })}
       ${isS3 && html`<div class="pair">${field("endpoint", "S3 endpoint", { hint: "By default AWS." })}${field("keyId", "Access key ID")}${field("key", "Secret access key", { type: "password" })}</div>`}
       ${fields.place && field("passphrase", "Passphrase", { type: "password", hint: "Encrypts the backups. Keep it outside the cluster." })}
-      ${fields.place && !fields.keepAll && field("keep", "Backups to keep", { type: "number", hint: "Older ones are deleted. Existing schedules are not changed.", more: { min: 1, placeholder: stack ? "all" : "7" } })}
+      ${fields.place && !fields.keepAll && field("keep", "Backups to keep", { type: "number", hint: "Older ones are deleted. Existing schedules are not changed.", more: { min: 1, placeholder: "7" } })}
       ${fields.place && field("keepAll", "Never delete backups")}
+      ${template.needs_domain && field("durable", "Durable responses", { type: "choice", options: [["", stack ? "As before" : "Default (no)"], ...YES_OR_NO], hint: `A failover loses no acknowledged HTTP write. ${LATENCY}` })}
       <${MoreFields}>
         ${!stack && field("name", "Stack", { more: { placeholder: template.name } })}
         ${template.ports.map(askPort)}
-        ${field("protect", "Copies on a second node", { type: "choice", options: PROTECTION })}
+        ${field("protect", "Copies on a second node", { type: "choice", options: [["", "With three nodes, or as before"], ...YES_OR_NO] })}
         ${template.variables.filter((/** @type {any} */ one) => !one.is_required).map(ask)}
       <//>
     <//>
@@ -115,7 +118,7 @@ function InstallForm({ template, stack, done }) {
       ${plan.diff && html`<pre tabindex="0" aria-label="Changes of the files">${plan.diff}</pre>`}
     <//>`}
     <${PlannedAction} planned=${Boolean(plan)} busy=${busy} label=${stack || plan?.diff ? "Update" : "Install"} run=${install} />
-    <${Command} words=${["catalog", "install", template.id, ...(body.name ? ["--name", body.name] : []), ...(body.domain ? ["--domain", body.domain] : []), ...portFlags]} />
+    <${Command} words=${["catalog", "install", template.id, ...(body.name ? ["--name", body.name] : []), ...(body.domain ? ["--domain", body.domain] : []), ...portFlags, ...durableFlags]} />
   </form>`;
 }
 

@@ -3,10 +3,11 @@
 import { download, part, post } from "../../core/api.js";
 import { bytes } from "../../core/format.js";
 import { html, useState } from "../../core/html.js";
-import { useRows } from "../../core/live.js";
+import { useLive, useRows } from "../../core/live.js";
+import { may } from "../../core/session.js";
 import { NAMESPACE, NODE, actions, code, since } from "../../parts/columns.js";
 import { inNamespace } from "../../parts/command.js";
-import { Action, Delete } from "../../parts/dialog.js";
+import { Action, Delete, Dialog } from "../../parts/dialog.js";
 import { Field } from "../../parts/form.js";
 import { Panel } from "../../parts/page.js";
 import { Empty, Status } from "../../parts/state.js";
@@ -22,6 +23,13 @@ const COLUMNS = [
   since("Modified", "changed_at"),
   since("Kept", "kept_at"),
   since("Expires", "expires_at"),
+];
+/** @type {import("../../parts/table.js").Column[]} */
+const FILE_COLUMNS = [
+  code("Path", "path"),
+  { title: "Change", value: (file) => (file.change !== "missing" ? file.change : file.recoverable ? "only in this copy" : "only in this copy (database or lock file)") },
+  { title: "Size", value: (file) => file.bytes, show: (file) => bytes(file.bytes), number: true },
+  since("Modified", "modified_at"),
 ];
 const ACTIONS = actions((copy) => html`<${RowActions} copy=${copy} />`);
 const idOf = (/** @type {any} */ copy) => copy.id;
@@ -48,7 +56,11 @@ function RowActions({ copy }) {
   const away = copy.status !== "present";
   const [volume, setVolume] = useState("");
   const name = volume.trim();
+  const [showsFiles, setShowsFiles] = useState(false);
+  const hasChanges = Object.values(copy.unreplicated ?? {}).some(Boolean);
   return html`
+    ${hasChanges && may("GET /kept-copies/{copy_id}/files", namespace) && html`<button type="button" disabled=${away} onClick=${() => setShowsFiles(true)}>Files</button>`}
+    ${showsFiles && html`<${Dialog} wide title=${`Unreplicated changes of ${copy.volume}`} close=${() => setShowsFiles(false)}><${Files} copy=${copy} /><//>`}
     <${Action} needs="GET /kept-copies/{copy_id}/backup" namespace=${namespace} label="Download" title=${`Download copy ${id}`} disabled=${away} command=${["volume", "kept", "backup", id, file, ...where]}
       about="A compressed tar archive of its files." run=${() => download(`${path}/backup`, file)} done="Copy downloaded" />
     <${Action} needs="POST /kept-copies/{copy_id}/restore" namespace=${namespace} label="Restore" title=${`Restore copy ${id}?`} disabled=${away}
@@ -59,5 +71,20 @@ function RowActions({ copy }) {
     <//>
     <${Delete} needs="DELETE /kept-copies/{copy_id}" namespace=${namespace} what="copy" name=${id} command=${["volume", "kept", "delete", id, ...where]}
       about=${`Its data on node ${copy.node_id} is lost. It may be the only copy of some changes to ${copy.volume}.`} path=${path} />
+  `;
+}
+
+/** @param {{copy: any}} props */
+function Files({ copy: { id, namespace, volume } }) {
+  const path = `/kept-copies/${part(id)}`;
+  const { data, error } = useLive(`${path}/files`, { every: 5 });
+  return html`
+    <p>These changes had not reached the replica at the failover. Copying back adds only missing files, and skips database and lock files. The apps keep running.</p>
+    <${Table} plain label="unreplicated files" rows=${data?.files} error=${error} columns=${FILE_COLUMNS} id=${(/** @type {any} */ file) => file.path} empty=${html`<p class="nothing">The volume has all files again.</p>`} />
+    ${data?.total > data?.files.length && html`<p class="faint">The first ${data.files.length.toLocaleString()} of ${data.total.toLocaleString()} changes.</p>`}
+    <footer>
+      <${Action} needs="GET /kept-copies/{copy_id}/files/archive" namespace=${namespace} label="Download these files" disabled=${!data?.total} run=${() => download(`${path}/files/archive`, `${volume}-${id}.tar.gz`)} done="Files downloaded" />
+      <${Action} needs="POST /kept-copies/{copy_id}/recover" namespace=${namespace} label="Copy missing files back" kind="primary" disabled=${!data?.files[0]?.recoverable} run=${() => post(`${path}/recover`, {})} done=${`Missing files copied back into ${volume}`} />
+    </footer>
   `;
 }

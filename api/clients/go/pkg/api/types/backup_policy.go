@@ -21,24 +21,6 @@ type BackupPolicyDetail struct {
 	Warnings   []string `json:"warnings"`
 }
 
-// BackupTarget is part of what GET /backups/policy answers.
-//   - directory: An existing directory on the volume's node, such as a mounted disk.
-//   - s3: An S3 target.
-type BackupTarget struct {
-	Type            string `json:"type"`
-	Path            string `json:"path,omitempty"`
-	Bucket          string `json:"bucket,omitempty"`
-	Prefix          string `json:"prefix,omitempty"`
-	Endpoint        string `json:"endpoint,omitempty"`
-	Region          string `json:"region,omitempty"`
-	AccessKeyID     string `json:"access_key_id,omitempty"`
-	AddressingStyle string `json:"addressing_style,omitempty"`
-	// SecretAccessKey: never returned. A change without it keeps the stored key if the access key id is the same.
-	SecretAccessKey string `json:"secret_access_key,omitempty"`
-
-	rest string // of a newer server
-}
-
 // PointRetention is part of what GET /backups/policy answers. Which recovery points of a stack are kept. Periods are in
 // UTC, and those without a point do not count.
 type PointRetention struct {

@@ -64,6 +64,8 @@ type BackupSpec struct {
 	// Approve: whether the dump's commands may have the access to its node that the app has now, also if they do not
 	// change. New commands always get it. The user must have that access.
 	Approve bool `json:"approve,omitempty"`
+	// RunNow: for a new schedule, whether to make the first backup as soon as the volume's apps serve.
+	RunNow bool `json:"run_now,omitempty"`
 
 	rest string // of a newer server
 }

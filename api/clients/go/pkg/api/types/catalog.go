@@ -85,8 +85,11 @@ type TemplateInstall struct {
 	Values map[string]string `json:"values,omitempty"`
 	// Ports: for a port that the template publishes on the nodes, the one to use instead.
 	Ports map[string]int `json:"ports,omitempty"`
-	// Protect: whether volumes get copies, and PostgreSQL is managed; by default if three nodes can have copies.
+	// Protect: whether volumes get copies, and PostgreSQL is managed. By default, the copies follow once three nodes
+	// can have them.
 	Protect *bool `json:"protect,omitempty"`
+	// DurableResponses: whether responses to writes wait for replication, so that a failover loses none of them.
+	DurableResponses *bool `json:"durable_responses,omitempty"`
 	// Backups: adds a backup schedule to each volume that has none.
 	Backups *TemplateBackups `json:"backups,omitempty"`
 	// Revision: from the answer of a dry run. The request is refused if the template has changed since.
@@ -107,7 +110,7 @@ type TemplateBackups struct {
 	Target     BackupTarget `json:"target"`
 	Schedule   string       `json:"schedule,omitempty"`
 	Passphrase string       `json:"passphrase,omitempty"`
-	// Keep: by default the newest 7 backups for a new stack, and all for an existing one. {} keeps all.
+	// Keep: by default the newest 7 backups. {} keeps all.
 	Keep *BackupRetention `json:"keep,omitempty"`
 }
 

@@ -470,6 +470,18 @@ func (f FileAccess) MarshalJSON() ([]byte, error) {
 	return marshal(plain(f), f.rest)
 }
 
+// UnmarshalJSON keeps the fields that BackupTarget lacks.
+func (b *BackupTarget) UnmarshalJSON(data []byte) error {
+	type plain BackupTarget
+	return unmarshal(data, (*plain)(b), &b.rest)
+}
+
+// MarshalJSON adds the fields that BackupTarget lacks.
+func (b BackupTarget) MarshalJSON() ([]byte, error) {
+	type plain BackupTarget
+	return marshal(plain(b), b.rest)
+}
+
 // UnmarshalJSON keeps the fields that Manifests lacks.
 func (m *Manifests) UnmarshalJSON(data []byte) error {
 	type plain Manifests
@@ -972,18 +984,6 @@ func (v *VulnerabilityException) UnmarshalJSON(data []byte) error {
 func (v VulnerabilityException) MarshalJSON() ([]byte, error) {
 	type plain VulnerabilityException
 	return marshal(plain(v), v.rest)
-}
-
-// UnmarshalJSON keeps the fields that BackupTarget lacks.
-func (b *BackupTarget) UnmarshalJSON(data []byte) error {
-	type plain BackupTarget
-	return unmarshal(data, (*plain)(b), &b.rest)
-}
-
-// MarshalJSON adds the fields that BackupTarget lacks.
-func (b BackupTarget) MarshalJSON() ([]byte, error) {
-	type plain BackupTarget
-	return marshal(plain(b), b.rest)
 }
 
 // UnmarshalJSON keeps the fields that PointRetention lacks.

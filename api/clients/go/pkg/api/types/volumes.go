@@ -42,6 +42,10 @@ type StoredVolume struct {
 	Replication *Replication `json:"replication"`
 	// Recovery: null if no schedule has made a backup of it.
 	Recovery *Recovery `json:"recovery"`
+	// AwaitsReplica: whether it gets a replica automatically once the cluster has three nodes and room.
+	AwaitsReplica bool `json:"awaits_replica"`
+	// Progress: null once it has the storage pool and the replicas that its settings ask for.
+	Progress *ReplicationProgress `json:"progress"`
 }
 
 // Replication is the copies of a volume. Volumes that are mounted together have the same.
@@ -140,6 +144,15 @@ type Recovery struct {
 	// DataAt: the time of its data; null for an archive that keeps up with the commits.
 	DataAt *time.Time `json:"data_at"`
 	// Message: all of this in words, with what would be lost.
+	Message string `json:"message"`
+}
+
+// ReplicationProgress is part of what GET /volumes answers. What a volume waits for until it is protected as its
+// settings say.
+type ReplicationProgress struct {
+	// Stage: moving into the storage pool, syncing a replica, preparing for short steps before and after these,
+	// starting its apps, or blocked if waiting does not help.
+	Stage   string `json:"stage"`
 	Message string `json:"message"`
 }
 
@@ -278,8 +291,43 @@ type KeptCopy struct {
 	// ChangedAt: the time of the newest change in it.
 	ChangedAt *time.Time `json:"changed_at"`
 	KeptAt    time.Time  `json:"kept_at"`
-	// ExpiresAt: when the copy is deleted at the latest; null unless it is only kept for an undo.
+	// ExpiresAt: when the copy is deleted at the latest; null unless it is for an undo, or was fully replicated.
 	ExpiresAt *time.Time `json:"expires_at"`
 	// IsUndo: whether POST /volumes/{volume_name}/undo goes back to this copy.
 	IsUndo bool `json:"is_undo"`
+	// Unreplicated: null unless the copy is from a failover, and its node has compared it.
+	Unreplicated *UnreplicatedCounts `json:"unreplicated"`
+}
+
+// UnreplicatedCounts is the numbers of files whose last change did not reach the replica that took over.
+type UnreplicatedCounts struct {
+	// Missing: files that only the kept copy has.
+	Missing  int `json:"missing"`
+	Modified int `json:"modified"`
+	Deleted  int `json:"deleted"`
+}
+
+// KeptFileList is answered by GET /kept-copies/{copy_id}/files. Files has at most 5,000 of Total: the recoverable ones
+// first, then by path.
+type KeptFileList struct {
+	Files []KeptFile `json:"files"`
+	Total int        `json:"total"`
+}
+
+// KeptFile is a file, link or empty directory whose last change did not reach the replica that took over.
+type KeptFile struct {
+	Path string `json:"path"`
+	// Change: missing if only the kept copy has it, modified if the copy has another version, or deleted.
+	Change     string    `json:"change"`
+	Bytes      int       `json:"bytes"`
+	ModifiedAt time.Time `json:"modified_at"`
+	// Recoverable: whether it is missing, and neither a part of a database nor a lock file.
+	Recoverable bool `json:"recoverable"`
+}
+
+// RecoveredFiles is answered by POST /kept-copies/{copy_id}/recover. Recovered is the number of files that the volume
+// has again.
+type RecoveredFiles struct {
+	Recovered int    `json:"recovered"`
+	Message   string `json:"message"`
 }

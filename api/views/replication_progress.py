@@ -1,0 +1,75 @@
+"""What a volume still waits for until it has the storage pool and the replicas of its policy."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Literal
+
+from msgspec import Struct
+
+from consensus.model.alert import AlertKind
+from consensus.model.copy_record import is_pooled, live_id
+from consensus.model.namespace import short
+from consensus.model.task import Task
+from consensus.model.volume import Volume
+from consensus.model.volume_group import VolumeGroup
+from consensus.queries.copy_records import find_live_copy, is_away
+from consensus.queries.databases import map_confirmers
+from consensus.queries.volume_groups import awaits_pool_move, find_group, merge_policies
+from consensus.store.state import State
+
+
+class ReplicationProgress(Struct, frozen=True):
+    """What a volume waits for until it is protected as its settings say.
+
+    Attributes:
+        stage: `moving` into the storage pool, `syncing` a replica, `preparing` for short steps before and after these,
+            `starting` its apps, or `blocked` if waiting does not help.
+    """
+
+    stage: Literal["preparing", "moving", "syncing", "starting", "blocked"]
+    message: str
+
+
+def make_progress(state: State, volume: Volume, users: Iterable[Task]) -> ReplicationProgress | None:
+    """Return None if nothing is left to do, or the volume has no data."""
+    group, copy = find_group(state, volume.name), find_live_copy(state, volume.name, volume.node_id)
+    policy = merge_policies(state, [volume.name] if group is None else group.volumes)
+    if copy is None or copy.status == "new" or not policy.needs_pool:
+        return None
+    if copy.status == "missing" or is_away(state, copy.node_id):
+        return ReplicationProgress("blocked", f"its data on node {copy.node_id} is not available")
+    if awaits_pool_move(state, volume.name):
+        has_begun = group is not None and group.handover is not None
+        return ReplicationProgress("moving" if has_begun else "preparing", "moving into the storage pool")
+    if blocked := _find_alert(state, AlertKind.COPY_MISSING, policy.volume):
+        return blocked
+    if not is_pooled(copy.engine_name):
+        return ReplicationProgress("blocked", f"node {copy.node_id} cannot move it into the storage pool now")
+    if policy.copies > 1:
+        if group is None or len(group.mirrors) < policy.copies - 1:
+            return ReplicationProgress("preparing", "choosing a node for its replica")
+        if progress := _observe_replicas(state, group):
+            return progress
+    new = (task for task in users if task.wanted and not (task.run or task.first_served_at_s or task.serving))
+    starting = [short(task.app) for task in new if not (task.has_completed or task.failing or task.lacks_place)]
+    return ReplicationProgress("starting", f"starting {min(starting)}") if starting else None
+
+
+def _observe_replicas(state: State, group: VolumeGroup) -> ReplicationProgress | None:
+    for mirror in group.mirrors:
+        if not mirror.current and not is_away(state, mirror.node_id):
+            late = _find_alert(state, AlertKind.COPY_LATE, live_id(group.volumes[0], mirror.node_id))
+            return late or ReplicationProgress("syncing", f"replicating to node {mirror.node_id}")
+    if group.fence == "wanted" and not group.unfenced:
+        return ReplicationProgress("preparing", "enabling automatic failover")
+    for name, confirmer in map_confirmers(state, group).items():
+        if not confirmer and state.apps[name].spec.replicas:
+            waiting = ReplicationProgress("preparing", f"starting synchronous replication of {short(name)}")
+            return _find_alert(state, AlertKind.COMMITS_UNCONFIRMED, name) or waiting
+    return None
+
+
+def _find_alert(state: State, kind: AlertKind, subject: str) -> ReplicationProgress | None:
+    alert = state.alerts.get(kind.id_of(subject))
+    return None if alert is None else ReplicationProgress("blocked", alert.message)

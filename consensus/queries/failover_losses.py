@@ -1,0 +1,60 @@
+"""What former writers have that their replicas did not get, and the one alert per stack about it. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from consensus.model.copy_record import KeptCopy
+from consensus.model.namespace import qualified, short
+from consensus.store.state import State
+from consensus.store.tables import list_keys
+
+_MOST_NAMED = 5
+
+
+def name_alert_subject(namespace: str) -> str:
+    return qualified(namespace, "failover")
+
+
+def list_newer_copies(state: State, namespace: str) -> list[KeptCopy]:
+    """Return the kept copies with unreplicated changes, the most recent first."""
+    copies = (state.kept_copies[key] for key in list_keys(state, "kept_copies", namespace))
+    newer = (copy for copy in copies if copy.comparison is not None and copy.comparison.may_be_newer)
+    return sorted(newer, key=lambda copy: (-copy.kept_at_s, copy.volume))
+
+
+def describe_comparison(copy: KeptCopy) -> str:
+    """Say what a copy that was kept in a failover has beyond its volume."""
+    found = copy.comparison
+    if found is None:
+        return "not compared yet, so it may have newer data"
+    if found.problem:
+        return f"it may have newer data, and could not be compared: {found.problem}"
+    counts = {"only in this copy": found.missing, "modified": found.modified, "deleted": found.deleted}
+    if parts := [f"{count} file{'s' * (count > 1)} {what}" for what, count in counts.items() if count]:
+        return ", ".join(parts)
+    has_database = copy.base is not None and bool(copy.base.databases)
+    return "the database lost no acknowledged commit" if has_database else "nothing newer than the volume"
+
+
+def describe_losses(copies: Sequence[KeptCopy]) -> str:
+    """Return the message of the alert about `list_newer_copies`."""
+    namespace = copies[0].namespace
+    named = [
+        f"copy {copy.id} of volume {short(copy.volume)} on node {copy.node_id} ({describe_comparison(copy)})"
+        for copy in copies[:_MOST_NAMED]
+    ]
+    named += [f"and {len(copies) - _MOST_NAMED} more"] if copies[_MOST_NAMED:] else []
+    argument = f"{copies[0].id if len(copies) == 1 else 'ID'} -n {namespace}"
+    results = [copy.comparison for copy in copies if copy.comparison is not None]
+    steps = []
+    if not all(each.problem for each in results):
+        steps.append(f"list the changes with `hivemind volume kept files {argument}`")
+    if any(each.missing for each in results):
+        steps.append(f"copy missing files back with `hivemind volume kept recover {argument}`")
+    if any(each.problem for each in results):
+        steps.append(f"download all files with `hivemind volume kept backup {argument} old.backup`")
+    return (
+        f"a failover in {namespace} left the last writes behind, in {', '.join(named)}:"
+        f" {', '.join(steps)}, and then delete the copy with `hivemind volume kept rm {argument}`"
+    )

@@ -1,0 +1,125 @@
+"""Adds the first replica to pooled volumes whose number of copies Hivemind chose, once the cluster is large enough."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+
+import trio
+
+from consensus.commands import AddReplica, DelayReplica
+from consensus.model.app_spec import AppSpec
+from consensus.model.namespace import short
+from consensus.model.node import Node
+from consensus.model.volume_group import LEAST_NODES_TO_FENCE
+from consensus.queries.volume_groups import count_pool_hosts, find_zone, has_pools_for_failover, may_add_replica
+from consensus.replica.attempts import try_command
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import StateMachine
+from consensus.store import lookups
+from consensus.store.state import State
+from hivemind.orchestrator.leading import while_leading
+from hivemind.orchestrator.raft_view import RaftView
+from hivemind.orchestrator.volumes.groups import Layout
+from runtime.peers.nodes import Nodes
+from runtime.supervision.containment import contained
+from runtime.volumes.gateway import POOL_ROOM, USAGE
+from runtime.volumes.results import VolumeError
+
+RETRY_S = 300.0
+"""The pause after a problem, unless a node joins. Each attempt may walk all files of the volumes."""
+SPARE_FACTOR, SPARE_BYTES = 1.25, 512 << 20
+"""A replica that nobody asked for must leave room for its snapshots, and for the node's own volumes."""
+_FILE_OVERHEAD_BYTES = 4096
+_PAUSE_S = 1.0
+
+
+class ReplicaGrowth:
+    """Runs on every node, and acts only on the leader."""
+
+    def __init__(self, fsm: StateMachine, proposer: Proposer, raft: RaftView, nodes: Nodes) -> None:
+        self._fsm = fsm
+        self._proposer = proposer
+        self._raft = raft
+        self._nodes = nodes
+        self._retry_at_s: dict[tuple[str, frozenset[str]], float] = {}
+        """By volume, and the nodes that were tried."""
+
+    async def run(self) -> None:
+        await while_leading(self._raft, lambda _term: self._lead())
+
+    async def _lead(self) -> None:
+        while True:
+            is_needed = bool(_list_waiting(self._fsm.state))
+            further = ("nodes", "live_copies", "volume_groups") if is_needed else ()
+            tables = self._fsm.state.select("volume_policies", "storage_pools", *further)
+            await self.grow()
+            with trio.move_on_after(RETRY_S if is_needed else math.inf):
+                await self._fsm.wait_for_change(**tables)
+            await trio.sleep(_PAUSE_S)
+
+    async def grow(self) -> None:
+        """Add the replicas that are due, or record why not."""
+        self._retry_at_s = {key: at_s for key, at_s in self._retry_at_s.items() if at_s > trio.current_time()}
+        for name in _list_waiting(self._fsm.state):
+            await trio.lowlevel.checkpoint()
+            with contained(f"volume {name}"):
+                problem = await self._try_adding(self._fsm.state, name)
+                policy = self._fsm.state.volume_policies.get(name)
+                if policy is not None and problem is not None and problem != policy.growth_problem:
+                    await try_command(self._proposer, DelayReplica(name, problem))
+
+    async def _try_adding(self, state: State, name: str) -> str | None:
+        """Return the problem to show; "" if there is none, and None if this is not the time to decide."""
+        layout = Layout(state)
+        volumes = layout.list_together(name) if name in state.volumes else ()
+        if volumes[:1] != (name,) or not may_add_replica(state, volumes):
+            return ""
+        volume, hosts = state.volumes[name], layout.make_hosts(volumes)
+        if count_pool_hosts(state, volume.namespace) < LEAST_NODES_TO_FENCE or hosts.explain_tied():
+            return ""
+        ready = {key: node for key, node in sorted(state.nodes.items()) if node.schedulable}
+        if volume.node_id not in ready or len(ready) < LEAST_NODES_TO_FENCE:
+            return None
+        for spec in layout.list_specs(volumes):
+            if isinstance(spec, AppSpec) and spec.without_copy == "wait":
+                return f"{short(spec.name)} has `without_copy: wait`, so its commits would stall during the first sync"
+        writer = ready.pop(volume.node_id)
+        allowed = [node for node in ready.values() if hosts.may_hold(node)]
+        targets = [node for node in allowed if not hosts.explain_unfit(node)]
+        if not targets:
+            # An app that its user has pinned to one node lacks nothing.
+            return hosts.explain_unfit(allowed[0]) if allowed else ""
+        # The free space of a node that is receiving a full copy says too little.
+        busy = {each.node_id for group in state.volume_groups.values() for each in group.mirrors if not each.current}
+        idle = [node for node in targets if node.id not in busy]
+        attempt = name, frozenset(node.id for node in idle)
+        if not idle or attempt in self._retry_at_s:
+            return None
+        problem = await self._add(volumes, writer, idle)
+        self._retry_at_s[attempt] = trio.current_time() + RETRY_S
+        return problem if len(idle) == len(targets) else None
+
+    async def _add(self, volumes: tuple[str, ...], writer: Node, targets: Sequence[Node]) -> str:
+        """Return why no replica was added; "" if one was."""
+        try:
+            usages = [await self._nodes.call(writer.id, USAGE, name) for name in volumes]
+        except VolumeError as error:
+            return f"its size could not be measured ({error})"
+        size = sum(each.size_bytes + each.files * _FILE_OVERHEAD_BYTES for each in usages)
+        problem, ranked = "no other node has enough free disk space", []
+        for node in targets:
+            try:
+                free = await self._nodes.call(node.id, POOL_ROOM, None)
+            except VolumeError as error:
+                problem = f"the free space of node {node.id} could not be measured ({error})"
+                continue
+            if free >= SPARE_FACTOR * size + SPARE_BYTES:
+                ranked.append((find_zone(node) == find_zone(writer), -free, node.id))
+        if not ranked:
+            return problem
+        return (await try_command(self._proposer, AddReplica(volumes, writer.id, min(ranked)[2]))).problem
+
+
+def _list_waiting(state: State) -> list[str]:
+    return state.find(lookups.GROWING_POLICIES, "") if has_pools_for_failover(state) else []

@@ -1,0 +1,67 @@
+"""Waits until volumes have the storage pool and the replicas that a command has asked for."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+from typing import Any
+
+import trio
+
+from hivemind.client import ApiError, Client
+from hivemind.client.address import path_part
+from hivemind.terminal.remarks import explain_interrupt, print_remark, warn
+from hivemind.watching.connection import OutputConnection
+from hivemind.watching.polling import look_until
+
+PATIENCE_S = 120.0
+"""The limit for steps that do not depend on the amount of data. The cluster reports a transfer that is stuck."""
+
+
+def list_changed_volumes(changes: Iterable[Mapping[str, Any]], *, adds_database: bool = False) -> list[str]:
+    """Return the volumes to which a deploy may have added protection. A managed database adds it implicitly."""
+    kinds = ("create", "update", "none") if adds_database else ("create", "update")
+    return [each["name"] for each in changes if each["kind"] == "volume" and each["change"] in kinds]
+
+
+def wait_for_replication(connection: OutputConnection, volumes: Collection[str]) -> None:
+    """Print the progress of the volumes, and warn of those that are not protected in the end. Raises ClientError."""
+    with explain_interrupt("Stopped watching. Replication continues, and `hivemind volume ls` shows it."):
+        if volumes:
+            connection.run(lambda client: _wait(client, volumes))
+
+
+async def _wait(client: Client, volumes: Collection[str]) -> None:
+    for name in volumes:
+        try:
+            await look_until(_VolumeWait(client, name).look)
+        except ApiError as error:
+            # The change itself has succeeded, and the user may lack the permission to read volumes.
+            warn(f"the replication of volume {name} could not be checked: {error}")
+
+
+class _VolumeWait:
+    def __init__(self, client: Client, name: str) -> None:
+        self._client = client
+        self._name = name
+        self._message = ""
+        self._deadline_s = trio.current_time() + PATIENCE_S
+
+    async def look(self) -> bool:
+        volume = await self._client.get(f"/volumes/{path_part(self._name)}")
+        if (progress := volume.get("progress")) is None:
+            if self._message:
+                print_remark(f"volume {self._name}: {'replicated' if volume['copies'] > 1 else 'ready'}")
+            return True
+        stage, message = progress["stage"], progress["message"]
+        if stage in ("moving", "syncing"):
+            self._deadline_s = trio.current_time() + PATIENCE_S
+        if stage == "blocked":
+            warn(f"volume {self._name} is not fully protected: {message}")
+            return True
+        if trio.current_time() >= self._deadline_s:
+            warn(f"stopped waiting for volume {self._name} after {PATIENCE_S:g} s: it is still {message}")
+            return True
+        if message != self._message:
+            self._message = message
+            print_remark(f"volume {self._name}: {message}")
+        return False

@@ -1,0 +1,36 @@
+"""Recognises a file that is unchanged since a snapshot without reading it, by the ioctl of ``linux/fiemap.h``."""
+
+from __future__ import annotations
+
+import fcntl
+import struct
+
+_FIEMAP, _SYNC = 0xC020660B, 1
+_HEADER, _EXTENT = struct.Struct("=QQIII4x"), struct.Struct("=QQQ16xI12x")
+_PER_CALL = 17
+"""With more than 1024 bytes of arguments, `fcntl.ioctl` would hold the interpreter's lock."""
+_LAST, _UNWRITTEN, _SHARED = 0x1, 0x800, 0x2000
+
+
+def share_all_blocks(one: int, other: int) -> bool:
+    """Return whether two open files of one file system have the same blocks; False if that cannot be told. Blocks."""
+    start = 0
+    while True:
+        try:
+            extents, others = _map_extents(one, start), _map_extents(other, start)
+        except OSError:
+            return False
+        # With other flags, as for inline and compressed data, an address does not identify the contents.
+        if extents != others or any(flags & ~(_LAST | _UNWRITTEN) != _SHARED for *_, flags in extents):
+            return False
+        if not extents or extents[-1][3] & _LAST:
+            return True
+        start = extents[-1][0] + extents[-1][2]
+
+
+def _map_extents(descriptor: int, start: int) -> list[tuple[int, ...]]:
+    """Return the offset, address, length and flags of the next extents."""
+    buffer = bytearray(_HEADER.pack(start, 2**63 - 1 - start, _SYNC, 0, _PER_CALL) + bytes(_PER_CALL * _EXTENT.size))
+    fcntl.ioctl(descriptor, _FIEMAP, buffer)
+    count = _HEADER.unpack_from(buffer)[3]
+    return list(_EXTENT.iter_unpack(buffer[_HEADER.size : _HEADER.size + count * _EXTENT.size]))

@@ -1,0 +1,86 @@
+"""Adds files to a volume that containers use. As in `browsing`, no link in the volume is followed. Functions block."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import shutil
+import stat
+from collections.abc import Iterable
+from contextlib import suppress
+from pathlib import Path
+
+from runtime.volumes.attributes import attributes
+from runtime.volumes.browsing import enter, open_regular
+from runtime.volumes.results import PathMissing, PathRefused
+
+
+def list_digests(root: Path, paths: Iterable[bytes]) -> list[str]:
+    """Return a text for each path that is equal for equal contents; "" if the path is free. Raises OSError."""
+    return [_digest(root, os.fsdecode(path)) for path in paths]
+
+
+def _digest(root: Path, path: str) -> str:
+    *parents, name = path.split("/")
+    try:
+        with enter(root, parents) as folder:
+            mode = os.lstat(name, dir_fd=folder).st_mode
+            if stat.S_ISDIR(mode):
+                return "directory"
+            if stat.S_ISLNK(mode):
+                return f"link {os.readlink(name, dir_fd=folder)!a}"
+            with os.fdopen(open_regular(folder, name, path, os.O_RDONLY), "rb") as file:
+                return hashlib.file_digest(file, "sha256").hexdigest()
+    except (FileNotFoundError, PathMissing):
+        return ""
+    except PathRefused:
+        return "taken"
+
+
+def add_missing(source: Path, root: Path) -> None:
+    """Copy what `source` has and `root` lacks, with owners and permissions. Raises OSError."""
+    waiting: list[list[str]] = [[]]
+    while waiting:
+        parents = waiting.pop()
+        # The app has put a file or a link in the directory's place. `list_digests` shows what was left out.
+        with suppress(PathMissing, PathRefused), enter(root, parents) as folder:
+            for path in source.joinpath(*parents).iterdir():
+                with suppress(FileExistsError):
+                    _create(path, folder)
+                if stat.S_ISDIR(path.lstat().st_mode):
+                    waiting.append([*parents, path.name])
+            os.fsync(folder)
+
+
+def _create(source: Path, folder: int) -> None:
+    status, name = source.lstat(), source.name
+    if stat.S_ISLNK(status.st_mode):
+        os.symlink(os.readlink(source), name, dir_fd=folder)
+        os.chown(name, status.st_uid, status.st_gid, dir_fd=folder, follow_symlinks=False)
+    elif stat.S_ISDIR(status.st_mode):
+        os.mkdir(name, 0o700, dir_fd=folder)
+        inner = os.open(name, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=folder)
+        try:
+            _copy_metadata(source, inner)
+        finally:
+            os.close(inner)
+    elif stat.S_ISREG(status.st_mode):
+        # The file gets its name only when it is complete, and a link never replaces another file.
+        with (
+            source.open("rb") as old,
+            os.fdopen(os.open(".", os.O_TMPFILE | os.O_WRONLY, 0o600, dir_fd=folder), "wb") as new,
+        ):
+            shutil.copyfileobj(old, new)
+            new.flush()
+            _copy_metadata(source, new.fileno())
+            os.fsync(new.fileno())
+            os.link(f"/proc/self/fd/{new.fileno()}", name, dst_dir_fd=folder)
+
+
+def _copy_metadata(source: Path, descriptor: int) -> None:
+    status = source.lstat()
+    os.fchown(descriptor, status.st_uid, status.st_gid)
+    os.fchmod(descriptor, stat.S_IMODE(status.st_mode))
+    for name, value in attributes(str(source)).items():
+        os.setxattr(descriptor, name, value)
+    os.utime(descriptor, ns=(status.st_atime_ns, status.st_mtime_ns))

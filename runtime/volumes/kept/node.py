@@ -1,0 +1,294 @@
+"""Compares this node's kept copies after a failover, and lists, packs and recovers their unreplicated files.
+
+The state has only the numbers, because file names need the permissions of a backup. The list is stored beside the
+copy's subvolume, and is deleted with it.
+"""
+
+from __future__ import annotations
+
+import os
+import secrets
+from collections import Counter, defaultdict
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from contextlib import asynccontextmanager
+from functools import partial
+from itertools import islice
+from pathlib import Path
+from typing import IO, cast
+
+import msgspec
+import structlog
+import trio
+from msgspec.structs import replace
+
+from consensus import durable
+from consensus.commands import ReportComparisons
+from consensus.model.copy_record import Comparison, FailoverBase, KeptCopy
+from consensus.model.namespace import short
+from consensus.queries.copy_records import is_away
+from consensus.replica.attempts import insist, try_command
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import StateMachine
+from runtime.engine.base import Engine
+from runtime.engine.errors import EngineError
+from runtime.peers.nodes import Nodes, Service
+from runtime.peers.pieces import Download, declare_upload
+from runtime.supervision.workers import Workers
+from runtime.volumes.archive import read_archive
+from runtime.volumes.browsing import MOST_ENTRIES
+from runtime.volumes.data import VolumeData
+from runtime.volumes.disk_errors import disk_errors
+from runtime.volumes.gateway import LIST_KEPT, PACK_KEPT, RECOVER_KEPT, VOLUME_ERRORS, KeptChanges, KeptSelection
+from runtime.volumes.kept.changes import Change, list_changes
+from runtime.volumes.kept.merging import add_missing, list_digests
+from runtime.volumes.mirrors.store import MirrorStore
+from runtime.volumes.pool.pool import PoolUnavailable, remove_tree
+from runtime.volumes.results import ArchiveRefused, PathMissing, VolumeBusy, VolumeError, VolumeNotHere
+from runtime.volumes.tar_writer import TarWriter
+from runtime.volumes.thread_streams import ThreadReader
+from runtime.volumes.uses import ALIVE
+
+log = structlog.get_logger()
+
+MOST_CHANGES = 100_000
+"""Bounds the memory of a list. Beyond it, only the whole copy can be downloaded."""
+STOP_PATIENCE_S = 600.0
+_POLL_S = 1.0
+_PER_CALL = 200
+_DIGESTS = Service("volume.digests", tuple[str, list[bytes]], list[str], 300.0, VOLUME_ERRORS)
+_ADD_MISSING = declare_upload("volume.add_missing", str, type(None), VOLUME_ERRORS, ArchiveRefused)
+
+
+class KeptFiles:
+    """Serves its calls from its creation on. They raise VolumeError."""
+
+    def __init__(
+        self,
+        *,
+        fsm: StateMachine,
+        proposer: Proposer,
+        nodes: Nodes,
+        engine: Engine,
+        store: MirrorStore,
+        data: VolumeData,
+        caught_up: Callable[[], Awaitable[None]],
+    ) -> None:
+        self._fsm = fsm
+        self._proposer = proposer
+        self._nodes = nodes
+        self._engine = engine
+        self._store = store
+        self._data = data
+        self._caught_up = caught_up
+        self._comparing = trio.Semaphore(2)
+        self._recovering = trio.Lock()
+        nodes.serve(LIST_KEPT, self._list)
+        nodes.serve(RECOVER_KEPT, self._recover)
+        nodes.serve(_DIGESTS, self._list_live_digests)
+        nodes.serve_streaming(PACK_KEPT, self._pack_selection)
+        nodes.serve_streaming(_ADD_MISSING, self._add_missing)
+
+    async def run(self) -> None:
+        """Compare the copies of each stack together, so that its alert is complete when it is sent."""
+        async with trio.open_nursery() as nursery:
+            workers = Workers(nursery)
+            while True:
+                copies, by_stack = self._fsm.state.kept_copies, defaultdict[str, list[KeptCopy]](list)
+                for copy in copies.values():
+                    if copy.node_id == self._nodes.node_id and copy.base is not None and copy.comparison is None:
+                        by_stack[copy.namespace].append(copy)
+                workers.update(
+                    {
+                        frozenset((copy.id, copy.base) for copy in due): (f"stack {name}", partial(self._report, due))
+                        for name, due in by_stack.items()
+                        if all(copy.found for copy in due)
+                    }
+                )
+                # This node is a mirror now, and would delete its old rounds when it receives the first new one.
+                bases = [self._locate_base(copy.base) for due in by_stack.values() for copy in due if copy.base]
+                with self._store.pin(bases):
+                    await self._fsm.wait_for_change(kept_copies=copies)
+
+    async def _report(self, copies: Sequence[KeptCopy]) -> None:
+        await self._caught_up()
+        results = {}
+        for copy in copies:
+            try:
+                results[copy.id] = await self._compare(copy)
+            except (OSError, PoolUnavailable, VolumeError) as error:
+                log.warning("kept_copy_not_compared", copy=copy.id, reason=str(error))
+                results[copy.id] = Comparison(problem=getattr(error, "strerror", None) or str(error))
+        await insist(self._proposer, ReportComparisons(self._nodes.node_id, results))
+
+    async def _compare(self, copy: KeptCopy) -> Comparison:
+        assert copy.base is not None
+        await self._wait_until_unused(copy)
+        await self._store.pool.open()
+        base, skipped = self._locate_base(copy.base), copy.base.databases
+        if "" not in skipped and not base.exists():
+            raise VolumeNotHere("its node no longer has the snapshot that took over")
+        found = list_changes(self._locate(copy), base, skipped, trio.from_thread.check_cancelled)
+        async with self._comparing:
+            changes = await trio.to_thread.run_sync(lambda: sorted(islice(found, MOST_CHANGES + 1), key=_rank))
+        if len(changes) > MOST_CHANGES:
+            raise VolumeError(f"more than {MOST_CHANGES} files differ")
+        is_identical = not changes and not skipped
+        try:
+            changes = await self._check_against_volume(copy, changes)
+        except VolumeError as error:
+            # The list is still true of the moment of the failover, and a recovery checks again.
+            log.info("kept_files_not_checked", copy=copy.id, reason=str(error))
+        return replace(await self._save(copy, changes), is_identical=is_identical)
+
+    async def _wait_until_unused(self, copy: KeptCopy) -> None:
+        """The containers of a node that was only cut off still run when it returns."""
+        problem = "a container still writes to it"
+        with trio.move_on_after(STOP_PATIENCE_S):
+            while True:
+                try:
+                    containers = await self._engine.list({})
+                    if not any(each.status in ALIVE and copy.engine_name in each.writes for each in containers):
+                        return
+                except EngineError as error:
+                    problem = f"the container engine has failed: {error}"
+                await trio.sleep(_POLL_S)
+        raise VolumeBusy(problem)
+
+    async def _check_against_volume(self, copy: KeptCopy, changes: list[Change]) -> list[Change]:
+        """Drop the missing files that the volume has by now, or call them modified if their contents differ."""
+        missing = [each for each in changes if each.kind == "missing"]
+        left = [each for each in changes if each.kind != "missing"]
+        for start in range(0, len(missing), _PER_CALL):
+            part = missing[start : start + _PER_CALL]
+            request = copy.volume, [each.path for each in part]
+            for change, live in zip(
+                part, await self._nodes.call(self._find_writer(copy), _DIGESTS, request), strict=True
+            ):
+                if not live:
+                    left.append(change)
+                elif [live] != await trio.to_thread.run_sync(list_digests, self._locate(copy), [change.path]):
+                    left.append(replace(change, kind="modified"))
+        return sorted(left, key=_rank)
+
+    async def _save(self, copy: KeptCopy, changes: list[Change]) -> Comparison:
+        await trio.to_thread.run_sync(durable.write, self._locate_list(copy), msgspec.msgpack.encode(changes))
+        counts = Counter(each.kind for each in changes)
+        return Comparison(missing=counts["missing"], modified=counts["modified"], deleted=counts["deleted"])
+
+    async def _load(self, copy_id: str) -> tuple[KeptCopy, list[Change]]:
+        if (copy := self._fsm.state.kept_copies.get(copy_id)) is None:
+            raise VolumeNotHere(f"kept copy {copy_id} was deleted or restored")
+        try:
+            stored = await trio.to_thread.run_sync(self._locate_list(copy).read_bytes)
+            return copy, msgspec.msgpack.decode(stored, type=list[Change])
+        except (OSError, msgspec.DecodeError) as error:
+            raise VolumeError(f"the list of changes of kept copy {copy_id} cannot be read: {error}") from error
+
+    def _locate(self, copy: KeptCopy) -> Path:
+        return self._store.pool.get_subvolume(copy.engine_name)
+
+    def _locate_list(self, copy: KeptCopy) -> Path:
+        return self._locate(copy).with_name("unreplicated.msgpack")
+
+    def _locate_base(self, base: FailoverBase) -> Path:
+        return self._store.get_folder(base.key) / base.snapshot
+
+    def _find_writer(self, copy: KeptCopy) -> str:
+        volume = self._fsm.state.volumes.get(copy.volume)
+        if volume is None or volume.namespace != copy.namespace or volume.snapshot or volume.node_id is None:
+            raise VolumeBusy(f"volume {short(copy.volume)} was deleted or reset since the failover")
+        if is_away(self._fsm.state, volume.node_id):
+            raise VolumeBusy(f"volume {short(copy.volume)} is on node {volume.node_id}, which is down")
+        return volume.node_id
+
+    # -- requests of users
+
+    async def _list(self, request: KeptSelection) -> KeptChanges:
+        _, changes = await self._load(request.copy_id)
+        changes = await trio.to_thread.run_sync(_select, changes, request.paths)
+        return KeptChanges(changes[:MOST_ENTRIES], len(changes))
+
+    @asynccontextmanager
+    async def _pack_selection(self, request: KeptSelection) -> AsyncIterator[AsyncIterator[bytes]]:
+        copy, changes = await self._load(request.copy_id)
+        async with self._pack(copy, await trio.to_thread.run_sync(_select, changes, request.paths)) as pieces:
+            yield pieces
+
+    def _pack(self, copy: KeptCopy, changes: Iterable[Change]) -> Download:
+        paths = [os.fsdecode(each.path) for each in changes if each.kind != "deleted"]
+        return self._data.backup(copy.volume, "gzip", kept=copy.engine_name, make_writer=partial(_PartialTar, paths))
+
+    async def _recover(self, request: KeptSelection) -> int:
+        async with self._recovering:
+            copy, changes = await self._load(request.copy_id)
+            chosen = [
+                each for each in await trio.to_thread.run_sync(_select, changes, request.paths) if each.is_recoverable
+            ]
+            if chosen:
+                async with self._pack(copy, chosen) as pieces:
+                    await self._nodes.call_streaming(self._find_writer(copy), _ADD_MISSING, copy.volume, pieces)
+            with disk_errors(copy.volume):
+                left = await self._check_against_volume(copy, changes)
+                comparison = await self._save(copy, left)
+            if copy.comparison is not None and copy.comparison.may_be_newer:
+                attempt = await try_command(self._proposer, ReportComparisons(copy.node_id, {copy.id: comparison}))
+                if not attempt.is_accepted:
+                    raise VolumeBusy(f"the files were copied, but that was not recorded: {attempt.problem}; try again")
+            return len({each.path for each in chosen} - {each.path for each in left})
+
+    # -- on the volume's present node
+
+    async def _list_live_digests(self, request: tuple[str, list[bytes]]) -> list[str]:
+        name, paths = request
+        with disk_errors(name):
+            return await trio.to_thread.run_sync(list_digests, Path((await self._data.locate(name)).path), paths)
+
+    async def _add_missing(self, name: str, pieces: AsyncIterator[bytes]) -> None:
+        """Unpack the archive aside first, so that a broken transfer changes nothing."""
+        try:
+            await self._store.pool.open()
+        except PoolUnavailable as error:
+            raise VolumeError(f"the storage pool of node {self._nodes.node_id} is not available: {error}") from error
+        staged = self._store.pool.root / "tmp" / f"recovered-{secrets.token_hex(8)}"
+
+        def add(directory: Path) -> None:
+            staged.mkdir()
+            try:
+                read_archive(staged, cast(IO[bytes], ThreadReader(pieces)))
+                add_missing(staged, directory)
+            finally:
+                remove_tree(staged)
+
+        async with self._data.editing(name) as directory:
+            await trio.to_thread.run_sync(add, directory)
+
+
+class _PartialTar(TarWriter):
+    """Packs only `paths`, and the directories that lead to them."""
+
+    def __init__(self, paths: Iterable[str], root: str, write: Callable[[bytes], object]) -> None:
+        super().__init__(root, write)
+        self._names = {f"./{each}" for path in map(Path, paths) for each in (path, *path.parents)}
+
+    def _add(self, path: str, name: str) -> list[str]:
+        return [each for each in super()._add(path, name) if f"{name}/{each}" in self._names]
+
+
+def _rank(change: Change) -> tuple[bool, bytes]:
+    return not change.is_recoverable, change.path
+
+
+def _select(changes: list[Change], paths: Sequence[str]) -> list[Change]:
+    """Return the changes at or below `paths`; all if there are none. Raises PathMissing."""
+    wanted = {Path(path) for path in paths}
+    if not wanted:
+        return changes
+    selected, used = [], set()
+    for change in changes:
+        path = Path("/", os.fsdecode(change.path))
+        if matches := wanted.intersection((path, *path.parents)):
+            selected.append(change)
+            used |= matches
+    if unused := wanted - used:
+        raise PathMissing(f"path: the copy has no unreplicated change at {str(min(unused))!r}")
+    return selected

@@ -1,0 +1,86 @@
+"""A failover leaves at most one alert per stack, and only about copies that have something newer."""
+
+import itertools
+
+import pytest
+
+from consensus import commands as c
+from consensus.model.copy_record import Comparison
+from hivemind.orchestrator import undo_copies
+from tests.api.conftest import NOW_S
+from tests.api.copied_volumes import CopyWorld
+from tests.api.test_scopes import scoped
+
+SAME, NEWER = Comparison(is_identical=True), Comparison(missing=3)
+QUIET = (SAME, Comparison())
+LOUD = (NEWER, Comparison(modified=1), Comparison(deleted=1), Comparison(problem="I/O error"))
+
+
+@pytest.fixture
+async def world():
+    return await CopyWorld().start()
+
+
+async def fail_over(world, *volumes):
+    for name in volumes:
+        await world.copy(name)
+    return await world.fail_over_and_return(*volumes)
+
+
+def list_alerts(world):
+    return [each for each in world.fsm.state.alerts.values() if each.kind == "copy-kept"]
+
+
+def list_expiring(world):
+    return {each.copy_id for each in undo_copies.plan(world.fsm.state, NOW_S + 1e9)[0]}
+
+
+async def test_each_combination_of_results(world):
+    keys = await fail_over(world, "shop/a", "shop/b", "blog/a")
+    assert (list_alerts(world), list_expiring(world)) == ([], set())
+    for chosen in itertools.product(QUIET + LOUD, QUIET + LOUD, (SAME, NEWER)):
+        results = dict(zip(keys, chosen, strict=True))
+        await world.do(c.ReportComparisons("node-1", results))
+        expected = [{key for key in stack if results[key] in LOUD} for stack in (keys[2:], keys[:2])]
+        alerts = sorted(list_alerts(world), key=lambda each: each.id)
+        assert [{key for key in keys if key in each.message} for each in alerts] == list(filter(None, expected))
+        assert list_expiring(world) == {key for key in keys if results[key] == SAME}
+
+
+async def test_a_tenant_sees_its_alert_until_the_last_copy_is_deleted(world):
+    *own, other = await fail_over(world, "shop/a", "shop/b", "blog/a")
+    await world.do(c.ReportComparisons("node-1", dict.fromkeys((*own, other), NEWER)))
+    nora = await scoped(world, ("*", "*", "namespace/shop"))
+    viewer = await scoped(world, ("read", "volumes", "namespace/shop"), name="vic")
+    for method, rest in (("GET", "files"), ("GET", "files/archive"), ("POST", "recover")):
+        assert (await nora.send(method, f"/kept-copies/{other}/{rest}"))[0] == 404
+        assert (await viewer.send(method, f"/kept-copies/{own[0]}/{rest}"))[0] == 403
+    assert (await nora.send("POST", f"/kept-copies/{own[0]}/recover", {"paths": ["../a"]}))[0] == 400
+    for _ in own:
+        (alert,) = (await nora.get("/alerts"))["alerts"]
+        assert alert["title"] == "Failover of shop left data behind"
+        assert (await nora.send("DELETE", "/kept-copies/" + alert["resource"].partition("/")[2]))[0] == 200
+    assert [each.subject for each in list_alerts(world)] == ["blog/failover"]
+
+
+async def test_an_acknowledgement_does_not_cover_a_later_copy(world, admin):
+    first, second = await fail_over(world, "shop/a", "shop/b")
+    await world.do(c.ReportComparisons("node-1", {first: NEWER}))
+    await world.do(c.AcknowledgeAlert(list_alerts(world)[0].id, "admin"))
+    status, error = await admin.send("GET", f"/kept-copies/{second}/files")
+    assert (status, "not compared yet" in error["message"]) == (409, True)
+    await world.do(c.ReportComparisons("node-1", {second: NEWER}))
+    assert [each.acknowledged_by for each in list_alerts(world)] == [None]
+
+
+@pytest.mark.parametrize(
+    "order", [None, c.DeleteVolume("a"), c.ResetVolume("a"), c.BindVolume("a", "node-2", "node-3", "x")]
+)
+async def test_an_identical_copy_stays_once_it_may_be_the_only_one(world, order):
+    (key,) = await fail_over(world, "a")
+    await world.do(c.ReportComparisons("node-1", {key: SAME}))
+    await world.lose("node-2")
+    if order is not None:
+        await world.do(order)
+    assert key in world.fsm.state.kept_copies
+    assert key not in list_expiring(world)

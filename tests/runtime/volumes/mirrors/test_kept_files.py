@@ -1,0 +1,96 @@
+"""A former writer finds what its replica did not get, on real pools."""
+
+import io
+import os
+import tarfile
+
+import pytest
+import trio
+
+from consensus.model.copy_record import Comparison
+from runtime.volumes.gateway import LIST_KEPT, PACK_KEPT, RECOVER_KEPT, KeptSelection
+from runtime.volumes.kept.extents import share_all_blocks
+from runtime.volumes.kept.node import KeptFiles
+from runtime.volumes.pool import btrfs
+from runtime.volumes.results import PathMissing
+from tests.runtime.volumes.mirrors.machines import open_site, until
+
+
+async def bring_back(site, old, new):
+    """Return the kept copies by volume. The new writer's rounds arrive before the comparison."""
+    site.world.bring_back(old.host)
+    await old.start()
+    for each in (old, new):
+        parts = {"nodes": each.nodes, "engine": each.host.engine, "store": each.mirrors.store, "data": each.host.data}
+        files = KeptFiles(fsm=site.world.feed.fsm, proposer=site.world, caught_up=trio.lowlevel.checkpoint, **parts)
+        site.nursery.start_soon(files.run)
+    await new.deliver(old)
+    await old.host.cleaner.clean()
+    await until(lambda: all(copy.comparison for copy in site.world.state.kept_copies.values()))
+    return {copy.volume: copy for copy in site.world.state.kept_copies.values()}
+
+
+async def test_only_unreplicated_files_are_listed_fetched_and_recovered(tmp_path, btrfs_pool):
+    async with open_site(tmp_path, btrfs_pool) as site:
+        a, b = await site.add("ab")
+        old, _ = await site.create(a, ("data", "idle"))
+        (old / "removed-later").write_text("replicated")
+        site.arrange(a, b)
+        await a.deliver(b)
+        (old / "up").mkdir()
+        for name in ("up/one", "up/\udcff", "two", "repeated", "rewritten", "db-wal"):
+            (old / name).write_text("late")
+        os.chown(old / "up/one", 1000, 1001)
+        await site.fail_over(a, b)
+        live = await b.host.mount("data")
+        (live / "removed-later").unlink()
+        (live / "repeated").write_text("late")
+        (live / "rewritten").write_text("later")
+
+        copies = await bring_back(site, a, b)
+        key = copies["data"].id
+        assert copies["idle"].comparison == Comparison(is_identical=True)
+        assert copies["data"].comparison == Comparison(missing=4, modified=1)
+        async with b.nodes.call_streaming("a", PACK_KEPT, KeptSelection(key, ("/up/one", "/rewritten"))) as pieces:
+            packed = io.BytesIO(b"".join([piece async for piece in pieces]))
+        with tarfile.open(fileobj=packed) as archive:
+            assert archive.getnames() == [".", "./rewritten", "./up", "./up/one"]
+        with pytest.raises(PathMissing, match="/u'"):
+            await b.nodes.call("a", RECOVER_KEPT, KeptSelection(key, ("/two", "/u")))
+
+        counts = [await b.nodes.call("a", RECOVER_KEPT, KeptSelection(key, paths)) for paths in (("/up",), (), ())]
+        assert counts == [2, 1, 0]
+        assert sorted(os.listdir(live)) == ["repeated", "rewritten", "two", "up"]
+        assert ((live / "rewritten").read_text(), (live / "up/one").stat().st_gid) == ("later", 1001)
+        left = await b.nodes.call("a", LIST_KEPT, KeptSelection(key))
+        assert [(each.path, each.kind) for each in left.changes] == [(b"db-wal", "missing"), (b"rewritten", "modified")]
+        (alert,) = site.world.state.alerts.values()
+        assert "(1 file only in this copy, 1 file modified)" in alert.message
+
+
+async def test_a_copy_without_its_snapshot_is_announced_and_never_expires(tmp_path, btrfs_pool):
+    async with open_site(tmp_path, btrfs_pool) as site:
+        a, b = await site.add("ab")
+        await site.create(a)
+        site.arrange(a, b)
+        await a.deliver(b)
+        await site.fail_over(a, b)
+        for snapshot in a.list_snapshots():
+            btrfs.delete_subvolume(snapshot)
+        assert not (await bring_back(site, a, b))["data"].expires
+        (alert,) = site.world.state.alerts.values()
+        assert "could not be compared" in alert.message
+
+
+async def test_shared_blocks_prove_equality_until_one_byte_changes(tmp_path, btrfs_pool):
+    async with open_site(tmp_path, btrfs_pool) as site:
+        (a,) = await site.add("a")
+        (data,) = await site.create(a)
+        with (data / "file").open("w+b") as file:
+            for number in range(50):
+                os.pwrite(file.fileno(), os.urandom(8192), number << 20)
+            btrfs.snapshot(data, a.root / "tmp/base", read_only=True)
+            with (a.root / "tmp/base/file").open("rb") as base:
+                assert share_all_blocks(file.fileno(), base.fileno())
+                os.pwrite(file.fileno(), b"x", 45 << 20)
+                assert not share_all_blocks(file.fileno(), base.fileno())
