@@ -152,7 +152,7 @@ class Agent:
             engine, cluster_id=cluster_id, node_id=node_id, is_here=self._is_here, is_adopted=self._anonymous.is_adopted
         )
         self.volume_cleaner = VolumeCleaner(engine, self.volumes, proposer)
-        self._snapshots = SnapshotTaker(self.volumes, self.volume_cleaner)
+        self._snapshots = SnapshotTaker(self.volumes, self.volume_cleaner, self._containers)
         self._operations = Operations(
             engine,
             self._config,
@@ -300,7 +300,7 @@ class Agent:
                     nursery.start_soon(keep_running, "secrets and configs", follow)
                 nursery.start_soon(keep_running, "removal of scratch directories", self._clean_scratch)
                 nursery.start_soon(keep_running, "adoption of volumes", self._adopt_volumes)
-                nursery.start_soon(keep_running, "snapshots before hooks", self._take_snapshots)
+                nursery.start_soon(keep_running, "snapshots before hooks and deploys", self._take_snapshots)
                 task_status.started()
         finally:
             self._fsm.off_write(self._note_written)

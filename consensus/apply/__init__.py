@@ -16,11 +16,13 @@ batch.py           several commands that are applied together or not at all
 catalog_source.py  the sources of the catalogue
 certificate.py     certificates of domains
 clock.py           schedules that have run ahead with a wrong clock
+clone.py           the isolation of clones
 cloud.py           cloud providers, and the machines that the cluster creates there; node_pool.py: node pools
 cluster.py         founding, and the cluster's own secrets
 cluster_image.py   images that the cluster itself holds
 config_file.py     config files; secret.py: secrets; versions.py: their versions
 data_pins.py       the versions of secrets and configs that a revision uses
+deploy_point.py    the snapshots of a whole stack before a deploy
 deployment.py      deployments; rollout.py: what they do to the app; hook.py: their hooks
 domain.py          the observations of domains, and their pages
 encryption.py      encryption of the overlay
@@ -82,6 +84,7 @@ from consensus.apply import (
     catalog_source,
     certificate,
     clock,
+    clone,
     cloud,
     cluster,
     cluster_image,
@@ -89,6 +92,7 @@ from consensus.apply import (
     copy_record,
     database,
     database_data,
+    deploy_point,
     deployment,
     domain,
     encryption,
@@ -122,7 +126,6 @@ from consensus.apply import (
     subnets,
     task,
     tenant,
-    update_snapshot,
     user,
     volume,
     volume_data,
@@ -202,7 +205,10 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.RestoreKeptCopy: volume_data.restore_kept,
     commands.ClaimCopy: volume_data.claim,
     commands.DeleteKeptCopy: copy_record.delete_kept,
-    commands.RecordUpdateSnapshot: update_snapshot.record,
+    commands.RecordUpdateSnapshot: deploy_point.record_snapshot,
+    commands.RequestDeployPoint: deploy_point.request,
+    commands.CloseDeployPoint: deploy_point.give_up,
+    commands.CreateClone: clone.create,
     commands.RenewCopy: copy_record.renew,
     commands.ReportReversion: copy_record.report_reversion,
     commands.RewindSchedules: clock.rewind,

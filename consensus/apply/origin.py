@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from consensus.apply import apply_command, apply_resolved, batch, naming, ownership, restore, stack_deploy
+from consensus.apply import apply_command, apply_resolved, batch, clone, naming, ownership, restore, stack_deploy
 from consensus.apply.draft import Draft
 from consensus.apply.tenant import overdraft, trespass
 from consensus.apply.wording import reworded
@@ -76,6 +76,7 @@ def _track(draft: Draft) -> None:
     ownership.track(draft)
     restore.track(draft)
     stack_deploy.track(draft)
+    clone.track(draft)
 
 
 def _apply_within(draft: Draft, command: AnyCommand, reach: Sequence[Reach | None]) -> AnyOutcome:

@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
-from consensus.apply import deployment
+from consensus.apply import deploy_point, deployment
 from consensus.apply.data_pins import newest_versions
 from consensus.apply.draft import Draft
 from consensus.apply.naming import as_written
@@ -22,6 +22,7 @@ from consensus.model.stack_deploy import KEPT_DEPLOYS, ObjectChange, StackDeploy
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict
 from consensus.queries import data_uses
+from consensus.queries.deploy_points import find_point_holder, list_undone_deploys
 from consensus.queries.endings import is_stopped
 from consensus.queries.restores import explain_restoring
 from consensus.queries.stack_deploys import find_newest_deploy, find_open_deploy, find_row, is_down, list_deploys
@@ -47,19 +48,23 @@ def begin(draft: Draft, command: BeginStackDeploy) -> AnyOutcome:
         if previous.mode == "atomic":
             # What that deploy has taken down is expected back after a rollback.
             down &= set(previous.down)
+    elif previous is not None and previous.point is not None and previous.point.is_pending:
+        draft.put(deploy_point.close(draft, previous))
     is_queued = row.status is StackDeployStatus.QUEUED
     if is_queued:
         _hold_new_versions(draft, row.stack)
-    draft.put(
-        replace(
-            row,
-            created_at_s=draft.time_s,
-            step_at_s=draft.time_s,
-            changes=_add_rollouts(draft.state, row.stack, row.changes, only_unchanged=is_queued),
-            objects=_capture(draft.state, row.stack, command.pending),
-            down=tuple(sorted(down)),
-        )
+    row = replace(
+        row,
+        created_at_s=draft.time_s,
+        step_at_s=draft.time_s,
+        changes=_add_rollouts(draft.state, row.stack, row.changes, only_unchanged=is_queued),
+        objects=_capture(draft.state, row.stack, command.pending),
+        down=tuple(sorted(down)),
     )
+    if deploy_point.needs_point(draft.state, row):
+        before = _capture(draft.before, row.stack, ReplacedObjects())
+        row = replace(row, point=deploy_point.make_point(before, row.objects))
+    draft.put(row)
     _prune(draft, row.stack)
     return Done()
 
@@ -97,6 +102,8 @@ def supersede(draft: Draft, stack: str, message: str) -> None:
 
 def _put(draft: Draft, row: StackDeploy, **changes: Any) -> None:
     row = replace(row, version=row.version + 1, **changes)
+    if row.status.is_final or row.status is StackDeployStatus.ROLLING_BACK:
+        row = deploy_point.close(draft, row)
     draft.put(replace(row, finished_at_s=draft.time_s) if row.status.is_final else row)
 
 
@@ -174,6 +181,8 @@ def _prune(draft: Draft, stack: str) -> None:
     rows = list_deploys(draft.state, stack)
     if len(rows) > KEPT_DEPLOYS:
         good = [row for row in rows if row.status is StackDeployStatus.SUCCEEDED][-1:]
+        undone = list_undone_deploys(draft.state, stack)
+        good += filter(None, (*undone[:1], find_point_holder(undone)))
         candidates = (row for row in rows[:-2] if not any(row is each for each in good))
         draft.delete(StackDeploy, min(candidates, key=lambda row: (not row.changes_nothing, row.number)).id)
 
@@ -190,6 +199,7 @@ def track(draft: Draft) -> None:
         stack = find_namespace(draft.before, table, key) or find_namespace(draft.state, table, key) or ""
         if key not in getattr(draft.state, table) and not _exists(draft.state, stack):
             for row in list_deploys(draft.state, stack):
+                deploy_point.close(draft, row)
                 draft.delete(StackDeploy, row.id)
             continue
         open_row = None if draft.origin is None or table == "pipelines" else find_open_deploy(draft.state, stack)

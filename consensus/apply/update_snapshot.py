@@ -15,6 +15,7 @@ from consensus.model.copy_record import copy_id
 from consensus.model.namespace import short
 from consensus.model.update_snapshot import UpdateSnapshot, UpdateSnapshots
 from consensus.model.volume import BEFORE_UPDATE, Volume
+from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import AnyOutcome, Done, conflict
 from consensus.queries.copy_records import find_live_copy, is_away, is_member, list_live_copies
 from consensus.queries.namespaces import map_namespaces
@@ -31,15 +32,19 @@ def list_covered_volumes(state: State, app: App, specs: Iterable[AppSpec]) -> li
     """Return the volumes that get a snapshot if `app` is updated to `specs`: those with data in a pool."""
     if not state.storage_pools or not get_snapshot_limit(state):
         return []
+    return [volume for volume in list_written_volumes(state, app.name, specs) if is_in_pool(state, volume.name)]
+
+
+def list_written_volumes(state: State, owner: str, specs: Iterable[WorkloadSpec]) -> list[Volume]:
+    """Return the local volumes with data to which an app or job writes if it has `specs`."""
     names: set[str] = set()
     for mount in (mount for spec in specs for mount in spec.all_volumes if not mount.read_only):
         names.update(filter(mount.may_mean, state.volumes) if mount.per_replica else [mount.name])
-    if (anonymous := state.app_volumes.get(app.name)) is not None:
+    if (anonymous := state.app_volumes.get(owner)) is not None:
         names.update(mount.volume for slot in anonymous.slots.values() for mount in slot.used)
-    pooled = (state.volumes[name] for name in sorted(names) if is_in_pool(state, name))
     return [
         volume
-        for volume in pooled
+        for volume in filter(None, map(state.volumes.get, sorted(names)))
         if not volume.snapshot and (copy := find_live_copy(state, volume.name, volume.node_id)) and copy.status != "new"
     ]
 
@@ -69,11 +74,30 @@ def make_due(
     known = list_update_snapshots(state, volume.name)
     # An earlier update that never started a container has left the data as it was.
     is_repair = is_repair and all(each.is_repair for each in known if each.due_for and each.app == app.name)
-    word = f"{short(volume.name)[:_LONGEST_STEM]}-before-{draft.mint()}"
-    name = make_key(map_namespaces(state, "volumes"), volume.namespace, word)
-    others = [each for each in known if not each.due_for or (each.app != app.name and each.app in state.apps)]
+    name = _mint_name(draft, volume)
+    others = [
+        each for each in known if each.deploy or not each.due_for or (each.app != app.name and each.app in state.apps)
+    ]
     due = UpdateSnapshot(name=name, app=app.name, due_for=revisions, is_repair=is_repair, hook=hook)
     _put(draft, volume.name, [*others, due])
+
+
+def make_due_for_deploy(draft: Draft, volume: Volume, deploy: str, app: str, revision: int, *, is_repair: bool) -> str:
+    """Have the volume's node take a snapshot at once, because a container of `app` waits. Returns its key."""
+    due = UpdateSnapshot(
+        name=_mint_name(draft, volume), app=app, due_for=(revision,), is_repair=is_repair, deploy=deploy
+    )
+    _put(draft, volume.name, [*list_update_snapshots(draft.state, volume.name), due])
+    return due.name
+
+
+def cancel_due(draft: Draft, volume: str, name: str) -> None:
+    _put(draft, volume, [each for each in list_update_snapshots(draft.state, volume) if each.name != name])
+
+
+def _mint_name(draft: Draft, volume: Volume) -> str:
+    word = f"{short(volume.name)[:_LONGEST_STEM]}-before-{draft.mint()}"
+    return make_key(map_namespaces(draft.state, "volumes"), volume.namespace, word)
 
 
 def extend_due(draft: Draft, volume: Volume, app: App, revisions: tuple[int, ...]) -> None:
@@ -118,15 +142,19 @@ def record(draft: Draft, command: RecordUpdateSnapshot) -> AnyOutcome:
     )
     draft.put(snapshot)
     copy_record.make_live(draft, name, command.node_id, command.engine_name, line=draft.mint())
+    if due.deploy:
+        # The waiting container would take another snapshot of the same data.
+        others = [each for each in others if each.app != due.app or due.due_for[0] not in each.due_for or each.hook]
     _put(draft, volume.name, [*others, replace(due, due_for=(), hook="", problem="")])
-    _delete_unused(draft, _list_replaced(draft.state, volume.name, due.app))
+    _delete_unused(draft, _list_replaced(draft.state, volume.name, due))
     return Done()
 
 
-def _list_replaced(state: State, volume: str, app: str) -> list[str]:
-    """Return the snapshots beyond the limit. Each app has its own, because a stack updates several at once."""
+def _list_replaced(state: State, volume: str, new: UpdateSnapshot) -> list[str]:
+    """Return the snapshots beyond the limit. Deploys and each app have their own, since one deploy makes several."""
     taken = [each for each in list_update_snapshots(state, volume) if not each.due_for]
-    own = [each for each in taken if each.app == app or each.app not in state.apps]
+    alike = (each for each in taken if bool(each.deploy) == bool(new.deploy))
+    own = [each for each in alike if new.deploy or each.app == new.app or each.app not in state.apps]
     before_trouble = next((each for each in reversed(own) if not each.is_repair), None)
     return [each.name for each in own[: -max(1, get_snapshot_limit(state))] if each is not before_trouble]
 

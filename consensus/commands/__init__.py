@@ -14,6 +14,7 @@ backup_policy.py   the backup policy, and the backups of stacks
 catalog_source.py  the sources of the catalogue
 certificate.py     certificates of domains
 clock.py           what the leader mends after a clock was wrong
+clone.py           clones of stacks, and restore tests
 cloud.py           cloud providers, and the machines that the cluster creates there; node_pool.py: node pools
 cluster.py         founding, and the cluster's own secrets
 cluster_image.py   images that the cluster itself holds
@@ -111,6 +112,7 @@ from consensus.commands.certificate import (
     RequestCertificate,
 )
 from consensus.commands.clock import RewindSchedules
+from consensus.commands.clone import CreateClone
 from consensus.commands.cloud import (
     CreateCloudMachine,
     CreateCloudProvider,
@@ -242,7 +244,13 @@ from consensus.commands.secret import CreateSecret, DeleteSecret, UpdateSecret
 from consensus.commands.security_policy import CreateSecurityPolicy, DeleteSecurityPolicy, UpdateSecurityPolicy
 from consensus.commands.service import CreateService, DeleteService, UpdateService
 from consensus.commands.setting import ChangeSettings, SetSetting, UnsetSetting
-from consensus.commands.stack import AdvanceStackDeploy, BeginStackDeploy, SetStackCheckpoint
+from consensus.commands.stack import (
+    AdvanceStackDeploy,
+    BeginStackDeploy,
+    CloseDeployPoint,
+    RequestDeployPoint,
+    SetStackCheckpoint,
+)
 from consensus.commands.task import (
     CreateTasks,
     PlaceTasks,
@@ -394,6 +402,9 @@ AnyCommand = (
     | ExpireKeptCopy
     | EndDumpLoad
     | RecordUpdateSnapshot
+    | RequestDeployPoint
+    | CloseDeployPoint
+    | CreateClone
     | SetVolumePolicy
     | BeginHandover
     | CancelHandover

@@ -47,3 +47,15 @@ class AdvanceStackDeploy(Command, frozen=True, kw_only=True):
     failures: tuple[DeployFailure, ...] = ()
     warnings: tuple[str, ...] = ()
     message: str = ""
+
+
+class RequestDeployPoint(Command, frozen=True):
+    """Makes the snapshots of a deploy's recovery point due, because the task is about to start. It may be repeated."""
+
+    task_id: str
+
+
+class CloseDeployPoint(Command, frozen=True):
+    """Lets the deploy with this id continue without the snapshots that are still due."""
+
+    deploy: str

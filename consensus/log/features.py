@@ -25,7 +25,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from consensus.commands import StartNode
+from consensus.commands import CloseDeployPoint, RequestDeployPoint, StartNode
 from consensus.commands.access import MarkAuditExport
 from consensus.commands.address import AnnounceHolder, AssignAddress
 from consensus.commands.alert_receiver import RecordSentAlerts
@@ -501,6 +501,8 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     ReportFetch: RESTORES,
     BeginStackDeploy: STACK_DEPLOYS,
     AdvanceStackDeploy: STACK_DEPLOYS,
+    RequestDeployPoint: STACK_DEPLOYS,
+    CloseDeployPoint: STACK_DEPLOYS,
     SetOwnership: OWNERS,
     ClaimRequest: STORED_RESPONSES,
     StoreResponses: STORED_RESPONSES,

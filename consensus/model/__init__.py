@@ -68,6 +68,7 @@ node_pool.py         node pools
 reboot.py            reboots of machines
 mount_passwords.py   the passwords in the mount options of volumes
 cluster.py           the cluster's identity and secrets; setting.py: its settings; join_token.py: tokens for new nodes
+clone.py             isolated copies of stacks
 upgrade.py           when the cluster has reached a feature level
 namespace.py         namespaces; tenant.py: the tenants that they belong to
 user.py              users, API keys and revoked tokens; access.py: roles and groups

@@ -1,7 +1,7 @@
 """Networks of containers, and who may connect to whom. Pure.
 
 The kernel's rules, the proxy of each node and DNS all decide by `Isolation`. Connections from outside of containers,
-and those to published ports, are not its concern.
+and those to published ports, are not its concern, except for sealed containers.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from typing import Annotated
 
 from msgspec import Meta, Struct
+from msgspec.structs import replace
 
 NetworkName = Annotated[str, Meta(pattern=r"^[a-zA-Z0-9][a-zA-Z0-9_.-]*$", max_length=127)]
 """Names of networks are those of the whole cluster. A stack puts its own name before those of its networks, as Docker
@@ -25,12 +26,14 @@ class Isolation(Struct, frozen=True):
         admits: None for a container that accepts all connections.
         internal: whether the container reaches nothing outside of the cluster.
         confined: whether it reaches only containers that admit one of its groups, and none that accept all.
+        sealed: whether an internal, confined container is also cut off from its node and from published ports.
     """
 
     joins: frozenset[str]
     admits: frozenset[str] | None = None
     internal: bool = False
     confined: bool = False
+    sealed: bool = False
 
     @property
     def restricts(self) -> bool:
@@ -52,6 +55,15 @@ class Isolation(Struct, frozen=True):
 
         admits = frozenset((everyone,)) if self.admits is None else own(self.admits)
         return Isolation(own(self.joins) | {everyone}, admits, self.internal, confined=True)
+
+    def of_clone(self, namespace: str, *, outbound: bool) -> Isolation:
+        """The same for a container of a clone. Its copied credentials are valid wherever it can reach production."""
+        # No tenant's id has a slash.
+        own = self.of_tenant(f"clone/{namespace}")
+        return own if outbound else replace(own, internal=True, sealed=True)
+
+    def as_internal(self) -> Isolation:
+        return replace(self, internal=True)
 
 
 def isolation(namespace: str, networks: Sequence[str], *, internal: bool) -> Isolation:

@@ -12,6 +12,8 @@ from consensus.model.ownership import AuthorRights, Person
 from consensus.model.stack_checkpoint import ReplacedObjects
 
 KEPT_DEPLOYS = 10
+POINT_FREEZE_S = 2.0
+"""How long nodes keep writers frozen for a `DeployPoint`. One that is closed within this time is of one instant."""
 DeployMode = Literal["atomic", "immediate", "staged"]
 """Who applies the deferred changes: the cluster, nobody because there are none, or the client's `stage: last`.
 
@@ -85,6 +87,13 @@ class ObjectChange(Struct, frozen=True, kw_only=True, omit_defaults=True):
     image: str = ""
     fields: tuple[str, ...] = ()
 
+    @property
+    def runs_new_code(self) -> bool:
+        """Whether its new containers may migrate data. An unchanged app may continue an earlier deploy's rollout."""
+        if self.kind not in ("app", "job") or self.fields == ("replicas",):
+            return False
+        return self.change in ("create", "update", "restart") or bool(self.deployment_id)
+
 
 class DeployFailure(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """An app or job that made a deploy fail. The rollback may delete it, so the last log lines are kept here."""
@@ -93,6 +102,29 @@ class DeployFailure(Struct, frozen=True, kw_only=True, omit_defaults=True):
     message: str
     deployment_id: str = ""
     replicas: tuple[FailedReplica, ...] = ()
+
+
+class DeployPoint(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The local recovery point of a deploy: snapshots of the stack's pooled volumes, and the code that fits them.
+
+    The deploy's first new container requests it, and none starts until it is closed. So it has the writes that were
+    made while images were pulled and old replicas stopped.
+
+    Attributes:
+        replaced: the objects that differed from the deploy's before it; None for those that it creates.
+        snapshots: the key of each volume's snapshot, by the volume's key. Retention may have deleted it since.
+        missing: why a volume has no snapshot, by its key.
+    """
+
+    replaced: ReplacedObjects
+    requested_at_s: float | None = None
+    closed_at_s: float | None = None
+    snapshots: dict[str, str] = field(default_factory=dict)
+    missing: dict[str, str] = field(default_factory=dict)
+
+    @property
+    def is_pending(self) -> bool:
+        return self.requested_at_s is not None and self.closed_at_s is None
 
 
 class StackDeploy(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -111,6 +143,7 @@ class StackDeploy(Struct, frozen=True, kw_only=True, omit_defaults=True):
         overridden: the apps and jobs that a user has updated or deleted meanwhile. They are left alone.
         rollback_changes: None until the rollback has been submitted.
         message: why the deploy failed.
+        point: None if the deploy changes no code, or the stack has no pooled data.
     """
 
     stack: str
@@ -137,6 +170,7 @@ class StackDeploy(Struct, frozen=True, kw_only=True, omit_defaults=True):
     message: str = ""
     warnings: tuple[str, ...] = ()
     superseded_by: int = 0
+    point: DeployPoint | None = None
 
     @property
     def id(self) -> str:

@@ -20,6 +20,7 @@ class UpdateSnapshot(Struct, frozen=True, kw_only=True, omit_defaults=True):
             by then, so the snapshot from before such updates stays.
         hook: the deployment whose `pre` hook must not start before the snapshot; empty once it is taken.
         problem: why the node could not take the snapshot for that hook.
+        deploy: the id of the stack deploy whose recovery point it is part of. It is then taken at once, for all apps.
     """
 
     name: str
@@ -28,10 +29,11 @@ class UpdateSnapshot(Struct, frozen=True, kw_only=True, omit_defaults=True):
     is_repair: bool = False
     hook: str = ""
     problem: str = ""
+    deploy: str = ""
 
 
 class UpdateSnapshots(Struct, frozen=True):
-    """The snapshots of `volume`, oldest first. At most one for each app is due. The row exists while it has any."""
+    """The snapshots of `volume`, oldest first. One is due per app and deploy. The row exists while it has any."""
 
     volume: str
     snapshots: tuple[UpdateSnapshot, ...]

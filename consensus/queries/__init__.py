@@ -4,6 +4,7 @@ addresses.py        which addresses may float, and which nodes may hold them
 alerts.py           the commands that make the stored alerts equal the observed problems
 awaited_ports.py    the ports on which a replica must listen before it gets requests
 certificates.py     which certificate serves a domain
+clones.py           whether the namespace of a clone is in use
 confinement.py      keeps what users of single namespaces write off the process engine, where it would run as the
                     daemon's user
 mirror_quota.py     what copies on other nodes, and automatic snapshots in use, add to the storage that quotas count
@@ -50,6 +51,7 @@ stack_deploys.py    the deploys of a stack; deploy_progress.py: what the service
 stranded.py         tasks whose data is on a node that cannot run them, and the ways out
 recovery.py         the best way to recover a volume from its backups or its WAL archive, and what that loses
 unresolved_references.py  the secret references that a container would get as literal text, and their fix
+deploy_points.py    which containers wait for a deploy's recovery point, and which point a rollback restores
 update_snapshots.py which snapshots are due before updates, and which are in use
 copy_records.py     questions about the copies of volumes' data, and the words for users about them
 volume_groups.py    which volumes are mounted together, and how many copies they are to have

@@ -16,7 +16,7 @@ from consensus.model.observability_settings import LoggingSettings, TracingSetti
 from consensus.model.setting import section_of
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.namespaces import map_namespaces
-from consensus.queries.stack_deploys import list_deploys, list_retained_specs
+from consensus.queries.stack_deploys import list_retained_objects, list_retained_specs
 from consensus.store import lookups
 from consensus.store.names import find_key
 from consensus.store.state import State
@@ -102,7 +102,7 @@ def list_used_versions(state: State, table: str, key: str) -> frozenset[int]:
     for spec in list_retained_specs(state, stack):
         used.update(mount.used_version for mount in list_data_mounts(spec, table) if mount.name == name)
     if (table, name) == ("secrets", STACK_LABEL):
-        used.update(row.objects.files_version for row in list_deploys(state, stack))
+        used.update(objects.files_version for objects in list_retained_objects(state, stack))
     return frozenset(filter(None, used))
 
 

@@ -1,7 +1,7 @@
 """Which workloads depend on the packet rules of their node, and which may run on nodes that have none. Pure.
 
 Every compose stack has networks, so these alone keep no workload off a node without the overlay. A *guard* does: an
-isolated tenant, a network policy or `internal`, each of which someone has asked for.
+isolated tenant, a clone, a rehearsal, a network policy or `internal`, each of which someone has asked for.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ UNGUARDED_LABEL = "hivemind.unguarded"
 """The label of a node without the overlay that names the namespaces whose workloads may run on it without their
 guards: ``shop+blog``, or ``*`` for all."""
 _TENANT = "its tenant's isolation"
+_CLONE, _REHEARSAL = "the clone's isolation", "the rehearsal's isolation"
 
 
 def needs_isolation(state: State, app: str, spec: AppSpec) -> bool:
@@ -29,6 +30,10 @@ def needs_isolation(state: State, app: str, spec: AppSpec) -> bool:
 
 def name_guard(state: State, owner: str, spec: AppSpec) -> str:
     """Return one guard of the tasks of `owner` that have `spec`, in words for messages; "" if they have none."""
+    if spec.namespace in state.clones:
+        return _CLONE
+    if state.is_rehearsal:
+        return _REHEARSAL
     if state.is_isolated(spec.namespace):
         return _TENANT
     if spec.isolation is None:
@@ -41,7 +46,17 @@ def name_guard(state: State, owner: str, spec: AppSpec) -> str:
 def name_required_guard(state: State, owner: str, spec: AppSpec) -> str:
     """Return the same, but "" also if the tasks may run without the guard because an older version ran them so."""
     guard = name_guard(state, owner, spec)
-    return "" if guard not in ("", _TENANT) and _is_exempt(state, owner) else guard
+    return "" if guard not in ("", _TENANT, _CLONE, _REHEARSAL) and _is_exempt(state, owner) else guard
+
+
+def name_bypass(state: State, spec: AppSpec) -> str:
+    """Return the setting by which `spec` would escape a clone's or a rehearsal's isolation on any node; "" if none."""
+    if not (state.is_rehearsal or spec.namespace in state.clones):
+        return ""
+    if spec.network_mode == "host":
+        return "network_mode host"
+    written = filter(None, map(state.volumes.get, spec.written_volumes))
+    return next((f"the writable network volume {short(each.name)}" for each in written if each.is_remote), "")
 
 
 def accepts_unguarded(node: Node, namespace: str) -> bool:
@@ -52,7 +67,7 @@ def accepts_unguarded(node: Node, namespace: str) -> bool:
 
 def may_run_on(state: State, owner: str, spec: AppSpec, node: Node) -> bool:
     """Return whether their guards let the tasks of `owner` that have `spec` be placed on the node."""
-    if node.filters_packets or not name_required_guard(state, owner, spec):
+    if (node.filters_packets and not name_bypass(state, spec)) or not name_required_guard(state, owner, spec):
         return True
     return state.feature_level >= GUARDED_PLACEMENT and accepts_unguarded(node, spec.namespace)
 

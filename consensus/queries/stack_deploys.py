@@ -8,7 +8,7 @@ from typing import Any
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.job import JobSpec
-from consensus.model.stack_checkpoint import StackCheckpoint
+from consensus.model.stack_checkpoint import ReplacedObjects, StackCheckpoint
 from consensus.model.stack_deploy import StackDeploy
 from consensus.model.task import Task
 from consensus.queries.endings import must_complete
@@ -40,11 +40,18 @@ def find_checkpoint(state: State, row: StackDeploy) -> StackCheckpoint | None:
     return known if known is not None and known.id == row.checkpoint else None
 
 
+def list_retained_objects(state: State, stack: str) -> Iterator[ReplacedObjects]:
+    for row in list_deploys(state, stack):
+        yield row.objects
+        if row.point is not None:
+            yield row.point.replaced
+
+
 def list_retained_specs(state: State, stack: str) -> Iterator[AppSpec | JobSpec]:
     """Yield the specs to which a stack can be rolled back. They have names instead of keys."""
-    for row in list_deploys(state, stack):
-        yield from filter(None, row.objects.apps.values())
-        yield from filter(None, row.objects.jobs.values())
+    for objects in list_retained_objects(state, stack):
+        yield from filter(None, objects.apps.values())
+        yield from filter(None, objects.jobs.values())
 
 
 def find_row(state: State, table: str, stack: str, name: str) -> Any:

@@ -24,7 +24,7 @@ def list_update_snapshots(state: State, volume: str) -> tuple[UpdateSnapshot, ..
 def find_due_snapshot(state: State, volume: str, task: Task) -> UpdateSnapshot | None:
     """Return the snapshot of the volume that must be taken before the task writes to it."""
     due = (each for each in list_update_snapshots(state, volume) if task.revision in each.due_for)
-    return next((each for each in due if each.app == task.app), None)
+    return next((each for each in due if each.app == task.app and not each.deploy), None)
 
 
 def list_hook_snapshots(state: State) -> list[tuple[str, UpdateSnapshot]]:

@@ -25,6 +25,7 @@ from consensus.model.backup import BackupSchedule
 from consensus.model.backup_policy import POLICY_ID, BackupPolicy, StackBackup
 from consensus.model.catalog_source import CatalogSource
 from consensus.model.certificate import AcmeAccount, Certificate
+from consensus.model.clone import Clone
 from consensus.model.cloud_machine import CloudMachine
 from consensus.model.cloud_provider import CloudProvider
 from consensus.model.cluster import Cluster
@@ -215,6 +216,7 @@ class State(Struct, frozen=True, kw_only=True):
     domain_health: Annotated[Map[str, DomainHealth], Table(key="domain", level=5)] = Map()
     databases: Annotated[Map[str, Database], Table(key="app", namespace=_get_own_namespace, level=5)] = Map()
     catalog_sources: Annotated[Map[str, CatalogSource], Table(key="name", level=5)] = Map()
+    clones: Annotated[Map[str, Clone], Table(key="namespace", namespace=_get_own_namespace, level=6)] = Map()
     image_rollbacks: Annotated[Map[str, RolledBackImages], Table(key="app", level=6)] = Map()
     backup_policies: Annotated[Map[str, BackupPolicy], Table(key="id", level=6)] = Map()
     stack_backups: Annotated[
@@ -365,7 +367,7 @@ class State(Struct, frozen=True, kw_only=True):
 
     def apply_defaults(self, spec: AppSpec) -> AppSpec:
         """Return `spec` with the resources that its tenant gives to containers that ask for none."""
-        tenant = self.find_tenant(spec.namespace) if self.tenants else None
+        tenant = self._find_hosting_tenant(spec.namespace) if self.tenants else None
         return spec if tenant is None else tenant.defaults.applied(spec)
 
     def find_tenant(self, namespace: str | None) -> Tenant | None:
@@ -377,12 +379,26 @@ class State(Struct, frozen=True, kw_only=True):
         node."""
         tenant = self.find_tenant(spec.namespace) if self.tenants else None
         own = spec.isolation
-        return own if own is None or tenant is None or not tenant.isolates else own.of_tenant(tenant.id)
+        if own is None:
+            return None
+        if self.clones and (clone := self.clones.get(spec.namespace)) is not None:
+            own = own.of_clone(clone.namespace, outbound=clone.outbound)
+        elif tenant is not None and tenant.isolates:
+            own = own.of_tenant(tenant.id)
+        return own.as_internal() if self.is_rehearsal else own
 
     def is_isolated(self, namespace: str) -> bool:
         """Return whether containers of `namespace` must not reach those of others."""
         tenant = self.find_tenant(namespace) if self.tenants else None
-        return tenant is not None and tenant.isolates
+        return (tenant is not None and tenant.isolates) or namespace in self.clones
+
+    def is_restore_test(self, namespace: str) -> bool:
+        clone = self.clones.get(namespace)
+        return clone is not None and clone.is_test
+
+    def _find_hosting_tenant(self, namespace: str) -> Tenant | None:
+        """A restore test belongs to no tenant, but needs the nodes and the default resources of its source."""
+        return self.find_tenant(self.clones[namespace].source if self.is_restore_test(namespace) else namespace)
 
     def is_suspended(self, namespace: str) -> bool:
         tenant = self.find_tenant(namespace) if self.tenants else None
@@ -395,7 +411,7 @@ class State(Struct, frozen=True, kw_only=True):
         """
         if not self.tenants:
             return None
-        tenant = self.find_tenant(namespace)
+        tenant = self._find_hosting_tenant(namespace)
         return tenant.id if tenant is not None and tenant.isolation_level == "hard" else ""
 
     def list_volume_paths(self, spec: AppSpec) -> frozenset[str]:

@@ -104,6 +104,7 @@ class ProbeTargets:
         state = self._fsm.state
         if state.network_policies:
             return []
-        isolations = [(state.resolve_spec(task).isolation, task.status) for task in state.list_node_tasks(node_id)]
+        tasks = state.list_node_tasks(node_id)
+        isolations = [(state.find_isolation(state.resolve_spec(task)), task.status) for task in tasks]
         open_ones = [status for isolation, status in isolations if isolation is not None and isolation.admits is None]
         return [each.ip_address for each in open_ones if each.state is TaskState.RUNNING and each.ip_address]

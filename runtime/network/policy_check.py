@@ -160,13 +160,11 @@ class PolicyCheck:
         Only containers of this node connect to it here. An unknown one has just started, and may be in any network.
         """
         other = None if target is None else state.find_isolation(state.resolve_spec(target))
-        if target is not None and other is None:
-            return True
         source = next((task for task in state.list_node_tasks(self._node_id) if task.addresses[0] == client), None)
         sources = self._list_starting(state, client) if source is None else [source]
         possible = [own for task in sources if (own := state.find_isolation(state.resolve_spec(task))) is not None]
         if other is None:
-            return not any(own.internal for own in possible)
+            return not any(own.internal if target is None else own.sealed for own in possible)
         if other.admits is not None and (source is None or not possible):
             return False
         return all(own.may_connect(other) for own in possible)

@@ -18,6 +18,7 @@ _INPUT_TABLES = (
     "deployments",
     "network_policies",
     "tenants",
+    "clones",
     "cluster",
     "addresses",
 )

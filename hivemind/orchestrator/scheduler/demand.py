@@ -16,7 +16,7 @@ from consensus.model.namespace import short
 from consensus.model.node import HostPort
 from consensus.model.workload import Toleration
 from consensus.queries.copy_records import find_live_copy
-from consensus.queries.isolation_needs import name_required_guard
+from consensus.queries.isolation_needs import name_bypass, name_required_guard
 from consensus.queries.volume_groups import can_have_pool
 from consensus.store.state import State
 
@@ -27,16 +27,19 @@ class Guard(Struct, frozen=True):
     Attributes:
         name: the guard, in words for messages.
         namespace: the namespace that a node's label must name to run the task unguarded; "" if no label allows it.
+        bypass: the setting against which the overlay would not help, or "".
     """
 
     name: str
     namespace: str
+    bypass: str = ""
 
 
 def find_guard(state: State, owner: str, spec: AppSpec) -> Guard | None:
     """`Demand.guard` for the tasks of `owner` that have `spec`."""
     name = name_required_guard(state, owner, spec)
-    return Guard(name, spec.namespace if state.feature_level >= GUARDED_PLACEMENT else "") if name else None
+    namespace = spec.namespace if state.feature_level >= GUARDED_PLACEMENT else ""
+    return Guard(name, namespace, name_bypass(state, spec)) if name else None
 
 
 class PoolNeed(Struct, frozen=True):

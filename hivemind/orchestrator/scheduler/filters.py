@@ -105,16 +105,20 @@ class FiltersPackets:
 
     def check(self, candidate: Candidate) -> bool:
         node, namespace = candidate.node, self._guard.namespace
-        return node.filters_packets or (bool(namespace) and accepts_unguarded(node, namespace))
+        is_enforced = node.filters_packets and not self._guard.bypass
+        return is_enforced or (bool(namespace) and accepts_unguarded(node, namespace))
 
     def explain(self, count: int) -> str:
+        if self._guard.bypass:
+            return f"{count} where {self._guard.bypass} would bypass {self._guard.name}"
         return f"{count} without the overlay that {self._guard.name} needs"
 
     def advise(self, node_ids: Sequence[str]) -> str:
         """The rejected nodes, and the ways to get the task placed."""
         namespace = self._guard.namespace
         label = f", or run it unguarded by adding {namespace} to the label {UNGUARDED_LABEL}" if namespace else ""
-        return f"{name_nodes(node_ids)}: turn the overlay on{label}"
+        remedy = f"remove {self._guard.bypass}" if self._guard.bypass else "turn the overlay on"
+        return f"{name_nodes(node_ids)}: {remedy}{label}"
 
 
 class MatchesAffinity:

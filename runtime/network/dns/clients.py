@@ -63,6 +63,7 @@ class Clients:
     def __init__(self, state: State) -> None:
         is_restricted = "internal" in state.list_terms(lookups.APPS_BY_TRAIT)
         is_restricted |= any(tenant.isolates for tenant in state.tenants.values())
+        is_restricted |= bool(state.clones) or state.is_rehearsal
         has_modes = "endpoint modes" in state.list_terms(lookups.APPS_BY_TRAIT)
         has_networks = bool(state.list_terms(lookups.BY_NETWORK["apps"]))
         has_qualified_names = any(state.list_terms(lookups.BY_BARE_NAME[table]) for table in ("services", "apps"))

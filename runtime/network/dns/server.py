@@ -356,7 +356,7 @@ class Resolver:
     def _drop_stale_answers(self) -> None:
         """Clears the caches whose inputs have changed. The state's tables are immutable: a change replaces a table."""
         state = self._fsm.state
-        name_tables = (state.apps, state.services, state.tenants, state.cluster)
+        name_tables = (state.apps, state.services, state.tenants, state.clones, state.cluster)
         if any(new is not old for new, old in zip(name_tables, self._name_tables, strict=True)):
             # A name that was forwarded before may now belong to the cluster.
             self._name_tables = name_tables

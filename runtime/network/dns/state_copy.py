@@ -15,6 +15,7 @@ from msgspec import Struct
 
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
+from consensus.model.clone import Clone
 from consensus.model.cluster import Cluster
 from consensus.model.node import Node
 from consensus.model.service import Service
@@ -33,6 +34,7 @@ ROW_TYPES: dict[str, type[Struct]] = {
     "tasks": Task,
     "services": Service,
     "tenants": Tenant,
+    "clones": Clone,
 }
 """The tables that the resolver reads."""
 _ROWS_PER_UPDATE = 50

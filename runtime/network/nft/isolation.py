@@ -12,7 +12,7 @@ if the client's node cannot: that node has no working rules, or the cluster does
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
-from functools import lru_cache
+from functools import lru_cache, partial
 
 from msgspec import Struct
 
@@ -26,11 +26,12 @@ from runtime.network.nft.ruleset import IPV4, IPV6, Chain, Expression, Family, H
 from runtime.supervision.containment import Units
 
 _CHECKS, _MEMBERS, _INTERNAL, _CONFINED = "networks", "isolated", "internal", "confined"
+_NODE_CHECKS, _SEALED = "to_this_node", "sealed"
 _NODES = "node_addresses"
 _KNOWN, _UNREPORTED = "known_addresses", "unreported"
 _STARTS_PROTECTED, _STARTS_INTERNAL, _STARTS_CONFINED = "starts_protected", "starts_internal", "starts_confined"
-_UNFILTERED = "unfiltered"
-"""These four sets have subnets of nodes, each as its first address: changes of ranges would need the nft command."""
+_STARTS_SEALED, _UNFILTERED = "starts_sealed", "unfiltered"
+"""These five sets have subnets of nodes, each as its first address: changes of ranges would need the nft command."""
 _CACHED = 16384
 """Names and chains that are kept, because all rules are made again when a container starts."""
 _BEFORE_MASQUERADE = 80
@@ -219,16 +220,19 @@ class Members:
                 confined[address] = None
             if isolation.admits is not None:
                 targets[address] = chains[isolation.admits]
+        sealed = [each.addresses.get(family) for each in members if each.isolation.sealed]
+        checks = {_CHECKS: _checks(network), **({_NODE_CHECKS: _node_checks(network)} if sealed else {})}
         return Ruleset(
             sets={
                 _MEMBERS: NamedSet(type=(family.address,), elements=targets, verdicts=True),
                 _NODES: set_of(sorted(network.node_addresses), family),
                 _INTERNAL: set_of(internal, family),
                 _CONFINED: set_of(confined, family),
+                _SEALED: set_of(filter(None, sealed), family),
                 **self._list_exceptions(network, members),
                 **{_name("in", frozenset((group,))): set_of(addresses, family) for group, addresses in groups.items()},
             },
-            chains={_CHECKS: _checks(network), **{name: _admitting(admits, family) for admits, name in chains.items()}},
+            chains={**checks, **{name: _admitting(admits, family) for admits, name in chains.items()}},
             family=family,
         )
 
@@ -247,10 +251,31 @@ class Members:
             _STARTS_PROTECTED: list_subnets(node_id for node_id, own in starting if own.admits is not None),
             _STARTS_INTERNAL: list_subnets(node_id for node_id, own in starting if own.internal),
             _STARTS_CONFINED: list_subnets(node_id for node_id, own in starting if own.confined),
+            _STARTS_SEALED: list_subnets(node_id for node_id, own in starting if own.sealed),
             _UNFILTERED: list_subnets(around.unfiltered),
             _KNOWN: set_of((*known, *network.node_addresses), family),
             _UNREPORTED: set_of(unreported, family),
         }
+
+
+def _is_unknown(network: Network, address: Expression, starts: str) -> tuple[Expression, ...]:
+    """Matches an address that may be that of a container which starts on a node in the set `starts`."""
+    return match.equal(match.subnet_of(address, network.subnet), f"@{starts}"), match.unequal(address, f"@{_KNOWN}")
+
+
+def _from_sealed(network: Network) -> list[tuple[Expression, ...]]:
+    source = match.source(network.family)
+    return [(match.equal(source, f"@{_SEALED}"),), _is_unknown(network, source, _STARTS_SEALED)]
+
+
+def _node_checks(network: Network) -> Chain:
+    """Keeps sealed containers from this node's own ports, where HAProxy serves the domains of production."""
+    rules = match.accept_name_queries(network.family, _NODES)
+    if network.service_range:
+        # The proxy of virtual addresses checks its clients itself.
+        rules.append((match.equal(match.ORIGINAL_TARGET, match.network(network.service_range)), match.ACCEPT))
+    rules += ((*sealed, match.DROP) for sealed in _from_sealed(network))
+    return Chain(tuple(rules), Hook("nat", "input", _BEFORE_MASQUERADE))
 
 
 def _checks(network: Network) -> Chain:
@@ -264,11 +289,7 @@ def _checks(network: Network) -> Chain:
         published.append((match.TRANSLATED, is_published))
     # The engine's other networks have the containers of builds and pipelines, which are in no group.
     foreign = (_FROM_A_BRIDGE, *(match.unequal(source, match.network(range_)) for range_ in network.ranges))
-
-    def is_unknown(address: Expression, starts: str) -> tuple[Expression, ...]:
-        """Matches an address that may be that of a container which starts on a node in the set `starts`."""
-        return match.equal(match.subnet_of(address, network.subnet), f"@{starts}"), match.unequal(address, f"@{_KNOWN}")
-
+    is_unknown = partial(_is_unknown, network)
     from_containers = [match.equal(source, match.network(range_)) for range_ in network.ranges]
     to_containers = [match.equal(target, match.network(range_)) for range_ in network.ranges]
     is_remote = match.unequal(source, match.network(network.subnet))
@@ -285,6 +306,7 @@ def _checks(network: Network) -> Chain:
         *match.accept_name_queries(network.family, _NODES),
         (match.equal(source, f"@{_INTERNAL}"), *outside, match.DROP),
         (*is_unknown(source, _STARTS_INTERNAL), *outside, match.DROP),
+        *((*sealed, *conditions, match.DROP) for sealed in _from_sealed(network) for conditions in published),
         *((*conditions, match.ACCEPT) for conditions in published),
         (match.goto_by(target, _MEMBERS),),
         *((match.equal(source, f"@{_CONFINED}"), each, match.DROP) for each in to_containers),

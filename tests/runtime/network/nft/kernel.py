@@ -65,7 +65,8 @@ class Wiring:
         Path("/proc/sys/net/ipv4/ip_forward").write_text("1")
         _run_ip("link set lo up", *(f"address add {address}/32 dev lo" for address in (NODE, GATEWAY)))
         self._node = stack.enter_context(socket.socket(type=socket.SOCK_DGRAM))
-        self._node.bind((GATEWAY, 9))
+        # The DNS port, which no rule closes.
+        self._node.bind((GATEWAY, 53))
         self._node.settimeout(60)
         self._servers: dict[tuple[str, int], socket.socket] = {}
         self._raw: dict[tuple[str, str], socket.socket] = {}
@@ -107,7 +108,7 @@ class Wiring:
         self._node.settimeout(0.05)
         for _ in range(1200):
             # The kernel starts the queues of a new link in the background.
-            self._send(address, (GATEWAY, 9))
+            self._send(address, (GATEWAY, 53))
             try:
                 self._node.recv(1)
             except TimeoutError:
@@ -127,6 +128,12 @@ class Wiring:
                 server.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
             server.bind(("", port))
             self._servers[address, port] = server
+
+    def listen_on_node(self, port: int, stack: ExitStack) -> None:
+        """Notices the datagrams that reach this port at any address of the node, as arrivals at NODE."""
+        server = stack.enter_context(socket.socket(type=socket.SOCK_DGRAM | socket.SOCK_NONBLOCK))
+        server.bind(("", port))
+        self._servers[NODE, port] = server
 
     def load(self, compiler: Compiler, *, whole: bool = False) -> None:
         """Brings the kernel's tables up to date as the daemon does. Raises if the kernel or nft refuses."""
@@ -157,7 +164,7 @@ class Wiring:
     def follow(self, source: str, target: tuple[str, int], protocol: str = "udp") -> tuple[str, int] | None:
         """Where the first packet of a connection arrives; None if it is stopped."""
         self._send(source, target, protocol)
-        self._send(self._first_addresses.get(source, source), (GATEWAY, 9))
+        self._send(self._first_addresses.get(source, source), (GATEWAY, 53))
         self._node.recv(1)
         if protocol == "tcp":
             return self._find_syn()

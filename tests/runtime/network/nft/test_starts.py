@@ -8,6 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from consensus import commands as c
+from consensus.model.app_spec import Port
+from consensus.model.clone import Clone
 from consensus.model.network import OverlayMode
 from consensus.model.node import ConditionKind, NodeCondition
 from consensus.model.task import Health, TaskState, TaskStatus
@@ -16,7 +18,7 @@ from runtime.network.nft.compiler import Compiler
 from runtime.network.nft.encoding import transaction
 from runtime.network.nft.ruleset import changes
 from tests.consensus.making import Feed, facts, spec
-from tests.runtime.network.nft.kernel import Wiring
+from tests.runtime.network.nft.kernel import GATEWAY, NODE, Wiring
 from tests.runtime.network.nft.overlay_state import policy
 from tests.runtime.network.nft.test_large_rulesets import needs_kernel
 
@@ -136,3 +138,31 @@ def test_the_receiving_node_checks_the_containers_of_a_node_that_cannot_isolate(
     scene.load()
     assert scene.clients(MEMBER, [FAR_OPEN, FAR_MEMBER, FAR_NEW, OUTSIDE]) == {FAR_MEMBER, OUTSIDE}
     assert scene.clients(OPEN, [FAR_OPEN, FAR_MEMBER]) == {FAR_OPEN, FAR_MEMBER}
+
+
+@pytest.mark.parametrize("outbound", [False, True])
+def test_a_clone_reaches_only_itself_from_its_first_packet(scene, outbound):
+    """It even names production's network. `follow` itself proves that the node's resolver stays reachable."""
+    scene.feed.accepted(
+        c.DeleteApp("blog/open-n2"), c.CreateClone(Clone(namespace="copy", source="a", outbound=outbound))
+    )
+    published = scene.place("site", "n2", ports=[Port(53, host_port=5353, protocol="udp")])
+    scene.feed.report(running(FAR_OPEN), published)
+    scene.feed.report(running(FAR_NEW), scene.place("db", "n2", namespace="copy", networks=["back"]))
+    task_id = scene.place("web", namespace="copy", networks=["back"])
+    exits = {(OUTSIDE, 53), (NODE, 5353), (NODE, 443), (GATEWAY, 443)}
+    places = exits | {(OPEN, 53), (MEMBER, 53), (FAR_MEMBER, 53)}
+    with ExitStack() as stack:
+        scene.wiring.listen_on_node(443, stack)
+        for reports in ([], [c.TaskReport(task_id, running(NEW))]):
+            scene.load(*reports)
+            assert {place for place in places if scene.wiring.follow(NEW, place)} == (exits if outbound else set())
+            assert all(scene.wiring.follow(MEMBER, place) for place in exits)
+        assert scene.clients(FAR_NEW, [NEW, OPEN, MEMBER]) == {NEW}
+
+
+def test_a_rehearsal_keeps_all_containers_inside_the_cluster(scene):
+    state = replace(scene.feed.state, cluster=replace(scene.feed.state.cluster, rehearsal=True))
+    scene.compiler.update(state, state.task_owners, {})
+    scene.wiring.load(scene.compiler)
+    assert (scene.targets(OPEN), scene.targets(MEMBER)) == ({FAR_OPEN}, {OPEN, FAR_OPEN})

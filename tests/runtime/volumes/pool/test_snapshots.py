@@ -93,7 +93,7 @@ async def test_subvolumes_that_a_program_has_made_are_in_backups_and_snapshots(h
     btrfs.create_subvolume(data / "inner")
     (data / "inner/row").write_text("row")
     task_id = begin_update(host)
-    await SnapshotTaker(host.provider, host.cleaner).take_due(task_id, MOUNTS)
+    await SnapshotTaker(host.provider, host.cleaner, list).take_due(task_id, MOUNTS)
     (automatic,) = list_snapshots(host)
     copies = (
         unpack(await host.backup("data"), tmp_path / "read"),
@@ -159,7 +159,7 @@ def list_snapshots(host):
 async def test_no_container_starts_before_its_snapshot_is_recorded_and_a_crash_leaves_no_second_one(host):
     world, task_id = host.world, begin_update(host)
     (old,) = world.state.tasks.keys() - {task_id}
-    taker = SnapshotTaker(host.provider, host.cleaner)
+    taker = SnapshotTaker(host.provider, host.cleaner, list)
     await taker.take_due(old, MOUNTS)
     await taker.take_due(task_id, [VolumeMount("data", "/data", read_only=True)])
     assert len(await host.provider.local_volumes()) == 1
@@ -171,7 +171,7 @@ async def test_no_container_starts_before_its_snapshot_is_recorded_and_a_crash_l
     host = world.bring_back(host)
     await host.clean()
     for row in ("first start", "second start"):
-        await SnapshotTaker(host.provider, host.cleaner).take_due(task_id, MOUNTS)
+        await SnapshotTaker(host.provider, host.cleaner, list).take_due(task_id, MOUNTS)
         (await host.mount("data") / row).touch()
 
     (name,) = list_snapshots(host)
@@ -183,7 +183,7 @@ async def test_a_snapshot_that_fails_fails_the_start_until_they_are_turned_off(h
     def refuse(source: Path, target: Path, *, read_only: bool) -> None:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
-    task_id, taker = begin_update(host), SnapshotTaker(host.provider, host.cleaner)
+    task_id, taker = begin_update(host), SnapshotTaker(host.provider, host.cleaner, list)
     monkeypatch.setattr(btrfs, "snapshot", refuse)
     with pytest.raises(EngineError, match=r"No space left.*volumes.update_snapshots 0") as raised:
         await taker.take_due(task_id, MOUNTS)
@@ -201,7 +201,10 @@ async def test_a_hook_on_another_node_waits_for_the_snapshot_and_fails_with_it(h
     world, other = host.world, host.world.join("b")
     world.place("data", "a")
     hook = begin_migration(world.feed, "app-data", Change(image="new"))
-    owner, stranger = SnapshotTaker(host.provider, host.cleaner), SnapshotTaker(other.provider, other.cleaner)
+    owner, stranger = (
+        SnapshotTaker(host.provider, host.cleaner, list),
+        SnapshotTaker(other.provider, other.cleaner, list),
+    )
     monkeypatch.setattr(update_snapshots, "_HOOK_WAIT_S", 0)
     world.leaderless = True
     assert (await stranger.take_for_hooks(), await owner.take_for_hooks()) == (True, False)

@@ -1,0 +1,119 @@
+"""Requests and closes the recovery points of stack deploys (`DeployPoint`)."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TypeVar
+
+from msgspec.structs import replace
+
+from consensus.apply import update_snapshot
+from consensus.apply.draft import Draft
+from consensus.apply.stack_rollouts import find_coming_spec
+from consensus.commands import CloseDeployPoint, RecordUpdateSnapshot, RequestDeployPoint
+from consensus.model.app_spec import STACK_LABEL
+from consensus.model.namespace import short
+from consensus.model.stack_checkpoint import ReplacedObjects
+from consensus.model.stack_deploy import DeployPoint, StackDeploy
+from consensus.model.volume import Volume
+from consensus.outcomes import AnyOutcome, Done, Refusal
+from consensus.queries.copy_records import is_away, list_live_copies
+from consensus.queries.deploy_points import find_awaited_deploy, find_owner, is_repair, list_due
+from consensus.queries.update_snapshots import get_snapshot_limit, list_update_snapshots
+from consensus.queries.volume_groups import is_in_pool
+from consensus.store.state import State
+from consensus.store.tables import list_labelled
+
+T = TypeVar("T")
+_NOT_POOLED = "it is not in the storage pool"
+
+
+def needs_point(state: State, row: StackDeploy) -> bool:
+    if not (state.storage_pools and get_snapshot_limit(state) and any(each.runs_new_code for each in row.changes)):
+        return False
+    return any(is_in_pool(state, volume.name) for volume in _list_volumes(state, row.stack))
+
+
+def make_point(before: ReplacedObjects, after: ReplacedObjects) -> DeployPoint:
+    """Return the point of a deploy that turns the stack's members from `before` into `after`."""
+
+    def differ(old: Mapping[str, T], new: Mapping[str, T]) -> dict[str, T | None]:
+        return {name: old.get(name) for name in sorted({*old, *new}) if old.get(name) != new.get(name)}
+
+    apps, jobs = differ(before.apps, after.apps), differ(before.jobs, after.jobs)
+    return DeployPoint(replaced=replace(before, apps=apps, jobs=jobs, policies=differ(before.policies, after.policies)))
+
+
+def request(draft: Draft, command: RequestDeployPoint) -> AnyOutcome:
+    state = draft.state
+    task = state.tasks.get(command.task_id)
+    row = None if task is None else find_awaited_deploy(state, task)
+    if task is None or row is None or row.point is None or row.point.is_pending:
+        return Done()
+    snapshots, missing, owner, repairs = {}, {}, find_owner(state, task), is_repair(state, row)
+    for volume in _list_volumes(state, row.stack):
+        if reason := _explain_omission(state, volume):
+            missing[volume.name] = reason
+        else:
+            snapshots[volume.name] = update_snapshot.make_due_for_deploy(
+                draft, volume, row.id, owner, task.revision, is_repair=repairs
+            )
+    row = replace(row, point=replace(row.point, requested_at_s=draft.time_s, snapshots=snapshots, missing=missing))
+    draft.put(row if snapshots else close(draft, row))
+    return Done()
+
+
+def record_snapshot(draft: Draft, command: RecordUpdateSnapshot) -> AnyOutcome:
+    """Record any automatic snapshot, and close the point whose last one it is."""
+    known = list_update_snapshots(draft.state, command.volume)
+    deploy = next((each.deploy for each in known if each.name == command.name), "")
+    outcome = update_snapshot.record(draft, command)
+    row = draft.state.stack_deploys.get(deploy)
+    if row is None or isinstance(outcome, Refusal):
+        return outcome
+    if all(due.problem for due in list_due(draft.state, row).values()):
+        draft.put(close(draft, row))
+    return outcome
+
+
+def give_up(draft: Draft, command: CloseDeployPoint) -> AnyOutcome:
+    if (row := draft.state.stack_deploys.get(command.deploy)) is not None:
+        draft.put(close(draft, row))
+    return Done()
+
+
+def close(draft: Draft, row: StackDeploy) -> StackDeploy:
+    """Cancel the due snapshots, which could otherwise be taken after a migration. Returns the row to store."""
+    point = row.point
+    if point is None or not point.is_pending:
+        return row
+    missing = dict(point.missing)
+    for name, due in list_due(draft.state, row).items():
+        missing[name] = due.problem or f"node {draft.state.volumes[name].node_id} did not take it in time"
+        update_snapshot.cancel_due(draft, name, due.name)
+    snapshots = {name: key for name, key in point.snapshots.items() if name not in missing}
+    warnings = (
+        f"volume {short(name)} has no snapshot from before this deploy: {reason}"
+        for name, reason in sorted(missing.items())
+        if reason != _NOT_POOLED
+    )
+    closed = replace(point, closed_at_s=draft.time_s, snapshots=snapshots, missing=dict(sorted(missing.items())))
+    return replace(row, point=closed, warnings=(*row.warnings, *warnings))
+
+
+def _list_volumes(state: State, stack: str) -> list[Volume]:
+    """Return the volumes with data that the stack writes to, now or after its rollouts."""
+    volumes: list[Volume] = []
+    for app in list_labelled(state, "apps", stack, STACK_LABEL, stack):
+        volumes += update_snapshot.list_written_volumes(state, app.name, [app.spec, find_coming_spec(state, app)])
+    for job in list_labelled(state, "jobs", stack, STACK_LABEL, stack):
+        volumes += update_snapshot.list_written_volumes(state, job.name, [job.spec])
+    return [state.volumes[name] for name in sorted({volume.name for volume in volumes})]
+
+
+def _explain_omission(state: State, volume: Volume) -> str:
+    if not is_in_pool(state, volume.name):
+        return _NOT_POOLED
+    if is_away(state, str(volume.node_id)):
+        return f"node {volume.node_id} was down"
+    return "each node has its own data" if len(list_live_copies(state, volume.name)) > 1 else ""
