@@ -17,6 +17,7 @@ from consensus.model.service import Service
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_contents import StackContents
 from consensus.queries.restores import is_finished
+from consensus.queries.stack_backups import get_stack_backup
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 
@@ -52,10 +53,7 @@ def collect_objects(state: State, namespace: str, objects: ReplacedObjects | Non
     policies = _select(state.volume_policies, {name: row.name for name, row in volumes.items()})
     contents = replace(
         contents,
-        volumes={
-            name: replace(row, name=name, access=None, cloned_from=None, restored_line="")
-            for name, row in volumes.items()
-        },
+        volumes={name: replace(row, name=name, access=None, cloned_from=None) for name, row in volumes.items()},
         volume_policies={name: replace(row, volume=name) for name, row in policies.items()},
         services=dict(list_services(state, namespace)),
         anonymous_volumes={
@@ -71,6 +69,7 @@ def collect_objects(state: State, namespace: str, objects: ReplacedObjects | Non
         finished=tuple(name for name in keys if is_finished(state, apps[name].spec)),
         paused=tuple(name for name, job in jobs.items() if job.is_paused),
         pages={name: apps[name].pages for name in keys if apps[name].pages},
+        backup_settings=get_stack_backup(state, namespace).settings,
         omitted=list_omitted(state, namespace),
     )
     return replace(contents, images=tuple(_list_images(state, contents)))

@@ -15,11 +15,12 @@ from api.dispatch.call import Call
 from api.dispatch.repositories import use_repository
 from api.http.errors import Conflict, NotFound, PermissionDenied, translate_refusal
 from api.resources.names import get_read_need
+from api.restores.selection import explain_doubt, prefer_own
 from api.restores.swap import SwapPlan, rehearse_swap
 from consensus.commands import AnyCommand, BeginRestore
 from consensus.log.features import RESTORES
 from consensus.model.ownership import Person
-from consensus.model.recovery_point import NoSuchPoint, RecoveryPoint, RepositoryAccess
+from consensus.model.recovery_point import NoSuchPoint, RecoveryPoint, RepositoryAccess, find_time_limit
 from consensus.model.restore import Restore, RestoreKind, RestoreSource, VolumeRestore
 from consensus.model.stack_contents import StackContents, decode_contents, seal_contents
 from consensus.model.stack_deploy import DeployAuthor
@@ -34,13 +35,19 @@ _READ_BACKUPS = Need(Access.VIEW, "backups:read")
 
 
 class FoundPoint(Struct, frozen=True):
-    """A recovery point as the arguments of `submit_restore`. `warnings`: the data that it lacks."""
+    """A recovery point as the arguments of `submit_restore`.
+
+    Attributes:
+        warnings: the data that it lacks.
+        doubt: why it may not be what a person means who has named no point.
+    """
 
     point: RecoveryPoint
     contents: StackContents
     source: RestoreSource
     volumes: tuple[VolumeRestore, ...]
     warnings: tuple[str, ...]
+    doubt: str
 
 
 def authorise_restore(call: Call, stack: str) -> None:
@@ -57,11 +64,14 @@ async def read_point(call: Call, stack: str, wanted: str | None, access: Reposit
     call.identity.authorise_in(_READ_BACKUPS, stack)
     try:
         with use_repository(call, access) as repository:
-            point = await repository.find_point(stack, wanted)
+            listing, cluster = await repository.list_points(stack), call.state.cluster
+            is_by_time = access is None and find_time_limit(wanted) is not None
+            points = prefer_own(cluster, listing.points) if cluster and is_by_time else listing.points
+            point = replace(listing, points=points).select(wanted)
             await repository.check_point(point)
             contents = await trio.to_thread.run_sync(decode_contents, await repository.read_contents(point))
     except NoSuchPoint as error:
-        raise NotFound(str(error)) from error
+        raise NotFound(f"stack {stack!r}: {error}") from error
     except msgspec.DecodeError as error:
         raise Conflict(f"the recovery point is invalid, or from a newer version of Hivemind: {error}") from error
     _require_within(contents, stack)
@@ -72,12 +82,14 @@ async def read_point(call: Call, stack: str, wanted: str | None, access: Reposit
     if len(local.intersection(each.name for each in volumes)) < len(volumes):
         raise Conflict("the recovery point is invalid: its data does not match its volumes")
     source = RestoreSource(stack=stack, point=point.id, incarnation=point.incarnation, at_s=point.at_s, access=access)
-    return FoundPoint(point, contents, source, volumes, tuple(_list_gaps(point)))
+    return FoundPoint(
+        point, contents, source, volumes, tuple(_list_gaps(point)), explain_doubt(point, contents, listing.points)
+    )
 
 
 def _list_gaps(point: RecoveryPoint) -> Iterator[str]:
     yield from (f"not in the recovery point: {what} ({why})" for what, why in point.uncovered.items())
-    yield from (f"volume {each.name}: {each.warning}" for each in point.volumes if each.warning)
+    yield from dict.fromkeys(f"the recovery point: {each.warning}" for each in point.volumes if each.warning)
 
 
 def _require_within(contents: StackContents, stack: str) -> None:
@@ -86,6 +98,8 @@ def _require_within(contents: StackContents, stack: str) -> None:
         for name, row in rows.items():
             if (row.name, row.namespace) != (name, stack):
                 raise Conflict(f"the recovery point is invalid: {name!r} is not an object of namespace {stack!r}")
+    for field, problem in contents.backup_settings.problems():
+        raise Conflict(f"the recovery point is invalid: backup setting {field}: {problem}")
     if contents.namespace != stack:
         raise Conflict(f"the recovery point is invalid: it has the contents of namespace {contents.namespace!r}")
 

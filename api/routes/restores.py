@@ -89,6 +89,8 @@ async def restore_stack(call: Call) -> Response:
         raise InvalidRequest(f"point: {error}") from None
     access = None if body.repository is None else await _unlock(call, body.repository)
     found = await submission.read_point(call, stack, body.point, access)
+    if body.point is None and found.doubt:
+        raise Conflict(f"point: expected a recovery point, because {found.doubt}")
     volumes = submission.add_latest_commits(call.state, found) if body.point is None else found.volumes
     row = submission.make_restore(
         call, kind="restore", source=found.source, contents=found.contents, volumes=volumes, warnings=found.warnings

@@ -13,6 +13,7 @@ from consensus.apply.task import forget
 from consensus.commands import BeginSwap, FinishSwap, PushImage
 from consensus.model.anonymous_volume import AnonymousMount, AppVolumes
 from consensus.model.app import App, StoppedApp
+from consensus.model.backup_policy import StackBackup, StackBackupSettings
 from consensus.model.copy_record import Undo, copy_id
 from consensus.model.namespace import short
 from consensus.model.restore import Restore, RestoreStatus, VolumeRestore
@@ -131,6 +132,8 @@ def _restore_records(draft: Draft, wanted: StackContents) -> None:
             draft.delete(StoppedApp, app.name)
         if name in wanted.anonymous_volumes:
             _restore_slots(draft, app, wanted)
+    if wanted.namespace not in draft.state.stack_backups and wanted.backup_settings != StackBackupSettings():
+        draft.put(StackBackup(stack=wanted.namespace, settings=wanted.backup_settings))
     for name in wanted.paused:
         if (job := find_row(draft.state, "jobs", wanted.namespace, name)) is not None and job.spec.suspended:
             draft.put_job(replace(job, is_paused=True))

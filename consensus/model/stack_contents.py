@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from consensus.model.anonymous_volume import SlotVolumes
 from consensus.model.app_spec import AppSpec
+from consensus.model.backup_policy import StackBackupSettings
 from consensus.model.certificate import PemBundle
 from consensus.model.cluster_image import ClusterImage
 from consensus.model.database import DataFacts
@@ -93,6 +94,7 @@ class StackContents(Struct, frozen=True, kw_only=True, omit_defaults=True):
     finished: tuple[str, ...] = ()
     paused: tuple[str, ...] = ()
     pages: dict[Name, dict[str, DomainPage]] = {}
+    backup_settings: StackBackupSettings = StackBackupSettings()
     omitted: tuple[str, ...] = ()
 
     @property

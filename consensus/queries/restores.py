@@ -20,6 +20,8 @@ from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 
+_TRIAL_S = 86400.0
+
 
 def list_restores(state: State, stack: str) -> list[Restore]:
     """Return the retained restores of a stack, the oldest first."""
@@ -172,7 +174,7 @@ def list_point_volumes(point: RecoveryPoint, *, replays_wal: bool = False) -> tu
             source="dump" if entry.dump else "archive",
             size_bytes=entry.data.size_bytes,
             app=entry.app,
-            replays_wal=replays_wal and entry.consistency == "snapshot",
+            replays_wal=replays_wal and bool(entry.app) and not entry.dump,
         )
         for entry in point.volumes
     )
@@ -221,3 +223,10 @@ def make_undo(state: State, row: Restore, author: DeployAuthor | None) -> Restor
         removes=row.created,
         warnings=tuple(f"volume {name} had no data before, and keeps the restored data" for name in others),
     )
+
+
+def may_prune(state: State, stack: str, now_s: float) -> bool:
+    """Return whether recovery points may expire: not while one is read, or a person may be trying one after another."""
+    if any(row.source.stack == stack and row.source.point for row in list_open_restores(state)):
+        return False
+    return not any(row.source.point and now_s < row.created_at_s + _TRIAL_S for row in list_restores(state, stack))

@@ -121,6 +121,10 @@ def compute_due_s(state: State, stack: str, now_s: float) -> float:
     deploy = find_newest_deploy(state, stack) if list_keys(state, "databases", stack) else None
     if deploy is not None and deploy.finished_at_s is not None and deploy.finished_at_s > last.started_at_s:
         changes.append(deploy.finished_at_s)
+    # Otherwise the newest point would have the data that a restore has replaced.
+    restore = find_newest_restore(state, stack)
+    if restore is not None and restore.swapped_at_s is not None and restore.swapped_at_s > last.started_at_s:
+        changes.append(restore.swapped_at_s)
     return min([scheduled_s, *(max(at_s, last.ended_at_s) + FIRST_DELAY_S for at_s in changes)])
 
 

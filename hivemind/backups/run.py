@@ -19,6 +19,7 @@ from consensus.model.secret import SecretUnavailable
 from consensus.model.stack_contents import StackContents, encode_contents
 from consensus.queries import stack_backups
 from consensus.queries.copy_records import find_live_copy
+from consensus.queries.restores import may_prune
 from consensus.queries.stack_deploys import find_newest_deploy
 from consensus.queries.volume_groups import is_in_pool
 from consensus.replica.state_machine import StateMachine
@@ -67,7 +68,8 @@ class StackRun:
 
     async def prune(self) -> str:
         """Delete expired recovery points, and the remains of earlier failed backups. Returns a warning, or ""."""
-        if (policy := self._deps.fsm.state.backup_policy) is None:
+        policy = self._deps.fsm.state.backup_policy
+        if policy is None or not may_prune(self._deps.fsm.state, self._stack, clock.now_s()):
             return ""
         try:
             await self._deps.repositories.open().prune(

@@ -242,7 +242,7 @@ class ContainerParts:
             config.data_dir,
             caught_up,
         )
-        fetcher = Fetcher(self.agent.volumes, volume_data, dump_commands, self.repositories)
+        fetcher = Fetcher(self.agent.volumes, volume_data, dump_commands, self.repositories, self.databases.workbench)
         self._restores = NodeRestores(node_id, fsm, core.proposer, fetcher, self.backup_slots, caught_up)
         self.copy_watch = MirrorWatch(fsm, core.proposer, self.mirrors)
         space = VolumeSpace(core.engine, core.identity.cluster_id, node_id, self.pool)

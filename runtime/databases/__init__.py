@@ -23,6 +23,7 @@ archive       reads and writes the WAL in that target; `catalog` is pure, and sa
 verification  reads an archive back, and marks what is damaged
 survey        reads what all archives of a database have; `histories` is pure, and chooses among their histories
 restore       makes a volume with the data of a given time; `restore_losses` says what that drops
+point_replay  replays the archive on a recovery point, for the restore of a stack
 upgrade       runs the stages of a major upgrade; `first_start` decides whether it is rolled back
 conversion    makes a volume for another major version; upgrade_losses.sql finds what that drops
 rehearsal     starts the service's own container on a copy of its data

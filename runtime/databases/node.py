@@ -91,11 +91,11 @@ class NodeDatabases:
         self._node_id = node_id = deps.nodes.node_id
         self._caught_up = caught_up
         self._watches: dict[str, tuple[Hashable, ServerWatch]] = {}
-        self._workbench = Workbench(helpers, data_dir.absolute() / "database-work")
-        converter = Converter(data, self._workbench, Rehearsals(deps.engine, self._workbench, volumes, delivery))
+        self.workbench = Workbench(helpers, data_dir.absolute() / "database-work")
+        converter = Converter(data, self.workbench, Rehearsals(deps.engine, self.workbench, volumes, delivery))
         self._upgrader = Upgrader(node_id, fsm, deps.proposer, deps.engine, data, store.pool, converter)
         self.receivers = Receivers(node_id, data_dir.absolute() / "wal", lambda: fsm.state, helpers, store)
-        self._restorer = Restorer(lambda: fsm.state, deps.open_archive, data, self._workbench, self._find_archivers)
+        self._restorer = Restorer(lambda: fsm.state, deps.open_archive, data, self.workbench, self._find_archivers)
         deps.nodes.serve(STATUS, self._report)
         deps.nodes.serve(RANGES, self._restorer.list_ranges)
         deps.nodes.serve(RESTORE, self._restore)
@@ -207,7 +207,7 @@ class NodeDatabases:
 
     async def _clear(self) -> None:
         async def clear() -> bool:
-            await self._workbench.clear()
+            await self.workbench.clear()
             return True
 
         await _repeat(clear, "database_work_not_cleared")

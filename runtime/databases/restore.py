@@ -57,7 +57,7 @@ _MOST_FAILURES = 3
 _LISTED = 5
 
 
-class _AttemptFailed(Exception):
+class AttemptFailed(Exception):
     """One chain could not be restored, and another one may be.
 
     Attributes:
@@ -154,7 +154,7 @@ class Restorer:
                 continue
             try:
                 restored = await self._restore_chain(request, source, chain, chunks)
-            except _AttemptFailed as failure:
+            except AttemptFailed as failure:
                 problems.append(f"schedule {short(source.schedule)}: {failure}")
                 if failure.chunk is not None:
                     unreadable.add((source.schedule, failure.chunk))
@@ -204,11 +204,11 @@ class Restorer:
     async def _restore_chain(
         self, request: RestoreRequest, source: Source, chain: Chain, chunks: Sequence[Chunk]
     ) -> Restored:
-        """Raises _AttemptFailed, too."""
+        """Raises AttemptFailed, too."""
         try:
             facts = await source.archive.read_facts(chain.base)
         except StoreError as error:
-            raise _AttemptFailed(str(error), is_damage=isinstance(error, ObjectDamaged)) from error
+            raise AttemptFailed(str(error), is_damage=isinstance(error, ObjectDamaged)) from error
         data, at_s = self._find_data(request.app), request.at_s
         spec, image = self._choose_image(request.app, data, facts)
         restored = Restored(
@@ -222,23 +222,15 @@ class Restorer:
         if request.dry_run:
             return restored
         async with self._workbench.make_folder() as work, self._data.drafting(request.into, data.volume) as copy:
-            timeline = await _fetch_wal(source, chunks, facts.segment_bytes, work / "wal")
+            timeline = await fetch_wal(source, chunks, facts.segment_bytes, work / "wal")
             try:
                 async with source.archive.read_backup(chain.backup) as pieces:
                     await self._data.unpack(request.into, copy, pieces)
             except ArchiveRefused as error:
-                raise _AttemptFailed(f"{chain.backup} is damaged: {error}", is_damage=True) from error
+                raise AttemptFailed(f"{chain.backup} is damaged: {error}", is_damage=True) from error
             except (BackupMissing, BackupStoreFailed) as error:
-                raise _AttemptFailed(f"{chain.backup} cannot be read: {error}", is_damage=False) from error
-            variables = {"DATA": locate(facts.directory), "PRELOADED": facts.preloaded}
-            async with self._workbench.open(spec, copy.name, work, **variables) as bench:
-                target = _format_target(at_s) if at_s is not None and at_s * 1000 <= chain.until_ms else ""
-                try:
-                    owner = (await bench.run("print_owner", ROOT)).strip()
-                    start = format_position(chain.base.end)
-                    await bench.run("recover", owner, TIMELINE=str(timeline), TARGET=target, START=start)
-                except DatabaseFailed as error:
-                    raise _AttemptFailed(f"{chain.backup} cannot be recovered: {error}", is_damage=False) from error
+                raise AttemptFailed(f"{chain.backup} cannot be read: {error}", is_damage=False) from error
+            await recover(self._workbench, spec, copy.name, work, chain, facts, timeline, at_s)
         return replace(restored, engine_name=copy.name)
 
     def _choose_image(self, name: str, data: DataFacts, facts: BaseFacts) -> tuple[AppSpec, ServerImage | None]:
@@ -334,8 +326,30 @@ def _explain_doubt(request: RestoreRequest, survey: Survey, doubt: str) -> Backu
     return BackupMissing("; ".join((f"history: expected one, because {doubt}", *_list_unread(survey), *ways)))
 
 
-async def _fetch_wal(source: Source, chunks: Sequence[Chunk], segment_bytes: int, folder: Path) -> int:
-    """Write the files that a recovery reads, and return its last timeline. Raises _AttemptFailed and VolumeError."""
+async def recover(
+    workbench: Workbench,
+    spec: AppSpec,
+    engine_name: str,
+    work: Path,
+    chain: Chain,
+    facts: BaseFacts,
+    timeline: int,
+    at_s: float | None = None,
+) -> None:
+    """Replay the WAL in `work` on a copy of the base backup. Raises AttemptFailed and VolumeError."""
+    variables = {"DATA": locate(facts.directory), "PRELOADED": facts.preloaded}
+    async with workbench.open(spec, engine_name, work, **variables) as bench:
+        target = _format_target(at_s) if at_s is not None and at_s * 1000 <= chain.until_ms else ""
+        try:
+            owner = (await bench.run("print_owner", ROOT)).strip()
+            start = format_position(chain.base.end)
+            await bench.run("recover", owner, TIMELINE=str(timeline), TARGET=target, START=start)
+        except DatabaseFailed as error:
+            raise AttemptFailed(f"{chain.backup} cannot be recovered: {error}", is_damage=False) from error
+
+
+async def fetch_wal(source: Source, chunks: Sequence[Chunk], segment_bytes: int, folder: Path) -> int:
+    """Write the files that a recovery reads, and return its last timeline. Raises AttemptFailed and VolumeError."""
     needed_bytes = sum(chunk.end - chunk.start for chunk in chunks)
     timeline, waiting, failures = chunks[-1].timeline, iter(chunks), list[Exception]()
 
@@ -356,7 +370,7 @@ async def _fetch_wal(source: Source, chunks: Sequence[Chunk], segment_bytes: int
                 data = await source.archive.read(chunk)
                 await trio.to_thread.run_sync(_write_chunk, folder, chunk, data, segment_bytes)
             except StoreError as error:
-                failures.append(_AttemptFailed(str(error), is_damage=isinstance(error, ObjectDamaged), chunk=chunk))
+                failures.append(AttemptFailed(str(error), is_damage=isinstance(error, ObjectDamaged), chunk=chunk))
             except OSError as error:
                 failures.append(error)
             if failures:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
 from contextlib import aclosing
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -19,12 +18,14 @@ from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
 from consensus.model.restore import Restore, VolumeRestore
 from consensus.model.task import TaskState
 from consensus.queries.copy_records import find_live_copy
-from consensus.queries.databases import list_volume_databases
 from consensus.queries.dumps import list_replicas
 from consensus.queries.restores import find_volume_key
+from consensus.queries.stack_deploys import find_row
 from runtime.backups.opening import Repositories
 from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.repository import Repository
+from runtime.databases.point_replay import plan_replay, run_replay
+from runtime.databases.workbench import Workbench
 from runtime.engine.base import VolumeState
 from runtime.node import disks
 from runtime.volumes.backups.dump_format import unpack_dump
@@ -35,9 +36,6 @@ from runtime.volumes.disk_errors import disk_errors
 from runtime.volumes.provider import VolumeProvider
 from runtime.volumes.results import DumpFailed, VolumeNotHere, VolumeStorageFull
 from runtime.volumes.thread_streams import ThreadReader, in_turn
-
-ReplayWal = Callable[[Repository, RecoveryPoint, str, AppSpec, str], Awaitable[tuple[float, list[str]]]]
-"""(repository, point, volume, database, engine name) → the Unix time that the copy has reached, or 0; and warnings."""
 
 
 @dataclass(eq=False)
@@ -61,13 +59,13 @@ class Fetcher:
         data: VolumeData,
         dumps: DumpCommands,
         repositories: Repositories,
-        replay_wal: ReplayWal | None = None,
+        workbench: Workbench,
     ) -> None:
         self._provider = provider
         self._data = data
         self._dumps = dumps
         self._repositories = repositories
-        self._replay_wal = replay_wal
+        self._workbench = workbench
         self._promised_bytes: dict[Tally, int] = {}
 
     def _find_key(self, row: Restore, volume: VolumeRestore) -> str:
@@ -95,10 +93,16 @@ class Fetcher:
         if entry.dump:
             self._claim_space(copy, (await _survey(repository, point, entry))[0], tally)
             return
+        replay, server = None, self._find_database(row, volume) if volume.replays_wal else None
+        if server is not None:
+            replay, tally.warnings = await plan_replay(repository, point, entry)
+        if replay is not None and replay.chain.backup != point.id:
+            _, point, entry = await self._find_entry(row, volume, replay.chain.backup)
         self._claim_space(copy, entry.data.size_bytes, tally)
         await repository.restore_files(point, entry, Path(copy.path), tally.add)
-        if self._replay_wal and volume.replays_wal and (spec := self._find_database(row, volume)) is not None:
-            tally.until_s, tally.warnings = await self._replay_wal(repository, point, volume.name, spec, copy.name)
+        if replay is not None and server is not None:
+            await run_replay(self._workbench, replay, server, copy.name)
+            tally.until_s = replay.chain.until_ms / 1000
 
     def _claim_space(self, copy: VolumeState, size_bytes: int, tally: Tally) -> None:
         """Refuse data that would fill the disk under the running apps. Concurrent fetches count, too."""
@@ -114,20 +118,17 @@ class Fetcher:
         self._promised_bytes[tally] = size_bytes
 
     def _find_database(self, row: Restore, volume: VolumeRestore) -> AppSpec | None:
-        if row.contents is None:
-            state = self._provider.state()
-            return next(
-                (state.apps[db.app].spec for db in list_volume_databases(state, self._find_key(row, volume))), None
-            )
-        wanted = row.contents.objects
-        return next(
-            (wanted.apps.get(app) for app, data in wanted.databases.items() if data.volume == volume.name), None
-        )
+        if row.contents is not None:
+            return row.contents.objects.apps.get(volume.app)
+        app = find_row(self._provider.state(), "apps", row.stack, volume.app)
+        return None if app is None else app.spec
 
-    async def _find_entry(self, row: Restore, volume: VolumeRestore) -> tuple[Repository, RecoveryPoint, VolumeEntry]:
+    async def _find_entry(
+        self, row: Restore, volume: VolumeRestore, point_id: str = ""
+    ) -> tuple[Repository, RecoveryPoint, VolumeEntry]:
         repository = self._repositories.open(row.source.access)
         await repository.check()
-        point = await repository.find_point(row.source.stack, row.source.point, row.source.incarnation)
+        point = await repository.find_point(row.source.stack, point_id or row.source.point, row.source.incarnation)
         entry = next((each for each in point.volumes if each.name == volume.name), None)
         if entry is None or bool(entry.dump) != (volume.source == "dump"):
             raise RepositoryDamaged(f"recovery point {point.id} has changed during the restore")

@@ -1,0 +1,40 @@
+"""Keeps "the newest recovery point" from meaning another cluster's data, or that of an empty new deploy. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from consensus.model.cluster import Cluster
+from consensus.model.recovery_point import RecoveryPoint
+from consensus.model.stack_contents import StackContents
+
+FRESH_S = 7 * 86400.0
+"""For so long, the data of a new deploy may be a placeholder for data that is yet to be restored."""
+
+
+def prefer_own(cluster: Cluster, points: Sequence[RecoveryPoint]) -> list[RecoveryPoint]:
+    """Return the points of this cluster and its past, or all if it has none.
+
+    A lost server that has returned, or another cluster with a stack of that name, may write to the same repository.
+    """
+
+    def is_own(point: RecoveryPoint) -> bool:
+        is_past = point.incarnation in cluster.earlier_ids and point.at_s <= cluster.created_at_s
+        return is_past or point.incarnation == cluster.id
+
+    return list(filter(is_own, points)) or list(points)
+
+
+def explain_doubt(point: RecoveryPoint, contents: StackContents, newest_first: Sequence[RecoveryPoint]) -> str:
+    """Return why a person must choose between `point` and the stack's earlier data; "" if there is no doubt."""
+    volumes = [contents.volumes[each.name] for each in point.volumes]
+    began_s = min((each.created_at_s for each in volumes), default=point.at_s)
+    if any(each.restored_line for each in volumes) or point.at_s - began_s > FRESH_S:
+        return ""
+    earlier = next((each for each in newest_first if each.complete and each.volumes and each.at_s < began_s), None)
+    if earlier is None or not any(each.name in contents.volumes for each in earlier.volumes):
+        return ""
+    return (
+        f"stack {point.name!r} was recently deployed with new, empty volumes. `--point {earlier.id}` restores the data"
+        f" from before that, and `--point {point.id}` the newest backup of the new volumes"
+    )

@@ -1,0 +1,70 @@
+"""Brings a database in a recovery point up to its last archived commit. Functions raise StoreError and VolumeError."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+
+import trio
+
+from consensus.model.app_spec import AppSpec
+from consensus.model.backup_policy import POLICY_ARCHIVE
+from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
+from runtime.backups.repository.repository import Repository
+from runtime.databases.archive import ObjectDamaged
+from runtime.databases.catalog import Catalog, Chain, Chunk
+from runtime.databases.histories import SLACK_S
+from runtime.databases.repository_archive import RepositoryArchive
+from runtime.databases.restore import AttemptFailed, fetch_wal, recover
+from runtime.databases.survey import Source, format_second
+from runtime.databases.workbench import Workbench
+from runtime.volumes.backups.store import StoreError
+from runtime.volumes.results import DatabaseFailed
+
+
+@dataclass(frozen=True)
+class Replay:
+    """The WAL that leads beyond `point`. It starts from the point `chain.backup`, since not every point is a base."""
+
+    point: RecoveryPoint
+    source: Source
+    chain: Chain
+
+
+async def plan_replay(
+    repository: Repository, point: RecoveryPoint, entry: VolumeEntry
+) -> tuple[Replay | None, list[str]]:
+    """Return the replay, or None if the archive has nothing newer than the point; and warnings."""
+    archive = RepositoryArchive(repository, point.name, entry.name, [point.incarnation])
+    source = Source(POLICY_ARCHIVE, archive, await archive.read_catalog())
+    chain, newest_s = await trio.to_thread.run_sync(_find_chain, source.catalog, entry.line)
+    until_s = max(point.at_s, 0.0 if chain is None else chain.until_ms / 1000)
+    gap = (
+        f"volume {entry.name}: the archive has commits up to {format_second(newest_s)}, but only those up to"
+        f" {format_second(until_s)} follow this recovery point without a gap"
+    )
+    replay = Replay(point, source, chain) if chain is not None and until_s > point.at_s else None
+    return replay, [gap] if newest_s > until_s + SLACK_S else []
+
+
+async def run_replay(workbench: Workbench, replay: Replay, spec: AppSpec, engine_name: str) -> None:
+    """Replay the WAL on the copy `engine_name`, which has the files of its base."""
+    source, chain = replay.source, replay.chain
+    try:
+        facts = await source.archive.read_facts(chain.base)
+        async with workbench.make_folder() as work:
+            timeline = await fetch_wal(source, chain.cut(math.inf), facts.segment_bytes, work / "wal")
+            await recover(workbench, spec, engine_name, work, chain, facts, timeline)
+    except (AttemptFailed, ObjectDamaged) as error:
+        command = f"hivemind backup restore {replay.point.name} --point {replay.point.id}"
+        problem = f"the archived commits cannot be replayed: {error}; `{command}` restores the stack without them"
+        is_unreachable = isinstance(error, AttemptFailed) and error.chunk is not None and not error.is_damage
+        raise (StoreError if is_unreachable else DatabaseFailed)(problem) from error
+
+
+def _find_chain(catalog: Catalog, line: str) -> tuple[Chain | None, float]:
+    """Return the chain of the newest base of a line of data, and the time of the newest archived commit."""
+    chains = (next(catalog.iterate_chains_to(each, None), None) for each in catalog.histories if each.line == line)
+    entries = (entry for history in catalog.histories for entry in catalog.list_entries(history))
+    newest_ms = max((each.until_ms for each in entries if isinstance(each, Chunk)), default=0)
+    return max(filter(None, chains), key=lambda chain: chain.until_ms, default=None), newest_ms / 1000
