@@ -98,7 +98,7 @@ def _require_within(contents: StackContents, stack: str) -> None:
         for name, row in rows.items():
             if (row.name, row.namespace) != (name, stack):
                 raise Conflict(f"the recovery point is invalid: {name!r} is not an object of namespace {stack!r}")
-    for field, problem in contents.backup_settings.problems():
+    for field, problem in contents.backup_settings.list_problems(contents.backup_settings.exclude):
         raise Conflict(f"the recovery point is invalid: backup setting {field}: {problem}")
     if contents.namespace != stack:
         raise Conflict(f"the recovery point is invalid: it has the contents of namespace {contents.namespace!r}")

@@ -119,7 +119,7 @@ def _swap_volume(draft: Draft, row: Restore, new: VolumeRestore) -> VolumeRestor
 
 
 def _restore_records(draft: Draft, wanted: StackContents) -> None:
-    """Restore what the cluster records about apps and jobs besides their specs."""
+    """Restore what no request can set, and the backup settings of a stack that has none."""
     for name in sorted(wanted.apps):
         if (app := find_row(draft.state, "apps", wanted.namespace, name)) is None:
             continue
@@ -134,6 +134,10 @@ def _restore_records(draft: Draft, wanted: StackContents) -> None:
             _restore_slots(draft, app, wanted)
     if wanted.namespace not in draft.state.stack_backups and wanted.backup_settings != StackBackupSettings():
         draft.put(StackBackup(stack=wanted.namespace, settings=wanted.backup_settings))
+    for name, saved in sorted(wanted.volume_policies.items()):
+        policy = draft.state.volume_policies.get(restores.find_volume_key(draft.state, wanted.namespace, name))
+        if policy is not None and policy.volume not in draft.before.volumes:
+            draft.put(replace(policy, auto_copies=saved.auto_copies))
     for name in wanted.paused:
         if (job := find_row(draft.state, "jobs", wanted.namespace, name)) is not None and job.spec.suspended:
             draft.put_job(replace(job, is_paused=True))
