@@ -25,7 +25,7 @@ directories  replaces a volume's directory atomically
 tree_copy    copies a directory that containers change, and brings the copy up to date
 archive      packs a directory into a compressed tar, and unpacks it; `sealing` encrypts archives with a passphrase
 key_derivation  derives the keys of passphrases, one at a time in a child process, and remembers them
-tar_writer   writes the tar of an archive
+tar_writer   writes the tar of an archive; `tar_reader` unpacks it; `file_headers` speeds up both for ordinary files
 attributes   extended attributes of files
 disk_errors  raises the errors of disks and archives as those of a volume
 folders/     read-only files that any node can mount

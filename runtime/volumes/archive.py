@@ -6,28 +6,23 @@ Both have checksums, so that damaged and truncated archives are rejected.
 
 from __future__ import annotations
 
-import copy
 import gzip
 import io
 import os
-import re
 import stat
-import sys
 import tarfile
 import zlib
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from decimal import Decimal
 from pathlib import Path
-from typing import IO, BinaryIO, Self, cast
+from typing import IO, BinaryIO, cast
 
 import zstandard
 
 from runtime.portable_files import count_hole_bytes
-from runtime.tar_headers import BoundedMember
-from runtime.volumes.attributes import set_attributes
 from runtime.volumes.results import Compression, VolumeContents
-from runtime.volumes.tar_writer import ATTRIBUTE, LEAST_HOLES_BYTES, WARNING, TarWriter
+from runtime.volumes.tar_reader import TarReader, UnsafeMember, extract_all
+from runtime.volumes.tar_writer import LEAST_HOLES_BYTES, WARNING, TarWriter
 
 PIECE_BYTES = 256 * 1024
 _GZIP_LEVEL = 1
@@ -43,8 +38,6 @@ INDEX_MARK = b"hivemind-index-1\n"
 MakeWriter = Callable[[str, Callable[[bytes], object]], TarWriter]
 _PACKED_BYTES = 1024
 """How much of a zstd frame is decompressed at a time. 4 bytes can stand for 128 KiB of zeros."""
-_HOLE = bytes(64 * 1024)
-_TIME = re.compile(r"-?[0-9]{1,10}\.[0-9]{1,9}")
 
 
 class ArchiveError(Exception):
@@ -140,20 +133,7 @@ def unpack_tar(
 ) -> VolumeContents:
     """Like `read_archive`, for an uncompressed tar from a reader that detects damage."""
     with translate_archive_errors():
-        with _Unpacker.open(fileobj=plain, mode="r|", bufsize=PIECE_BYTES, tarinfo=_StrictMember) as tar:
-            # As the filter "fully_trusted", which Debian 12's Python does not have.
-            tar.extraction_filter = lambda member, _: member
-            of_folders: dict[str, tarfile.TarInfo] = {}
-            members = _checked(filter(admit, _read_members(tar)), str(root), of_folders)
-            tar.extractall(root, members=members, numeric_owner=True)
-            # tarfile does not read to the very end, where the checksum is.
-            rest = cast(IO[bytes], tar.fileobj)
-            while padding := rest.read(PIECE_BYTES):
-                if padding.strip(b"\0"):
-                    raise tarfile.ReadError("there is data after the end of the tar")
-        # Only now: files inherit a default access control list from their directory.
-        for path, member in of_folders.items():
-            _finish(path, member)
+        extract_all(str(root), plain, admit)
     return contents(root)
 
 
@@ -171,18 +151,11 @@ def check_archive(read: IO[bytes]) -> str:
 
 def walk_archive(plain: IO[bytes]) -> Iterator[tuple[tarfile.TarFile, tarfile.TarInfo]]:
     """Yield the members of a decompressed archive, and then read to its checksum. Use `translate_archive_errors`."""
-    with tarfile.open(fileobj=plain, mode="r|", bufsize=PIECE_BYTES, tarinfo=_StrictMember) as tar:
-        for member in _read_members(tar):
+    with TarReader(plain) as tar:
+        for member in tar.read_members():
             yield tar, member
     while plain.read(PIECE_BYTES):
         pass
-
-
-def _read_members(tar: tarfile.TarFile) -> Iterator[tarfile.TarInfo]:
-    """Yield the members without keeping them. Each takes 1 KiB, and a volume may have millions of files."""
-    while (member := tar.next()) is not None:
-        tar.members.clear()  # type: ignore[attr-defined]
-        yield member
 
 
 @contextmanager
@@ -190,74 +163,10 @@ def translate_archive_errors() -> Iterator[None]:
     """Raise the errors of tar and of the decompressors as ArchiveError."""
     try:
         yield
+    except UnsafeMember as error:
+        raise ArchiveError(str(error)) from error
     except (tarfile.TarError, EOFError, zlib.error, zstandard.ZstdError, gzip.BadGzipFile) as error:
         raise ArchiveError(f"not a whole archive: {error}") from error
-
-
-def _finish(path: str, member: tarfile.TarInfo) -> None:
-    """Give an extracted file what tarfile leaves out: attributes, nanoseconds, and the time of a symbolic link."""
-    given = {
-        name.removeprefix(ATTRIBUTE).replace("%3D", "=").replace("%25", "%"): text.encode("utf-8", "surrogateescape")
-        for name, text in member.pax_headers.items()
-        if name.startswith(ATTRIBUTE)
-    }
-    set_attributes(path, given)
-    exact = _TIME.fullmatch(member.pax_headers.get("mtime", ""))
-    if exact or member.issym():
-        time_ns = int(Decimal(exact[0] if exact else member.mtime).scaleb(9))
-        os.utime(path, ns=(time_ns, time_ns), follow_symlinks=False)
-
-
-def _checked(
-    members: Iterator[tarfile.TarInfo], root: str, of_folders: dict[str, tarfile.TarInfo]
-) -> Iterator[tarfile.TarInfo]:
-    """Check that no member is written outside `root`, directly or through a link. Modes are not changed.
-
-    After the caller has extracted a file, this finishes it. Directories go to `of_folders` for that.
-
-    Symbolic links may point anywhere, as in the original directory, because nothing is written through them.
-    """
-    top = os.path.realpath(root)
-    folders: set[str] = set()
-
-    def is_inside(path: str) -> bool:
-        folder, _, last = path.rpartition("/")
-        place = os.path.join(top, path)
-        # `realpath` looks at each folder on the way, which takes minutes for a thousand levels.
-        if folder in folders and last not in ("", ".", "..") and not os.path.islink(place):
-            return True
-        return os.path.commonpath([os.path.realpath(place), top]) == top
-
-    for member in members:
-        name = member.name.lstrip("/")
-        path, first = os.path.join(top, name), os.path.join(top, member.linkname)
-        # tarfile would follow the symbolic link that gets a second name, to set the owner of what it leads to.
-        is_second_name = member.islnk() and is_inside(os.path.dirname(member.linkname)) and os.path.islink(first)
-        if not is_inside(name) or (member.islnk() and not is_second_name and not is_inside(member.linkname)):
-            raise ArchiveError(f"{member.name!r} leads out of the volume")
-        # tarfile would write into a device or a pipe, and set the modes of directories through a changed link.
-        if not member.isdir() and _is_special(path):
-            raise ArchiveError(f"{member.name!r} would replace a link or a special file of the same archive")
-        if is_second_name:
-            os.link(first, path, follow_symlinks=False)
-            continue
-        relative = copy.copy(member)
-        relative.name = name
-        yield relative
-        if not member.isdir():
-            _finish(path, member)
-        elif not os.path.islink(path):
-            # Nothing replaces a directory by a link from now on.
-            folders.add(name)
-            of_folders[path] = member
-
-
-def _is_special(path: str) -> bool:
-    try:
-        mode = os.lstat(path).st_mode
-    except FileNotFoundError:
-        return False
-    return not (stat.S_ISREG(mode) or stat.S_ISDIR(mode))
 
 
 def open_compressor(sink: BinaryIO, compression: Compression) -> IO[bytes]:
@@ -293,47 +202,6 @@ def open_decompressor(ahead: Peekable) -> IO[bytes]:
     if start.startswith(_ZSTD):
         return cast(IO[bytes], _ZstdReader(ahead))
     raise ArchiveError("expected a tar compressed by gzip or zstd")
-
-
-class _StrictMember(BoundedMember):
-    """Ends an archive only at its block of zeros. tarfile also takes a missing or damaged header for the end."""
-
-    @classmethod
-    def fromtarfile(cls, tar: tarfile.TarFile, /) -> Self:
-        try:
-            return super().fromtarfile(tar)
-        except tarfile.HeaderError as error:
-            if isinstance(error, tarfile.EOFHeaderError):  # type: ignore[attr-defined]
-                raise
-            raise tarfile.ReadError(f"{error} at byte {tar.offset} of the tar") from error
-
-
-class _Unpacker(tarfile.TarFile):
-    """Writes zeros as holes, so that a sparse file does not grow to its full size."""
-
-    def getmembers(self) -> list[tarfile.TarInfo]:
-        """tarfile calls this to copy the target of a link that it cannot create. That would skip the stream's rest."""
-        raise sys.exception() or tarfile.ReadError("the target of a hard link is missing")
-
-    def makefile(self, tarinfo: tarfile.TarInfo, targetpath: str) -> None:  # type: ignore[override]
-        source = self.fileobj
-        if source is None or tarinfo.sparse is not None:
-            # GNU tar's own format of sparse files has holes already.
-            super().makefile(tarinfo, targetpath)
-            return
-        source.seek(tarinfo.offset_data)
-        left = tarinfo.size
-        with open(targetpath, "wb") as target:
-            while left:
-                piece = source.read(min(left, len(_HOLE)))
-                if not piece:
-                    raise tarfile.ReadError("unexpected end of data")
-                left -= len(piece)
-                if piece == _HOLE:
-                    target.seek(len(piece), os.SEEK_CUR)
-                else:
-                    target.write(piece)
-            target.truncate(tarinfo.size)
 
 
 class _Sink:

@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterator, Mapping
 
 from runtime.portable_files import READ_UNFOLLOWED, count_hole_bytes, read_at, translate_mode
 from runtime.volumes.attributes import attributes
+from runtime.volumes.file_headers import encode_file_headers
 
 ATTRIBUTE = "SCHILY.xattr."
 """Begins the keywords of extended attributes in pax headers."""
@@ -79,7 +80,8 @@ class TarWriter:
                 below = self._add(f"{self._root}{name[1:]}", name)
             except OSError as error:
                 raise OSError(error.errno, error.strerror, name.removeprefix("./")) from error
-            waiting.extend(f"{name}/{each}" for each in reversed(below))
+            if below:
+                waiting.extend(f"{name}/{each}" for each in reversed(below))
         if warning := self._describe_shrunk():
             # A header needs a member, and every reader takes a directory twice.
             top = _describe(".", os.stat(self._root), attributes(self._root))
@@ -109,39 +111,40 @@ class TarWriter:
                     status = os.fstat(descriptor)
                 if stat.S_ISSOCK(status.st_mode):
                     return []
-                member = _describe(name, status, attributes(path))
-                below = sorted(os.listdir(path)) if member.isdir() else []
-                member.linkname = os.readlink(path).replace(os.sep, "/") if member.issym() else ""
+                given, is_folder = attributes(path), stat.S_ISDIR(status.st_mode)
+                below = sorted(os.listdir(path)) if is_folder else []
+                target = os.readlink(path).replace(os.sep, "/") if stat.S_ISLNK(status.st_mode) else ""
             except OSError as error:
                 if error.errno not in _CHANGED and not (error.errno == errno.EINVAL and not os.path.islink(path)):
                     raise
                 return []
-            self.files += not member.isdir()
-            if status.st_nlink > 1 and not member.isdir():
+            self.files += not is_folder
+            first = name
+            if status.st_nlink > 1 and not is_folder:
                 first = self._linked.setdefault((status.st_dev, status.st_ino), name)
-                if first != name:
-                    member.type, member.linkname = tarfile.LNKTYPE, first
-            if member.isreg() and descriptor is not None:
-                self._add_contents(member, descriptor, status)
+            if first == name and descriptor is not None and stat.S_ISREG(status.st_mode):
+                self._add_contents(name, descriptor, status, given)
             else:
+                member = _describe(name, status, given)
+                member.type, member.linkname = (member.type, target) if first == name else (tarfile.LNKTYPE, first)
                 self._write(_encode(member))
             return below
         finally:
             if descriptor is not None:
                 os.close(descriptor)
 
-    def _add_contents(self, member: tarfile.TarInfo, descriptor: int, status: os.stat_result) -> None:
-        name, parts = member.name, [(0, status.st_size)]
-        if count_hole_bytes(status) < LEAST_HOLES_BYTES:
-            member.size = status.st_size
-            self._write(_encode(member))
+    def _add_contents(self, name: str, descriptor: int, status: os.stat_result, given: Mapping[str, bytes]) -> None:
+        parts, stored_bytes = [(0, status.st_size)], status.st_size
+        if stored_bytes < LEAST_HOLES_BYTES or count_hole_bytes(status) < LEAST_HOLES_BYTES:
+            self._write(_encode_file(name, status, given))
         else:
             parts = list(_find_data(descriptor, status.st_size))
+            stored_bytes = sum(size for _, size in parts)
             self._sparse_files += 1
-            self._write(_encode_sparse(member, parts, status.st_size, self._sparse_files))
+            self._write(_encode_sparse(_describe(name, status, given), parts, status.st_size, self._sparse_files))
         file = FileReader(descriptor)
         self._add_data(name, file, status, parts)
-        self._write(bytes(-sum(size for _, size in parts) % tarfile.BLOCKSIZE))
+        self._write(bytes(-stored_bytes % tarfile.BLOCKSIZE))
         if file.has_shrunk:
             self._shrunk.append(name)
 
@@ -183,6 +186,15 @@ def _describe(name: str, status: os.stat_result, given: Mapping[str, bytes]) -> 
 
 def _encode(member: tarfile.TarInfo) -> bytes:
     return member.tobuf(tarfile.PAX_FORMAT, "utf-8", "surrogateescape")
+
+
+def _encode_file(name: str, status: os.stat_result, given: Mapping[str, bytes]) -> bytes:
+    numbers = translate_mode(status.st_mode), status.st_uid, status.st_gid, status.st_size, status.st_mtime_ns
+    if not given and (headers := encode_file_headers(name, *numbers)) is not None:
+        return headers
+    member = _describe(name, status, given)
+    member.size = status.st_size
+    return _encode(member)
 
 
 def _find_data(descriptor: int, size: int) -> Iterator[tuple[int, int]]:

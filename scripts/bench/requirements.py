@@ -25,6 +25,7 @@ PACKAGES = {
     "pgbench": "postgresql",
     "restic": "restic",
     "serf": "serf",
+    "time": "time",
     "wrk": "wrk",
 }
 """Debian's package of each program."""

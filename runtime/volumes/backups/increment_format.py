@@ -13,6 +13,7 @@ from __future__ import annotations
 import hashlib
 import os
 from collections.abc import Callable, Collection, Iterator, Sequence
+from functools import partial
 from typing import IO, BinaryIO, cast
 
 import msgspec
@@ -31,6 +32,7 @@ from runtime.volumes.archive import (
 from runtime.volumes.results import Compression
 from runtime.volumes.sealing import read_exactly
 from runtime.volumes.tar_writer import FileReader, Parts, TarWriter
+from runtime.volumes.thread_streams import open_pieces
 
 BLOCK_BYTES = 32 << 10
 """Four pages of PostgreSQL. The index takes 0.1 % of the files' size."""
@@ -84,11 +86,16 @@ class _Span(Struct, frozen=True, array_like=True, tag=3):
 
 _Record = _Sources | _Literal | _File | _Span
 _DECODER = msgspec.msgpack.Decoder(_Record)
+_ENCODER = msgspec.msgpack.Encoder()
 
 
 def _compute_digest(block: bytes | memoryview) -> bytes:
     # More than twice as fast as SHA-256 on processors without instructions for that, which many servers are.
     return hashlib.blake2b(block, digest_size=_DIGEST_BYTES).digest()
+
+
+def _open_plain(packed: IO[bytes]) -> IO[bytes]:
+    return open_pieces(iter(partial(open_decompressor(Peekable(packed)).read, PIECE_BYTES), b""))
 
 
 class Index:
@@ -110,12 +117,12 @@ class Index:
     @staticmethod
     def _read(packed: IO[bytes]) -> Iterator[_Record]:
         with translate_archive_errors():
-            plain = open_decompressor(Peekable(packed))
-            if read_exactly(plain, len(INDEX_MARK)) != INDEX_MARK:
+            read = _open_plain(packed).read
+            if read(len(INDEX_MARK)) != INDEX_MARK:
                 raise ArchiveError("not the index of an incremental backup")
-            while length := read_exactly(plain, _LENGTH_BYTES):
+            while length := read(_LENGTH_BYTES):
                 try:
-                    yield _DECODER.decode(read_exactly(plain, min(int.from_bytes(length), _MOST_RECORD_BYTES)))
+                    yield _DECODER.decode(read(min(int.from_bytes(length), _MOST_RECORD_BYTES)))
                 except msgspec.DecodeError as error:
                     raise ArchiveError(f"the index is damaged: {error}") from error
 
@@ -137,7 +144,7 @@ class _Previous:
         places = bytes(self.sources.index(name) if name in self.sources else _NOT_REUSED for name in names)
         self._places = places.ljust(_MOST_SOURCES, bytes([_NOT_REUSED]))
         records = () if index is None else index.records
-        self._records = (record for record in records if isinstance(record, _File | _Span))
+        self._records = (record for record in records if not isinstance(record, _Literal))
         self._next = next(self._records, None)
         self._has_file = False
 
@@ -190,7 +197,8 @@ class IncrementWriter(TarWriter):
         reused: Collection[str] | None = None,
         progress: Callable[[int], object] | None = None,
     ) -> None:
-        super().__init__(root, lambda data: self._add_record(_Literal(data)) if data else None)
+        super().__init__(root, self._add_literal)
+        self._literal, self._records = b"", bytearray()
         self._write_data = write
         self._data_bytes = 0
         self._index = open_compressor(cast(BinaryIO, index), compression)
@@ -205,24 +213,42 @@ class IncrementWriter(TarWriter):
         with self._index:
             self._index.write(INDEX_MARK)
             self._add_record(_Sources(self._sources))
-            return super().write_all()
+            warning = super().write_all()
+            self._end_literal()
+            self._index.write(self._records)
+        return warning
 
     def map_used_bytes(self) -> dict[str, int]:
         """Return how much of each source the backup refers to."""
         return dict(zip(self._sources, self._used_bytes, strict=True))
 
-    def _add_record(self, record: _Record) -> None:
+    def _add_literal(self, data: bytes) -> None:
+        """A file's padding shares a record with the next headers."""
+        self._literal += data
+        if len(self._literal) >= BLOCK_BYTES:
+            self._end_literal()
+
+    def _end_literal(self) -> None:
         self._checkpoint()
-        encoded = msgspec.msgpack.encode(record)
-        self._index.write(len(encoded).to_bytes(_LENGTH_BYTES) + encoded)
+        self._add_record(_Literal(self._literal))
+        self._literal = b""
+
+    def _add_record(self, record: _Record) -> None:
+        encoded = _ENCODER.encode(record)
+        self._records += len(encoded).to_bytes(_LENGTH_BYTES) + encoded
+        if len(self._records) >= PIECE_BYTES:
+            self._index.write(self._records)
+            self._records = bytearray()
 
     def _add_data(self, name: str, file: FileReader, status: os.stat_result, parts: Parts) -> None:
         stamp = b"%x %x %x %x" % (status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns)
         is_unchanged = self._previous.find_stamp(name) == stamp
+        self._end_literal()
         self._add_record(_File(os.fsencode(name), stamp if status.st_ctime_ns < self._settled_ns else b""))
         for at, size in _split(parts):
             span = self._previous.find_span(at)
             if not is_unchanged or span is None or span.size != size or _NOT_REUSED in span.sources:
+                self._checkpoint()
                 span = self._store_blocks(at, memoryview(file.read(at, size)), span)
             self._add_record(span)
             for source in span.sources:

@@ -224,6 +224,7 @@ def evil(*members: tuple[str, bytes, str]) -> bytes:
             ("b", tarfile.SYMTYPE, "{out}"),
         ],
         [("hard", tarfile.LNKTYPE, "{out}/secret")],
+        [("a", tarfile.DIRTYPE, ""), ("a/link", tarfile.SYMTYPE, "{out}/outside"), ("a/link", tarfile.REGTYPE, "")],
     ],
 )
 def test_nothing_is_written_or_linked_outside(tmp_path: Path, members: list[Any]) -> None:
@@ -379,7 +380,7 @@ def test_a_tree_that_changes_all_the_time_is_packed(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_the_memory_of_a_restore_does_not_grow_with_the_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("runtime.volumes.archive.PIECE_BYTES", 4096)
+    monkeypatch.setattr("runtime.volumes.tar_reader._READ_BYTES", 4096)
 
     def measure(count: int) -> int:
         data, root = evil(*((f"file-{n}", tarfile.REGTYPE, "") for n in range(count))), tmp_path / str(count)
@@ -400,3 +401,19 @@ def test_a_link_that_cannot_be_created_fails_the_restore(tmp_path: Path, link: A
     """tarfile would look for the link's target in the rest of the stream, and so skip the later files."""
     with pytest.raises((ArchiveError, OSError), match=r"hard link is missing|name too long"):
         unpacked(evil(link, ("b", tarfile.REGTYPE, "")), tmp_path)
+
+
+def test_a_file_that_is_declared_a_directory_is_not_trusted_as_one(tmp_path: Path) -> None:
+    """Unlike a directory, it can still be replaced by a link. Newer versions of tarfile raise FileExistsError."""
+    members = ("a", tarfile.REGTYPE, ""), ("a", tarfile.DIRTYPE, ""), ("a", tarfile.SYMTYPE, str(tmp_path))
+    with pytest.raises((ArchiveError, FileExistsError)):
+        unpacked(evil(*members, ("a/outside", tarfile.REGTYPE, "")), tmp_path)
+    assert not (tmp_path / "outside").exists()
+
+
+def test_directories_get_their_metadata_from_the_spool_file(tree: Path, tmp_path: Path, monkeypatch: Any) -> None:
+    monkeypatch.setattr("runtime.volumes.tar_reader._SPOOLED_BYTES", 1)
+    (tree / "a/\udcff\n").mkdir(0o500)
+    for folder in (tree, tree / "a"):
+        os.utime(folder, (5, 5))
+    assert shape(unpacked(packed(tree, "zstd"), tmp_path)) == shape(tree)

@@ -1,0 +1,253 @@
+"""Reads and unpacks an untrusted tar from a stream, with constant memory. It blocks, so call it in a worker thread.
+
+The functions raise the errors of `tarfile` and OSError.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import stat
+import sys
+import tarfile
+import tempfile
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from decimal import Decimal
+from typing import IO, Self, cast
+
+from runtime.tar_headers import BoundedMember
+from runtime.volumes import file_headers
+from runtime.volumes.attributes import set_attributes
+from runtime.volumes.tar_writer import ATTRIBUTE
+
+_HOLE = bytes(64 * 1024)
+_READ_BYTES = 64 * 1024
+_SPOOLED_BYTES = 1 << 20
+_TIME = re.compile(r"-?[0-9]{1,10}\.[0-9]{1,9}")
+_FOLDER_FIELDS = ("name", "mode", "uid", "gid", "mtime", "pax_headers")
+
+
+class UnsafeMember(Exception):
+    """A member would change something outside the directory."""
+
+
+class _ForwardReader:
+    """Lets tarfile read a stream like a file. Its own mode for streams copies its whole buffer at every read."""
+
+    def __init__(self, source: IO[bytes]) -> None:
+        self._source = source
+        self._buffer, self._start, self._position = b"", 0, 0
+
+    def peek(self, size: int) -> bytes:
+        if size < 0:
+            raise tarfile.ReadError("a member has a negative size")
+        while (lack := self._start + size - len(self._buffer)) > 0:
+            if not (more := self._source.read(max(lack, _READ_BYTES))):
+                break
+            self._buffer, self._start = self._buffer[self._start :] + more, 0
+        return self._buffer[self._start : self._start + size]
+
+    def read(self, size: int) -> bytes:
+        data = self.peek(size)
+        self._start += len(data)
+        self._position += len(data)
+        return data
+
+    def tell(self) -> int:
+        return self._position
+
+    def seekable(self) -> bool:
+        return False
+
+    def seek(self, position: int) -> None:
+        while self._position != position and self.read(min(position - self._position, _READ_BYTES)):
+            pass
+
+
+class _StrictMember(BoundedMember):
+    """Ends an archive only at its block of zeros. tarfile also takes a missing or damaged header for the end."""
+
+    @classmethod
+    def fromtarfile(cls, tar: tarfile.TarFile, /) -> Self:
+        source, member = cast(_ForwardReader, tar.fileobj), cls()
+        # Global headers apply to every member, which only tarfile handles.
+        if not tar.pax_headers and (
+            size := file_headers.decode_file_headers(source.peek(file_headers.MOST_BYTES), member)
+        ):
+            member.offset, member.offset_data = source.tell(), source.tell() + size
+            source.read(size)
+            tar.offset = member.offset_data + member.size + -member.size % tarfile.BLOCKSIZE
+            return member
+        try:
+            return super().fromtarfile(tar)
+        except tarfile.HeaderError as error:
+            if isinstance(error, tarfile.EOFHeaderError):  # type: ignore[attr-defined]
+                raise
+            raise tarfile.ReadError(f"{error} at byte {tar.offset} of the tar") from error
+
+
+class TarReader(tarfile.TarFile):
+    """Writes zeros as holes, so that a sparse file does not grow to its full size."""
+
+    def __init__(self, plain: IO[bytes]) -> None:
+        self._source = _ForwardReader(plain)
+        super().__init__(fileobj=cast(IO[bytes], self._source), tarinfo=_StrictMember)
+        # As the filter "fully_trusted", which Debian 12's Python does not have.
+        self.extraction_filter = lambda member, _: member
+
+    def read_members(self) -> Iterator[tarfile.TarInfo]:
+        """Yield the members without keeping them. Each takes 1 KiB, and a volume may have millions of files."""
+        while (member := self.next()) is not None:
+            self.members.clear()  # type: ignore[attr-defined]
+            yield member
+
+    def check_end(self) -> None:
+        """tarfile does not read to the very end, where the checksum of a compressed archive is."""
+        while padding := self._source.read(_READ_BYTES):
+            if padding.strip(b"\0"):
+                raise tarfile.ReadError("there is data after the end of the tar")
+
+    def getmembers(self) -> list[tarfile.TarInfo]:
+        """tarfile calls this to copy the target of a link that it cannot create. That would skip the stream's rest."""
+        raise sys.exception() or tarfile.ReadError("the target of a hard link is missing")
+
+    def makefile(self, tarinfo: tarfile.TarInfo, targetpath: str) -> None:  # type: ignore[override]
+        if tarinfo.sparse is not None:
+            # GNU tar's own format of sparse files has holes already.
+            super().makefile(tarinfo, targetpath)
+        else:
+            with open(targetpath, "wb") as target:
+                self.copy_contents(tarinfo, target.fileno())
+
+    def copy_contents(self, member: tarfile.TarInfo, descriptor: int) -> None:
+        """Write the current member, which is not sparse, to an empty file."""
+        at, piece = 0, b""
+        while at != member.size:
+            if not (piece := self._source.read(min(member.size - at, len(_HOLE)))):
+                raise tarfile.ReadError("unexpected end of data")
+            written = len(piece) if piece == _HOLE else 0
+            while written < len(piece):
+                written += os.pwrite(descriptor, piece[written:], at + written)
+            at += written
+        if piece == _HOLE:
+            os.ftruncate(descriptor, at)
+
+
+def extract_all(root: str, plain: IO[bytes], admit: Callable[[tarfile.TarInfo], bool]) -> None:
+    """Unpack the admitted members into the empty directory `root`. Also raises UnsafeMember."""
+    with TarReader(plain) as tar, tempfile.SpooledTemporaryFile(_SPOOLED_BYTES, dir=root) as postponed:
+        extraction = _Extraction(tar, root, postponed)
+        for member in filter(admit, tar.read_members()):
+            extraction.add(member)
+        tar.check_end()
+        extraction.finish_folders()
+
+
+class _Extraction:
+    """Writes no member outside `root`, directly or through a link.
+
+    Symbolic links may point anywhere, as in the original directory, because nothing is written through them.
+    Directories get their metadata last, since it would affect the files in them. Until then it is in `postponed`.
+    """
+
+    def __init__(self, tar: TarReader, root: str, postponed: IO[bytes]) -> None:
+        self._tar, self._top, self._postponed = tar, os.path.realpath(root), postponed
+        self._folders: dict[str, tarfile.TarInfo] = {}
+        """The last directory and its parents. They are inside `root`, and nothing can replace them by a link."""
+
+    def add(self, member: tarfile.TarInfo) -> None:
+        name = member.name = member.name.lstrip("/")
+        path = f"{self._top}/{name}"
+        if member.isreg() and member.sparse is None and self._is_in_folder(name) and self._create_file(path, member):
+            return
+        first = os.path.join(self._top, member.linkname)
+        # tarfile would follow the symbolic link that gets a second name, to set the owner of what it leads to.
+        is_second_name = member.islnk() and self._is_inside(os.path.dirname(member.linkname)) and os.path.islink(first)
+        if not self._is_inside(name) or (member.islnk() and not (is_second_name or self._is_inside(member.linkname))):
+            raise UnsafeMember(f"{name!r} leads out of the volume")
+        # tarfile would write into a device or a pipe, and set the modes of directories through a changed link.
+        if not member.isdir() and _find_type(path) not in (None, stat.S_IFREG, stat.S_IFDIR):
+            raise UnsafeMember(f"{name!r} would replace a link or a special file of the same archive")
+        if is_second_name:
+            os.link(first, path, follow_symlinks=False)
+            return
+        self._tar.extract(member, self._top, set_attrs=not member.isdir(), numeric_owner=True)
+        if not member.isdir():
+            _set_extras(path, member)
+        elif _find_type(path) == stat.S_IFDIR:
+            self._leave_folders(name)
+            self._folders[name] = member
+
+    def finish_folders(self) -> None:
+        self._leave_folders("")
+        self._postponed.seek(0)
+        for line in self._postponed:
+            member = tarfile.TarInfo()
+            for field, value in zip(_FOLDER_FIELDS, json.loads(line), strict=True):
+                setattr(member, field, value)
+            self._set_metadata(f"{self._top}/{member.name}", member)
+
+    def _leave_folders(self, name: str) -> None:
+        """Postpone the directories that `name` is not in, each before its parent, whose mode may forbid access."""
+        while self._folders and not name.startswith(f"{next(reversed(self._folders))}/"):
+            _, member = self._folders.popitem()
+            self._postponed.write(json.dumps([getattr(member, field) for field in _FOLDER_FIELDS]).encode() + b"\n")
+
+    def _is_in_folder(self, name: str) -> bool:
+        folder, _, last = name.rpartition("/")
+        return folder in self._folders and last not in ("", ".", "..")
+
+    def _is_inside(self, name: str) -> bool:
+        place = os.path.join(self._top, name)
+        # `realpath` looks at each folder on the way, which takes minutes for a thousand levels.
+        if not name.startswith("/") and self._is_in_folder(name) and not os.path.islink(place):
+            return True
+        return os.path.commonpath([os.path.realpath(place), self._top]) == self._top
+
+    def _create_file(self, path: str, member: tarfile.TarInfo) -> bool:
+        """Return False if the name is taken. O_EXCL follows no link, so a new file needs no further checks."""
+        try:
+            descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+        except FileExistsError:
+            return False
+        try:
+            self._tar.copy_contents(member, descriptor)
+        finally:
+            os.close(descriptor)
+        self._set_metadata(path, member)
+        return True
+
+    def _set_metadata(self, path: str, member: tarfile.TarInfo) -> None:
+        # As in tarfile, a file system without owners, modes or times does not fail the extraction.
+        with suppress(tarfile.ExtractError):
+            self._tar.chown(member, path, numeric_owner=True)
+        with suppress(tarfile.ExtractError):
+            self._tar.chmod(member, path)
+        if not _set_extras(path, member):
+            with suppress(tarfile.ExtractError):
+                self._tar.utime(member, path)
+
+
+def _set_extras(path: str, member: tarfile.TarInfo) -> bool:
+    """Set what tarfile leaves out: attributes, nanoseconds, and a link's time. Returns whether it has set the time."""
+    given = {
+        name.removeprefix(ATTRIBUTE).replace("%3D", "=").replace("%25", "%"): text.encode("utf-8", "surrogateescape")
+        for name, text in member.pax_headers.items()
+        if name.startswith(ATTRIBUTE)
+    }
+    set_attributes(path, given)
+    exact = _TIME.fullmatch(member.pax_headers.get("mtime", ""))
+    if not exact and not member.issym():
+        return False
+    time_ns = int(Decimal(exact[0] if exact else member.mtime).scaleb(9))
+    os.utime(path, ns=(time_ns, time_ns), follow_symlinks=False)
+    return True
+
+
+def _find_type(path: str) -> int | None:
+    try:
+        return stat.S_IFMT(os.lstat(path).st_mode)
+    except FileNotFoundError:
+        return None
