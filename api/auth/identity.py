@@ -37,7 +37,7 @@ class RunScope(Struct, frozen=True, kw_only=True):
         """
         if need.access <= Access.SELF or need.resource == "network-policies":
             return EVERYWHERE
-        if need.resource not in NAMESPACED or need.permission in ("volumes:delete", "containers:exec"):
+        if need.resource not in NAMESPACED - {"backups"} or need.permission in ("volumes:delete", "containers:exec"):
             return NOWHERE
         return Reach(frozenset({self.namespace}))
 

@@ -8,6 +8,7 @@ import pytest
 from api.events.feed import GAP
 from api.events.reference import EVENTS
 from consensus import commands
+from consensus.model.backup_policy import PointReport
 from consensus.model.copy_record import unique_name
 from consensus.model.event import EventType
 from consensus.model.node_pool import NodePoolReport
@@ -26,6 +27,10 @@ async def cause_rare_events(world):
     await world.send("POST", "/security/scan", {"image": "scanned:1"})
     number = (await world.send("POST", "/backup-schedules/demo/run"))["number"]
     await world.do(commands.EndBackup("demo", number, error="no room"))
+    async with world.cleanup:
+        await world.add_backups()
+    await world.do(commands.BeginStackBackup("shop", 1))
+    await world.do(commands.EndStackBackup("shop", world.fsm.state.stack_backups["shop"].running.point, PointReport()))
     await world.do(commands.RemoveTasks(task_ids=[world.values["container"]], preempted_by="db"))
     await world.do(commands.AnnounceHolder("10.0.0.50", "node-2"))
     await world.do(commands.ReportNodePool(NodePoolReport(name="demo", message="full")))
