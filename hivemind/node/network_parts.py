@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 
-import trio
-
 from consensus.commands import TaskReport
 from consensus.model.network import OverlayMode
 from consensus.replica.state_machine import StateMachine
@@ -49,8 +47,7 @@ class NetworkParts:
     """`container_network` and `overlay` are None on a node that takes no part in the overlay.
 
     `unreported` returns the statuses of this node's tasks that the cluster does not have yet. `members_changed`
-    returns at the next change of a member in gossip, and `proxy_taken_over` once the proxy follows this daemon.
-    `drained` returns when the proxies have no request for a task.
+    returns at the next change of a member in gossip, and `drained` when the proxies have no request for a task.
     """
 
     def __init__(
@@ -63,7 +60,6 @@ class NetworkParts:
         unreported: Callable[[], Mapping[str, TaskReport]],
         members_changed: Callable[[], Awaitable[None]],
         ping_daemon: Callable[[str], Awaitable[object]],
-        proxy_taken_over: Callable[[], Awaitable[None]],
         drained: Callable[[str], Awaitable[None]],
     ) -> None:
         config, node_id, fsm, channel = core.config, core.node_id, core.fsm, core.channel
@@ -98,7 +94,7 @@ class NetworkParts:
             mesh=self.mesh,
             bridge=BRIDGE,
             conditions=conditions,
-            caught_up=partial(_wait_for_proxy, caught_up, proxy_taken_over),
+            caught_up=caught_up,
             unreported=unreported,
             drained=drained,
             config=PacketRulesConfig(longest_adoption_s=config.offline_start_after_s),
@@ -137,16 +133,6 @@ class NetworkParts:
                 Part("connection-resets", self._broken_connections.run),
             ]
         return parts
-
-
-async def _wait_for_proxy(caught_up: Callable[[], Awaitable[None]], taken_over: Callable[[], Awaitable[None]]) -> None:
-    """Return when an earlier daemon's rules may be replaced.
-
-    The new rules cut off the replicas that the cluster has given up meanwhile, to which the old proxy still sends.
-    """
-    await caught_up()
-    with trio.move_on_after(PacketRulesConfig().longest_drain_s):
-        await taken_over()
 
 
 def _resolver(fsm: StateMachine, dead: DeadNodes, packet_rules: PacketRules) -> Resolver:

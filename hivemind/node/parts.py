@@ -97,7 +97,6 @@ class Parts:
             unreported=lambda: self.containers.agent.unreported,
             members_changed=cluster.members.changed,
             ping_daemon=cluster.ping,
-            proxy_taken_over=lambda: self.proxy.driver.taken_over.wait(),
             drained=lambda task_id: self.proxy.drain.wait(task_id),
         )
         self.certificates = CertificateParts(core, keys.data_keys, keys.member_keys, secrets)

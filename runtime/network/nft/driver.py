@@ -17,7 +17,7 @@ from msgspec import Struct
 
 from consensus.commands import TaskReport
 from consensus.model.node import ConditionKind
-from consensus.model.task import TaskState
+from consensus.model.task import Task
 from consensus.queries.isolation_needs import needs_isolation
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
@@ -28,6 +28,7 @@ from runtime.network.nft.bridge_filter import BridgeFilter, BridgeProof
 from runtime.network.nft.compiler import Compiler, local_subnet6
 from runtime.network.nft.errors import NftError
 from runtime.network.nft.filter import LOG_GROUP, VERDICTS, PolicyId
+from runtime.network.nft.forgotten import ForgottenReplicas
 from runtime.network.nft.nft import Nft
 from runtime.network.nft.ruleset import IPV6, Command, Ruleset, changes, remove_table, replace_table
 from runtime.network.overlay import netlink_reader
@@ -54,7 +55,7 @@ class PacketRulesConfig(Struct, frozen=True, kw_only=True):
         longest_adoption_s: how long rules of an earlier daemon stay without a leader. The node's containers may be
             started again after this time.
         longest_admission_s: how long a start waits for the rules before it is put off.
-        longest_drain_s: how long a change waits for the proxy, if it cuts off a replica that still runs on this node.
+        longest_drain_s: how long a replica that the cluster has given up keeps its rules while the proxy uses it.
     """
 
     table_check_s: float = 2.0
@@ -106,6 +107,7 @@ class PacketRules:
         self._caught_up = caught_up
         self._unreported = unreported
         self._drained = drained
+        self._forgotten = ForgottenReplicas(fsm, node_id)
         self._nft = nft or Nft()
         self._config = config or PacketRulesConfig()
         self._node_id = node_id
@@ -180,7 +182,7 @@ class PacketRules:
                     nursery.start_soon(self._follow_state, select_inputs(self._fsm.state))
                     nursery.start_soon(self._follow_mesh, self._mesh.proxied_changed)
                     nursery.start_soon(self._follow_mesh, self._mesh.taken_changed)
-                    await self._keep(backoff)
+                    await self._keep(backoff, nursery)
         finally:
             self._fsm.off_touch(self._touch)
 
@@ -195,7 +197,7 @@ class PacketRules:
             with trio.move_on_after(self._config.longest_adoption_s):
                 await self._caught_up()
 
-    async def _keep(self, backoff: Backoff) -> None:
+    async def _keep(self, backoff: Backoff, nursery: trio.Nursery) -> None:
         while True:
             self._changed = trio.Event()
             this_round, self._next_round = self._next_round, trio.Event()
@@ -205,6 +207,8 @@ class PacketRules:
                 if is_awaited:
                     await self._check_tables()
                 await self._read_own_networks()
+                for task in self._forgotten.take_new():
+                    nursery.start_soon(self._drain, task)
                 await self._reconcile()
             except NftError as error:
                 self._in_kernel = self._in_kernel6 = None
@@ -350,8 +354,10 @@ class PacketRules:
         state = self._fsm.state
         proxied, taken = dict(self._mesh.proxied), self._mesh.taken
         unreported = dict(self._unreported())
+        touched |= self._forgotten.apps
         try:
-            steps = self._compiler.update_in_steps(state, touched, proxied, taken, self._own_networks, unreported)
+            kept = self._forgotten.add_to(state, unreported)
+            steps = self._compiler.update_in_steps(kept, touched, proxied, taken, self._own_networks, unreported)
             wanted = await run_paced(steps)
         except BaseException:
             self._touched_apps |= touched
@@ -373,22 +379,20 @@ class PacketRules:
         is_large = max(len(wanted.chains), 0 if before is None else len(before.chains)) > _MAX_INLINE_CHAINS
         commands = await trio.to_thread.run_sync(compare) if is_large else compare()
         if commands:
-            await self._drain_forgotten(state)
             await self._nft.apply(commands)
             self._in_kernel, self._in_kernel6 = wanted, wanted6
         self._set_enforced(state)
 
-    async def _drain_forgotten(self, state: State) -> None:
-        """Waits for the requests of this node's replicas that the rules of `state` would cut off while they run.
-
-        The cluster replaces the replicas of a daemon that hangs. The proxy learns of that no sooner than the rules.
-        """
-        if self.enforced is None or self._drained is None:
-            return
-        with trio.move_on_after(self._config.longest_drain_s):
-            for task in list(self.enforced.list_node_tasks(self._node_id)):
-                if task.id not in state.tasks and task.status.state is TaskState.RUNNING:
+    async def _drain(self, task: Task) -> None:
+        """Keeps a forgotten replica in the rules until the proxy has left it."""
+        try:
+            with trio.move_on_after(self._config.longest_drain_s):
+                if self._drained is not None:
                     await self._drained(task.id)
+        finally:
+            self._forgotten.release(task.id)
+            self._touched_apps.add(task.app)
+            self._changed.set()
 
     def _set_problem(self, problem: str | None) -> None:
         if problem != self.problem:

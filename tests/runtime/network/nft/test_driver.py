@@ -16,6 +16,7 @@ from consensus import commands as c
 from consensus.model.node import NodeStatus
 from runtime.network.nft import traffic_log
 from runtime.network.nft.driver import PacketRules, PacketRulesConfig
+from runtime.network.nft.forgotten import ForgottenReplicas
 from runtime.network.nft.nft import Nft
 from runtime.network.overlay import netlink_reader
 from tests.runtime.network.nft.overlay_state import overlay_cluster, serve
@@ -104,7 +105,8 @@ async def test_the_first_rules_do_not_wait(monkeypatch: pytest.MonkeyPatch) -> N
 
 
 @pytest.mark.parametrize(("proxy_s", "cut_s"), [(0, 0), (1.5, 1.5), (math.inf, 5)])
-async def test_a_forgotten_replica_is_cut_off_after_the_proxy_has_left_it(proxy_s, cut_s, autojump_clock, monkeypatch):
+@pytest.mark.parametrize("daemon", ["hung", "restarted"])
+async def test_only_a_forgotten_replica_waits_for_the_proxy(daemon, proxy_s, cut_s, autojump_clock, monkeypatch):
     async def drained(task_id):
         asked.append(task_id)
         await trio.sleep(proxy_s)
@@ -114,21 +116,40 @@ async def test_a_forgotten_replica_is_cut_off_after_the_proxy_has_left_it(proxy_
     monkeypatch.setattr(trio.to_thread, "run_sync", _run_here)
     feed, asked = overlay_cluster(), []
     kernel = SimpleNamespace(chains=AsyncMock(return_value=()), apply=AsyncMock())
-    rules = _rules(kernel, trio.Event(), feed=feed, drained=drained)
+    rules = _rules(kernel, trio.Event(), feed=feed, drained=drained, networks=["back"])
     monkeypatch.setattr(rules, "_check_tables", AsyncMock())
     monkeypatch.setattr(rules, "_ensure_bridge", AsyncMock(return_value=None))
-    (here,), (elsewhere,) = feed.tasks("web"), serve(feed, "api", {"10.244.1.2": "n2"})
+    (here,), (elsewhere,) = feed.tasks("web"), serve(feed, "api", {"10.244.1.2": "n2"}, networks=["back"])
+    serve(feed, "db", {"10.244.0.3": "n1"}, networks=["back"])
+
+    async def wait_for_removal(address):
+        while rules.enforced is None or address in rules._in_kernel.sets["isolated"].elements:
+            await rules.enforced_changed()
+
     async with trio.open_nursery() as nursery:
         nursery.start_soon(rules.run)
-        await rules.enforced_changed()
+        if daemon == "hung":
+            await rules.enforced_changed()
         began_s = trio.current_time()
         feed.accepted(c.SetNodeStatus("n1", NodeStatus.READY, NodeStatus.LOST))
         feed.accepted(c.SetNodeStatus("n2", NodeStatus.READY, NodeStatus.LOST))
         feed.accepted(c.RemoveTasks([here.id, elsewhere]))
-        while here.id in rules.enforced.tasks:
-            await rules.enforced_changed()
+        await wait_for_removal("10.244.1.2")
+        assert trio.current_time() - began_s == pytest.approx(0, abs=0.1)
+        await wait_for_removal("10.244.0.2")
         assert (asked, trio.current_time() - began_s) == ([here.id], pytest.approx(cut_s, abs=0.1))
         nursery.cancel_scope.cancel()
+
+
+def test_a_forgotten_replica_leaves_the_rules_when_its_address_is_reused():
+    feed = overlay_cluster()
+    (old,), forgotten = serve(feed, "web", {"10.244.0.2": "n1"}), ForgottenReplicas(feed.fsm, "n1")
+    feed.accepted(c.SetNodeStatus("n1", NodeStatus.READY, NodeStatus.LOST), c.RemoveTasks([old]), c.DeleteApp("web"))
+    feed.accepted(c.StartNode("n1", boot_id="c", facts=feed.state.nodes["n1"].facts))
+    kept = forgotten.add_to(feed.state, {})
+    assert kept.resolve_spec(kept.tasks[old]).name == "web"
+    serve(feed, "other", {"10.244.0.2": "n1"})
+    assert old not in forgotten.add_to(feed.state, {}).tasks
 
 
 @needs_kernel

@@ -1,0 +1,71 @@
+"""This node's replicas that the cluster has given up while they were running, because the daemon hung or was down.
+
+The proxy learns of that no sooner than the packet rules. Without its rules, such a replica would lose its networks, and
+thus its database, while it still gets requests.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Set
+
+from msgspec.structs import replace
+
+from consensus.apply.draft import Draft
+from consensus.commands import TaskReport
+from consensus.log.entry import CommandId
+from consensus.model.app_spec import AppSpec
+from consensus.model.task import DesiredState, Task, TaskState
+from consensus.replica.state_machine import StateMachine
+from consensus.store.state import State
+
+
+class ForgottenReplicas:
+    """Follows the state from its creation, so that it also sees what a starting daemon catches up on."""
+
+    def __init__(self, fsm: StateMachine, node_id: str) -> None:
+        self._fsm = fsm
+        self._node_id = node_id
+        self._tasks, self._specs = fsm.state.tasks, fsm.state.specs
+        self._own = fsm.state.task_ids_by_node.get(node_id)
+        self._kept: dict[str, tuple[Task, AppSpec]] = {}
+        self._new: list[Task] = []
+        fsm.on_touch(self._follow)
+
+    @property
+    def apps(self) -> set[str]:
+        return {task.app for task, _ in self._kept.values()}
+
+    def take_new(self) -> list[Task]:
+        """Return the replicas that were forgotten since the last call. The caller must `release` each."""
+        new, self._new = self._new, []
+        return new
+
+    def release(self, task_id: str) -> None:
+        self._kept.pop(task_id, None)
+
+    def add_to(self, state: State, unreported: Mapping[str, TaskReport]) -> State:
+        """Return `state` with the kept replicas as members of their networks, but not as endpoints."""
+        if not self._kept:
+            return state
+        # A container that has inherited the address must not inherit the networks.
+        replicas: list[Task | TaskReport] = [*state.list_node_tasks(self._node_id), *unreported.values()]
+        used = {status.ip_address for each in replicas for status in (each.status, *each.containers.values())}
+        draft = Draft(state, index=0, time_s=0.0, command_id=CommandId("observed", 1))
+        for task, spec in self._kept.values():
+            if task.id not in state.tasks and task.addresses[0] not in used:
+                status = replace(task.status, state=TaskState.STOPPING)
+                draft.change_spec(task.revision, spec)
+                draft.put_task(replace(task, desired_state=DesiredState.REMOVED, status=status, serving_since_s=None))
+        return draft.state
+
+    def _follow(self, _: Set[str]) -> None:
+        state = self._fsm.state
+        own, node = state.task_ids_by_node.get(self._node_id), state.nodes.get(self._node_id)
+        if self._own and own is not self._own and node is not None and node.filters_packets:
+            for task_id in self._own if own is None else own.diff(self._own):
+                task = None if task_id in state.tasks else self._tasks.get(task_id)
+                if task is not None and task.status.state is TaskState.RUNNING and not task.run:
+                    spec = self._specs[task.app, task.revision]
+                    self._kept[task_id] = task, spec
+                    self._new.append(task)
+        self._tasks, self._specs, self._own = state.tasks, state.specs, own
