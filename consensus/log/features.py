@@ -610,6 +610,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (HttpRoute, "compress"): OBSERVED_DOMAINS,
     (HttpRoute, "strip_prefix"): STRIPPED_PREFIXES,
     (HttpRoute, "hsts"): OBSERVED_DOMAINS,
+    (HttpRoute, "hold_timeout"): 6,
     (HttpRoute, "probe"): OBSERVED_DOMAINS,
     (Port, "mode"): PUBLISH_MODES,
     (ServicePort, "mode"): PUBLISH_MODES,

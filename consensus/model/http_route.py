@@ -25,6 +25,7 @@ LONGEST_TIMEOUT_S = (2**31 - 1) // 1000
 """HAProxy counts milliseconds in 31 bits."""
 NO_TIMEOUT = "24d"
 """The `timeout` of routes whose source has no limit."""
+_LONGEST_HOLD_S = 3600
 _LABEL = r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?"
 _DOMAIN = re.compile(rf"(\*\.)?{_LABEL}(\.{_LABEL})*")
 _PATH = re.compile(r"/([A-Za-z0-9._~!$&'()*+,;=:@/-]|%[0-9A-Fa-f]{2})*")
@@ -97,6 +98,8 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
         strip_prefix: replicas get the path without this beginning of `path`, such as ``/api`` of ``/api/v1``.
         durable_responses: delay the successful response to a write until the replicated volumes of the namespace have
             that write on a second node, so that a failover cannot lose it.
+        hold_timeout: how long a request waits while the app, or a service that it depends on, is being updated,
+            restarted, moved or failed over. With ``0s``, requests never wait.
     """
 
     domain: Annotated[str, Meta(min_length=1, max_length=255)]
@@ -119,6 +122,7 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
     probe: Annotated[str, Meta(max_length=1024)] = ""
     strip_prefix: Annotated[str, Meta(max_length=1024)] = ""
     durable_responses: bool = False
+    hold_timeout: Duration = "60s"
 
     def __post_init__(self) -> None:
         """Routes that mean the same are equal. What cannot be read stays as it is, for `problems`."""
@@ -169,6 +173,11 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
         return duration_s(self.timeout)
 
     @property
+    def hold_timeout_s(self) -> float:
+        """0 for a redirect, which needs no replica."""
+        return duration_s(self.hold_timeout) if self.redirect is None else 0.0
+
+    @property
     def max_body_bytes(self) -> int | None:
         return None if self.max_body is None else memory_bytes(self.max_body)
 
@@ -181,6 +190,10 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
         yield from unread
         if not unread and self.timeout_s > LONGEST_TIMEOUT_S:
             yield "timeout", f"expected at most {LONGEST_TIMEOUT_S}s, which is nearly 25 days, got {self.timeout}"
+        unread = list(unreadable("hold_timeout", duration_s, self.hold_timeout))
+        yield from unread
+        if not unread and self.hold_timeout_s > _LONGEST_HOLD_S:
+            yield "hold_timeout", f"expected at most {_LONGEST_HOLD_S}s, got {self.hold_timeout}"
         for i, each in enumerate(self.allow_from):
             yield from range_problems(f"allow_from[{i}]", each, strict=False)
         if self.redirection is not None:

@@ -21,6 +21,7 @@ followed_apps.py    apps that restart after an app that they depend on was updat
 git_stacks.py       the stacks that follow a git repository; stack_drift.py: how they differ from their commit
 image_policy.py     what the security policies say of images
 image_updates.py    which tags of an app are watched, and which new images it lacks
+interruptions.py    whether an app that does not serve is about to, and which sites that affects
 isolation_needs.py  which workloads depend on the packet rules of their node
 job_dependencies.py  what a new version of a scheduled job waits for
 leaving.py          what a node takes with it when it leaves

@@ -6,6 +6,7 @@ from consensus.model.app import App
 from consensus.model.app_spec import AppSpec, EndpointMode
 from consensus.model.service import Service
 from consensus.model.task import Task, TaskState
+from consensus.store import lookups
 from consensus.store.state import State
 
 STABLE_ADDRESSES = 4
@@ -47,7 +48,7 @@ def is_reached_at_own_nodes(state: State, app: App) -> bool:
 
 def is_endpoint(state: State, task: Task, service: str) -> bool:
     """Return whether a replica is ready for `service`, or is running and the service includes unready replicas."""
-    if state.takes_traffic(task, service):
+    if state.takes_traffic(task, service) or _is_finishing(state, task):
         return True
     virtual = state.apps[task.app].spec.find_virtual_service(service)
     return virtual is not None and virtual.includes_unready and task.wanted and _is_running(state, task)
@@ -66,6 +67,16 @@ def list_receivers(state: State, service: Service) -> list[Task]:
         return serving
     running = [task for task in tasks if _may_stand_in(state, task, service.name)]
     return [task for task in running if task.wanted] or running
+
+
+def _is_finishing(state: State, task: Task) -> bool:
+    """Return whether the last replica of a dependency is being replaced. Open requests may still connect to it."""
+    if task.wanted or task.serving_since_s is None or not state.get_members(lookups.APPS_BY_DEPENDENCY, task.app):
+        return False
+    node = state.nodes.get(task.node_id or "")
+    is_up = (task.status.serves or task.status.state is TaskState.STOPPING) and node is not None and node.holds_tasks
+    is_replaced = any(other.wanted and _is_running(state, other) for other in state.list_app_tasks(task.app))
+    return is_up and not is_replaced and state.apps[task.app].spec.replicas > 0
 
 
 def _is_running(state: State, task: Task) -> bool:

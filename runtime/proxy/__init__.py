@@ -16,6 +16,7 @@ apache_hashes  pure: Lua that verifies some of them
 body_limit pure: Lua that limits the size of some requests
 cut_responses  pure: Lua that keeps a response that broke off from looking complete
 durable    pure: Lua that delays the responses to writes until they are replicated; `gate` tells it when
+holding    pure: Lua and rules that hold requests while an app is interrupted
 live       pure: the commands that change servers without a reload
 assembly   makes the configuration from the State, secrets and certificates
 memo       keeps what was computed for each route from one configuration to the next

@@ -13,6 +13,7 @@ import trio
 from msgspec import Struct
 
 from runtime.peers.nodes import Service
+from runtime.proxy import holding
 from runtime.proxy.handled_request import HandledRequest, RequestQuery
 
 log = structlog.get_logger()
@@ -118,7 +119,7 @@ def _request(line: _Line) -> HandledRequest:
         domain=line.host,
         path=line.path,
         status=line.status,
-        replica="" if line.replica == _NO_SERVER else line.replica,
+        replica="" if line.replica in (_NO_SERVER, holding.SERVER) else line.replica,
         response_s=None if line.response_ms < 0 else line.response_ms / 1000,
         duration_s=line.total_ms / 1000,
         sent_bytes=line.bytes,

@@ -160,7 +160,7 @@ def assemble_servers(
 ) -> dict[str, dict[str, Server]]:
     """Return the part of `Config.servers` that belongs to `targets`. Raises Unencodable."""
     addresses, _ = _addresses(node, targets, overlay)
-    return {name: servers for target in targets for name, servers in list_servers(target, addresses).items()}
+    return {name: own for target in targets for name, own in list_servers(target, addresses, node.folder).items()}
 
 
 def _prepare(

@@ -21,7 +21,7 @@ from consensus.model.http_route import LONGEST_TIMEOUT_S, OFF, WILDCARD, wildcar
 from consensus.model.quantity import duration_s
 from consensus.model.service import Strategy
 from runtime.network.policy_check import Clients
-from runtime.proxy import apache_hashes, body_limit, cut_responses, durable, forward_auth, login, pages
+from runtime.proxy import apache_hashes, body_limit, cut_responses, durable, forward_auth, holding, login, pages
 from runtime.proxy.encoding import Unencodable, bare_name, literal, network, quoted, server_address
 from runtime.proxy.forwarded import forwarded_rules
 from runtime.proxy.htpasswd import User
@@ -36,6 +36,8 @@ STICKY_COOKIE = "HIVEMIND_REPLICA"
 QUIET_HEADER = "X-Hivemind-Quiet"
 """Keeps a request of the node itself out of the access log."""
 CONNECT_TIMEOUT_S = 2
+_SINGLE_CONNECT_TIMEOUT_S = 7
+"""With no other replica to try, the retries must last until the cluster has noticed a lost node."""
 TUNNEL_TIMEOUT_S = 3600
 """How long a WebSocket may be idle, unless its route has a longer timeout."""
 OLD_GUARDS_S = 3600
@@ -44,6 +46,7 @@ GUARDS = "guards.list"
 """The file with the lines of `Config.guards`. Each worker can be asked for those that it has loaded."""
 TUNNELS = "tunnels"
 """The table that counts the open WebSockets of each replica."""
+_COUNT_TUNNELS = f"http-response track-sc1 srv_name table {TUNNELS} if {{ status 101 }}"
 _BUFFER_BYTES, _RESERVED_BYTES = 65536, 4096
 """All headers of a message must fit into one buffer, beside a reserve for those that the proxy adds."""
 _MAX_HEADERS = 500
@@ -164,6 +167,9 @@ class Config(Struct, frozen=True, kw_only=True):
         """The name of each target that is served, and ``TARGET=DIGEST`` for each guard of some of its paths."""
         return frozenset(self.files[GUARDS].split())
 
+    def list_replicas(self, target: str) -> list[str]:
+        return [name for name in self.servers.get(target, ()) if name != holding.SERVER]
+
     @property
     def text(self) -> str:
         parts = []
@@ -199,6 +205,7 @@ def compile_config(
     backends: list[tuple[str, str]] = []
     servers: dict[str, Mapping[str, Server]] = {}
     lists: dict[str, frozenset[str]] = {}
+    tickets: dict[str, str] = {}
     routed, left_out = _without_twins(targets, memo)
     apps_with_login = {target.app for target in targets if target.route.login_groups}
     targets = []
@@ -224,6 +231,7 @@ def compile_config(
                 backends += own.sections
                 servers |= own.servers
                 lists |= own.lists
+                tickets |= own.tickets
                 continue
             problem = own
         routed[key] = replace(target, problem=problem)
@@ -245,6 +253,9 @@ def compile_config(
         backends.append((forward_auth.FRONTEND, _section(f"frontend {forward_auth.FRONTEND}", lines)))
     if twins := durable.write_map(targets):
         scripts[durable.FILE] = durable.write_script(surroundings.folder)
+    if tickets:
+        resent = _resent_frontend(surroundings, has_twins=bool(twins))
+        backends.append((holding.FRONTEND, _section(f"frontend {holding.FRONTEND}", resent)))
     has_logins = bool(apps_with_login) and not logins.problem and any(each.route.login_groups for each in targets)
     sections = [("", _global(surroundings, scripts, [login.define_key(logins)] if has_logins else []))]
     ports = (("http", listening.http_port), ("https", listening.https_port))
@@ -260,6 +271,7 @@ def compile_config(
                 has_addresses=has_addresses,
                 has_twins=bool(twins),
                 has_logins=bool(apps_with_login),
+                has_holds=bool(tickets),
             )
             sections.append((name, _section(f"frontend {name}", lines)))
     sections += _own_answers(listening, surroundings)
@@ -277,6 +289,7 @@ def compile_config(
             **({durable.MAP: twins} if twins else {}),
             **guards,
             **scripts,
+            **holding.make_files(tickets, surroundings.folder, surroundings.max_connections),
             cut_responses.FILE: cut_responses.SCRIPT,
         },
         addresses=lists,
@@ -293,6 +306,7 @@ class _Compiled(Struct, frozen=True):
     sections: Sequence[tuple[str, str]]
     servers: Mapping[str, Mapping[str, Server]]
     lists: Mapping[str, frozenset[str]]
+    tickets: Mapping[str, str]
 
 
 def _compile_target(
@@ -313,13 +327,14 @@ def _compile_target(
             checks.append(login.STRIP_IDENTITY)
             if target.route.login_groups:
                 checks += login.guard(target.name, target.route, logins, surroundings.folder, public_https_port)
-        sections = _sections(target, access, lists, surroundings, checks)
+        ticket = holding.make_ticket(target, app_has_login=logins is not None)
+        sections = _sections(target, access, lists, surroundings, checks, ticket)
         lists |= login.make_lists(target.route, logins or login.NO_LOGINS)
         by_backend = {target.name: addresses or {}, forward_auth.name_backend(target): verifier_addresses or {}}
-        servers = list_servers(target, by_backend)
+        servers = list_servers(target, by_backend, surroundings.folder)
     except Unencodable as error:
         return str(error)
-    return _Compiled(replace(target, replicas=()) if target.replicas else target, sections, servers, lists)
+    return _Compiled(target.omit_servers(), sections, servers, lists, {ticket: target.name} if target.may_hold else {})
 
 
 def _without_twins(targets: Sequence[RouteTarget], memo: Memo) -> tuple[dict[str, RouteTarget], list[RouteTarget]]:
@@ -364,7 +379,12 @@ def _list_guards(
 
 
 def _sections(
-    target: RouteTarget, access: Access | None, lists: Iterable[str], surroundings: Surroundings, checks: Sequence[str]
+    target: RouteTarget,
+    access: Access | None,
+    lists: Iterable[str],
+    surroundings: Surroundings,
+    checks: Sequence[str],
+    ticket: str,
 ) -> list[tuple[str, str]]:
     """The users and the backend of a target. `checks` are the rules of logins. Raises Unencodable."""
     name, sections = bare_name(target.name), []
@@ -377,7 +397,7 @@ def _sections(
         verifier = forward_auth.name_backend(target)
         sections.append((verifier, _section(f"backend {verifier}", forward_auth.write_backend())))
     checks = [*checks, *pages.write_rules(target.page, surroundings.folder)]
-    rules = [*_policy_rules(lists, surroundings), *_backend(target, access, checks, relayed=surroundings.relayed)]
+    rules = [*_admission(target, ticket, lists, surroundings), *_backend(target, access, checks)]
     if target.app == API:
         # URLs of the API may contain tokens, and it has an audit log of its own.
         rules += [
@@ -405,7 +425,7 @@ def _scripts(targets: Iterable[RouteTarget], access: Mapping[str, Access]) -> di
 
 
 _LUA_SETTINGS = (".if version_atleast(3.2)", "tune.lua.bool-sample-conversion normal", ".endif")
-"""HAProxy warns at each reload unless this is set before the scripts. They read no boolean samples."""
+"""HAProxy warns at each reload unless this is set before the scripts. They work with either value."""
 
 
 def _global(surroundings: Surroundings, scripts: Iterable[str], variables: Iterable[str]) -> str:
@@ -420,7 +440,7 @@ def _global(surroundings: Surroundings, scripts: Iterable[str], variables: Itera
             f"tune.http.maxhdr {_MAX_HEADERS}",
             "ssl-default-bind-options ssl-min-ver TLSv1.2",
             "tune.ssl.default-dh-param 2048",
-            *(_LUA_SETTINGS if loads else ()),
+            *holding.with_lua(*_LUA_SETTINGS, f"lua-load-per-thread {surroundings.folder}/{holding.FILE}"),
             *loads,
             *variables,
             *cut_responses.if_needed(f"lua-load-per-thread {surroundings.folder}/{cut_responses.FILE}"),
@@ -464,6 +484,7 @@ def _frontend(
     has_addresses: bool,
     has_twins: bool,
     has_logins: bool,
+    has_holds: bool,
 ) -> Iterator[str]:
     """The rules for all requests: who the client is, and which target has the longest path of the domain."""
     folder, is_https = surroundings.folder, name == "https"
@@ -475,12 +496,14 @@ def _frontend(
         yield f"bind [{address}]:{port} v6only{options}" if ":" in address else f"bind {address}:{port}{options}"
     yield "log stdout len 8192 format raw local0 info"
     yield f"log-format {quoted(_LOG)}"
+    if has_holds:
+        yield holding.TICKET_FORMAT
     # An old worker lives as long as its connections. Their clients must not keep its outdated guards for that long.
     yield "tcp-request session set-var(proc.current_at) date"
     yield "http-request set-var(proc.current_at) date unless { stopping }"
     yield "http-request capture req.fhdr(user-agent) len 256"
     yield f"http-request return status 421 if {{ stopping }} {{ date,sub(proc.current_at) gt {OLD_GUARDS_S} }}"
-    yield f"http-response track-sc1 srv_name table {TUNNELS} if {{ status 101 }}"
+    yield _COUNT_TUNNELS
     # Replicas must not read another domain in the request than the proxy does.
     odd_host = f"{{ req.fhdr_cnt(host) eq 1 }} !{{ req.fhdr(host) -m reg {quoted(_HOST)} }}"
     yield f"http-request deny deny_status 400 if {{ req.fhdr_cnt(host) gt 1 }} || {odd_host}"
@@ -516,6 +539,14 @@ def _frontend(
             yield durable.write_choice(backend, condition, folder)
         yield f"use_backend %[{backend}]" + (f" if {condition}" if condition else "")
     yield "default_backend no-route"
+
+
+def _resent_frontend(surroundings: Surroundings, *, has_twins: bool) -> Iterator[str]:
+    yield from holding.write_frontend(surroundings.folder, (surroundings.run_as or (None,))[0])
+    yield _COUNT_TUNNELS
+    if has_twins:
+        yield durable.write_choice("var(txn.target)", "", surroundings.folder)
+    yield "use_backend %[var(txn.target)]"
 
 
 def _set_target(expression: str, *conditions: str) -> str:
@@ -632,7 +663,8 @@ def _policy_rules(lists: Iterable[str], surroundings: Surroundings) -> Iterator[
         yield f"http-request deny deny_status 403 {condition}"
 
 
-def _backend(target: RouteTarget, access: Access | None, checks: Sequence[str], *, relayed: bool) -> Iterator[str]:
+def _admission(target: RouteTarget, ticket: str, lists: Iterable[str], surroundings: Surroundings) -> Iterator[str]:
+    """The first rules of a backend. Only these also apply to a request that `holding` has resent."""
     route = target.route
     if route.hsts is not None:
         header = f"Strict-Transport-Security max-age={round(duration_s(route.hsts))}"
@@ -640,6 +672,29 @@ def _backend(target: RouteTarget, access: Access | None, checks: Sequence[str], 
     if route.allow_from:
         yield from _ranges("allowed", route.allow_from)
         yield "http-request deny deny_status 403 unless allowed"
+    if target.may_hold:
+        yield from holding.write_wait(target, ticket, surroundings.folder)
+    # Policies depend on the replicas, so they are checked after the wait.
+    yield from _policy_rules(lists, surroundings)
+    if surroundings.relayed and route.redirect is None:
+        # A relay has accepted the connection before it knows whether the replica does.
+        yield "retry-on conn-failure empty-response"
+        yield "http-request disable-l7-retry unless { method GET HEAD OPTIONS }"
+    if route.sticky:
+        # Earlier versions had one cookie for all apps.
+        for name in (STICKY_COOKIE, _name_sticky_cookie(target)):
+            yield f"http-request set-var(txn.stuck) req.cook({name})"
+    if target.may_hold:
+        yield holding.SKIP_IF_RESENT
+
+
+def _name_sticky_cookie(target: RouteTarget) -> str:
+    """Apps on one domain need a cookie each. The routes of one app share theirs."""
+    return f"{STICKY_COOKIE}_{hashlib.blake2s(target.app.encode(), digest_size=4).hexdigest()}"
+
+
+def _backend(target: RouteTarget, access: Access | None, checks: Sequence[str]) -> Iterator[str]:
+    route = target.route
     yield from checks
     if access is not None:
         yield from _authentication(target, access)
@@ -662,10 +717,8 @@ def _backend(target: RouteTarget, access: Access | None, checks: Sequence[str], 
         yield f"timeout tunnel {timeout_ms}ms"
     else:
         yield _AWAIT_HALF_CLOSED
-    if relayed:
-        # A relay has accepted the connection before it knows whether the replica does.
-        yield "retry-on conn-failure empty-response"
-        yield "http-request disable-l7-retry unless { method GET HEAD OPTIONS }"
+    if target.may_hold and target.is_single:
+        yield f"timeout connect {_SINGLE_CONNECT_TIMEOUT_S}s"
     if route.max_body_bytes is not None:
         yield from body_limit.rules(route.max_body_bytes)
     if route.compress:
@@ -675,12 +728,15 @@ def _backend(target: RouteTarget, access: Access | None, checks: Sequence[str], 
         # Other spellings of the same path have another length.
         yield f"http-request deny deny_status 400 unless {{ path -m beg {quoted(route.stripped)} }}"
         yield f"http-request set-path /%[path,bytes({len(route.stripped)}),ltrim(/)]"
+    if target.may_hold and not (access and access.problem):
+        yield from holding.LAST_RULES
     if route.sticky:
-        yield f"http-request set-var(txn.stuck) req.cook({STICKY_COOKIE})"
-        yield "use-server %[var(txn.stuck)] if { var(txn.stuck) -m found }"
+        # The pattern keeps clients from choosing `holding.SERVER`.
+        yield "use-server %[var(txn.stuck)] if { var(txn.stuck) -m reg ^[A-Za-z0-9] }"
         yield "http-response set-var(txn.server) srv_name"
-        cookie = f"{STICKY_COOKIE}=%[srv_name]; Path=/; HttpOnly; SameSite=Lax"
-        yield f"http-response add-header Set-Cookie '{cookie}' unless {{ var(txn.stuck),strcmp(txn.server) eq 0 }}"
+        cookie = f"{_name_sticky_cookie(target)}=%[srv_name]; Path=/; HttpOnly; SameSite=Lax"
+        is_known = f"{{ var(txn.stuck),strcmp(txn.server) eq 0 }} || {holding.WAS_RESENT}"
+        yield f"http-response add-header Set-Cookie '{cookie}' unless {is_known}"
 
 
 def _authentication(target: RouteTarget, access: Access) -> Iterator[str]:
@@ -698,9 +754,18 @@ def _authentication(target: RouteTarget, access: Access) -> Iterator[str]:
     yield "http-request sc-set-gpt0(0) 1"
 
 
-def list_servers(target: RouteTarget, addresses: Mapping[str, Mapping[str, str]]) -> dict[str, dict[str, Server]]:
+def list_servers(
+    target: RouteTarget, addresses: Mapping[str, Mapping[str, str]], folder: Path
+) -> dict[str, dict[str, Server]]:
     """The servers of the target's backends, by the names of these. Raises Unencodable."""
     servers = {target.name: _servers(target.replicas, target.route.scheme, addresses.get(target.name, {}))}
+    if target.may_hold:
+        # As the last one, it changes after replicas were added and before any is removed.
+        servers[target.name][holding.SERVER] = Server(
+            address=holding.locate_server(folder),
+            weight=target.hold,
+            options=holding.write_server_options(target.route.scheme),
+        )
     if (verifier := target.verifier) is not None:
         name, replicas = forward_auth.name_backend(target), [Replica(each, 1) for each in verifier.backends]
         servers[name] = _servers(replicas, verifier.scheme, addresses.get(name, {}))

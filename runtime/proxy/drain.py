@@ -2,6 +2,8 @@
 
 Only the proxies know which connections carry a request, so the replica's node asks all of them. WebSockets are not
 awaited: they do not end by themselves, and the app can close them in order when it gets its stop signal.
+
+The last replica of a database also waits for the requests of the apps that depend on it, whose new ones are held.
 """
 
 from __future__ import annotations
@@ -12,6 +14,7 @@ from collections.abc import Awaitable, Callable
 import structlog
 import trio
 
+from consensus.queries.interruptions import Availability, assess_availability, list_dependents
 from consensus.store.state import State
 from runtime.container_access import GatewayError, NodeUnreachable
 from runtime.peers.nodes import Nodes, Service
@@ -38,12 +41,24 @@ def choose_bound_s(state: State, task_id: str) -> float:
         # A deleted app whose domain another one has taken over, as after a rename, finishes its requests.
         routes = state.resolve_spec(task).routes
         return LONGEST_WAIT_S if any(route.domain in state.apps_by_domain for route in routes) else 0.0
-    if not app.spec.routes or not app.spec.drain_timeout_s:
-        return 0.0
     grace_s = app.spec.stop_grace_period_s
+    if not app.spec.routes or not app.spec.drain_timeout_s:
+        return grace_s if _list_held_dependents(state, task_id) else 0.0
     # Without another replica, the app may be down until this one has ended, and one event stream uses up any bound.
     is_replaced = any(other.id != task_id and state.takes_traffic(other) for other in state.list_app_tasks(app.name))
     return max(grace_s, LONGEST_WAIT_S) if is_replaced else grace_s
+
+
+def _list_held_dependents(state: State, task_id: str) -> list[str]:
+    """Return the replicas whose new requests are held because the task leaves."""
+    task = state.tasks.get(task_id)
+    app = None if task is None else state.apps.get(task.app)
+    if app is None or (app.spec.drain_timeout is not None and not app.spec.drain_timeout_s):
+        return []
+    held = [each for each in list_dependents(state, app) if any(route.hold_timeout_s for route in each.spec.routes)]
+    if not held or assess_availability(state, app) is not Availability.INTERRUPTED:
+        return []
+    return [replica.id for each in held for replica in state.list_app_tasks(each.name)]
 
 
 class RequestDrain:
@@ -65,8 +80,8 @@ class RequestDrain:
         self._get_state = get_state
         self._find_busy = find_busy
         self._may_choose = may_choose
-        self._waiting: list[str] = []
-        """A task is listed once for each caller of `wait`."""
+        self._waiting: list[frozenset[str]] = []
+        """The tasks that each caller of `wait` waits for."""
         self._asking = trio.Lock()
         self._asked_at_s = -math.inf
         self._asked: frozenset[str] = frozenset()
@@ -80,29 +95,32 @@ class RequestDrain:
         bound_s = _FORGOTTEN_WAIT_S if is_missed else choose_bound_s(self._get_state(), task_id)
         if not bound_s:
             return
-        self._waiting.append(task_id)
+        awaited = frozenset((task_id, *_list_held_dependents(self._get_state(), task_id)))
+        self._waiting.append(awaited)
+        # An earlier round may have found a dependent idle before its requests were held.
+        self._asked -= awaited
         try:
             with trio.move_on_after(bound_s) as bound:
                 # HAProxy tells nobody when a request ends.
-                while (is_missed and self._may_choose(task_id)) or await self._is_busy(task_id):  # noqa: ASYNC110
+                while (is_missed and self._may_choose(task_id)) or await self._is_busy(awaited):  # noqa: ASYNC110
                     await trio.sleep(_POLL_S)
         finally:
-            self._waiting.remove(task_id)
+            self._waiting.remove(awaited)
         if bound.cancelled_caught:
             log.warning("stopped_with_open_requests", task=task_id, after_s=bound_s)
 
-    async def _is_busy(self, task_id: str) -> bool:
+    async def _is_busy(self, task_ids: frozenset[str]) -> bool:
         """One round of questions serves all replicas that wait."""
         async with self._asking:
-            if task_id not in self._asked or trio.current_time() >= self._asked_at_s + _POLL_S:
-                asked = frozenset(self._waiting)
+            if not task_ids <= self._asked or trio.current_time() >= self._asked_at_s + _POLL_S:
+                asked = frozenset[str]().union(*self._waiting)
                 node_ids = [node.id for node in self._get_state().nodes.values() if node.holds_tasks]
                 self._busy_by_node = {each: self._busy_by_node.get(each, []) for each in node_ids}
                 async with trio.open_nursery() as nursery:
                     for node_id in node_ids:
                         nursery.start_soon(self._ask, node_id, sorted(asked))
                 self._asked, self._asked_at_s = asked, trio.current_time()
-            return any(task_id in busy for busy in self._busy_by_node.values())
+            return not all(map(task_ids.isdisjoint, self._busy_by_node.values()))
 
     async def _ask(self, node_id: str, task_ids: list[str]) -> None:
         try:

@@ -11,6 +11,7 @@ import json
 import math
 import os
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence, Set
+from itertools import chain
 from pathlib import Path
 from typing import Protocol
 
@@ -34,6 +35,7 @@ from runtime.data_mounts.memory_folder import MemoryFolder
 from runtime.network.dial import Dialer
 from runtime.network.nft.balance import LocalOverlay
 from runtime.node.conditions import NodeConditions
+from runtime.proxy import holding
 from runtime.proxy.assembly import Assembled, ThisNode, assemble, assemble_servers
 from runtime.proxy.config import Config
 from runtime.proxy.figures import RequestFigures
@@ -61,7 +63,8 @@ _APPS_AT_ONCE = 50
 _DONE = ("New server registered", "IP changed", "port changed", "no need to change")
 """How HAProxy answers commands that it has followed, if it says anything."""
 _MAX_MESSAGE = 1000
-_TARGET_INPUTS = ("apps", "specs", "tasks", "services", "deployments", "nodes", "cluster", "restores")
+_CATCH_UP_S = 1.0
+_TARGET_INPUTS = ("apps", "specs", "tasks", "services", "deployments", "nodes", "cluster", "restores", "volume_groups")
 _CONFIG_INPUTS = ("network_policies", "certificates", "settings", "tenants", "addresses")
 _LOGIN_INPUTS = ("users", "groups", "revoked_tokens", "second_factors", "cluster")
 
@@ -178,8 +181,10 @@ class ProxyDriver:
         self._backoff = Backoff(first_s=1.0, last_s=30.0)
         self._updating = trio.Lock()
         self._is_removed = self._wants_reload = False
-        self.taken_over = trio.Event()
-        """Set once no proxy runs by an earlier daemon's configuration, or the attempt to replace it has failed."""
+        self._round_ended = trio.Event()
+        self._is_in_round = False
+        self._is_taken_over = False
+        """True once no proxy runs by an earlier daemon's configuration, or the attempt to replace it has failed."""
         self._waiting = trio.CancelScope()
         self._seen = State()
         self._overlay: LocalOverlay | None = None
@@ -220,7 +225,7 @@ class ProxyDriver:
     async def _adopt(self) -> None:
         """Take over the proxy of an earlier daemon, which knows more replicas than a state that is not up to date."""
         if not await self._is_running():
-            self.taken_over.set()
+            self._is_taken_over = True
             return
         try:
             self._held = frozenset(json.loads((self._folder.path / "ports").read_text()))
@@ -232,7 +237,7 @@ class ProxyDriver:
 
     async def _follow(self, nursery: trio.Nursery) -> None:
         while True:
-            state = self._fsm.state
+            state, self._is_in_round = self._fsm.state, True
             self._waiting = trio.CancelScope()
             if self._wants_reload:
                 self._wants_reload, self._serving, self._again_at_s = False, None, -math.inf
@@ -244,7 +249,9 @@ class ProxyDriver:
                     is_small = bool(changes.targets) and not changes.needs_full_update
                     if not (is_small and await self._change_servers(changes.targets)):
                         await self._update(state, nursery)
-            self.taken_over.set()
+            self._is_taken_over, self._is_in_round = True, False
+            self._round_ended.set()
+            self._round_ended = trio.Event()
             self._haproxy.limit_messages()
             self._waiting.deadline = min(self._again_at_s, trio.current_time() + WATCH_S)
             with self._waiting as wait:
@@ -314,7 +321,7 @@ class ProxyDriver:
                 return False
             if self._live.needs_reload(servers):
                 return False
-            await self._command_all(self._live.changes(servers, servers))
+            await self._command_all(self._live.changes(servers, servers), self._live.list_changed(servers))
             await self._delete_unused()
             config = replace(serving.config, servers={**known, **servers})
             await self._haproxy.save(await trio.to_thread.run_sync(lambda: config.text))
@@ -324,7 +331,7 @@ class ProxyDriver:
             self._serving = None
             return False
         self._serving = replace(serving, config=config)
-        if any(own and not known[name] for name, own in servers.items()):
+        if any(config.list_replicas(name) and not serving.config.list_replicas(name) for name in servers):
             self._note_news()
         return True
 
@@ -370,19 +377,31 @@ class ProxyDriver:
     def may_choose(self, task_id: str) -> bool:
         """Return whether this proxy may send new requests to a replica. One that an earlier daemon left may to any."""
         if self._serving is None:
-            return bool(self._held) or not self.taken_over.is_set()
+            return bool(self._held) or not self._is_taken_over
         return any(task_id in servers for servers in self._serving.config.servers.values())
 
     async def find_busy(self, task_ids: Iterable[str]) -> list[str]:
         """Return those of the replicas that are answering a request of this proxy. Raises ProxyError.
 
         Replicas whose route has gone to another app count until the reload, since they get its requests until then.
+        All count while the proxy lags behind the state, because it may not hold their requests yet.
         """
+        if self._held and not await self._catch_up():
+            return sorted(task_ids)
         processes = await self._haproxy.processes() if self._held else None
         busy = {replica for name in self._live.handed_over for replica in self._live.present[name]}
         for worker in () if processes is None else processes.workers:
             busy.update(await count_requests(self._haproxy, worker))
         return sorted(busy.intersection(task_ids))
+
+    async def _catch_up(self) -> bool:
+        """Wait briefly until the proxy follows the current tasks, and return whether it does."""
+        with trio.move_on_after(_CATCH_UP_S) as wait:
+            if self._is_in_round:
+                await self._round_ended.wait()
+            if self._is_in_round or self._seen.tasks is not self._fsm.state.tasks:
+                await self._round_ended.wait()
+        return not wait.cancelled_caught
 
     async def _update(self, state: State, nursery: trio.Nursery) -> None:
         """Bring HAProxy in step with `state`, and report what keeps it from answering."""
@@ -511,8 +530,11 @@ class ProxyDriver:
             needs_reload = self._live.needs_reload(config.servers)
             # A route leads to its new app only after the reload. Until then, the old one answers while it drains.
             self._live.handed_over = list_handed_over(self._live.present, config.servers)
-            targets = [name for name in self._live.present if name not in self._live.handed_over]
-            await self._command_all([*self._live.changes(config.servers, targets), *self._address_changes(config)])
+            deferred = self._live.handed_over | self._list_held_until_reload(serving.config, config)
+            targets = [name for name in self._live.present if name not in deferred]
+            changed = self._live.list_changed(config.servers)
+            commands = chain(self._address_changes(config), self._live.changes(config.servers, targets))
+            await self._command_all(commands, changed)
             await self._delete_unused()
             same = (serving.config.sections, serving.config.files) == (config.sections, config.files)
             if same and not needs_reload:
@@ -536,6 +558,16 @@ class ProxyDriver:
         self._note_news()
         await self._old_workers.limit()
 
+    def _list_held_until_reload(self, before: Config, after: Config) -> set[str]:
+        """Return the targets whose held requests need the new rules, such as the network policies of new replicas."""
+        old, new = dict(before.sections), dict(after.sections)
+        return {
+            name
+            for name, servers in after.servers.items()
+            if self._live.is_awaiting_replica(name)
+            and (old[name] != new[name] or self._live.needs_reload({name: servers}))
+        }
+
     def _address_changes(self, config: Config) -> Iterator[str]:
         """The commands that change `Config.addresses`. They are written to files before the next reload."""
         assert self._serving is not None
@@ -556,8 +588,13 @@ class ProxyDriver:
             if path.name not in files:
                 path.unlink(missing_ok=True)
 
-    async def _command_all(self, commands: Iterable[str]) -> None:
-        """Send commands about servers to all workers: old ones may still get requests. Raises ProxyError."""
+    async def _command_all(self, commands: Iterable[str], changed: Sequence[str]) -> None:
+        """Send commands to all workers: old ones may still get requests. Raises ProxyError.
+
+        Most versions refuse to change the servers of an old worker, so it resends the requests for `changed` targets.
+        """
+        # Reading `commands` updates `_live`.
+        not_held = [target for target in changed if not self._live.is_held(target)]
         commands = list(commands)
         if not commands:
             return
@@ -570,6 +607,11 @@ class ProxyDriver:
             self._serving = None
             raise ProxyError("haproxy is starting")
         newest, *others = processes.workers
+        for target in filter(self._live.is_held, not_held):
+            await self._haproxy.ask(f"@!{newest} {holding.write_reset(target, self._folder.path)}")
+        for worker in others:
+            for target in changed:
+                await self._haproxy.ask(f"@!{worker} add acl {self._folder.path}/{holding.OUTDATED} {target}")
         for command in commands:
             answer = await self._haproxy.ask(f"@!{newest} {command}")
             if answer and not answer.startswith(_DONE):

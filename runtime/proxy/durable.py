@@ -13,6 +13,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from runtime.proxy.encoding import bare_name
+from runtime.proxy.holding import WAS_RESENT
 from runtime.proxy.plan import RouteTarget
 
 FILE = "durable.lua"
@@ -176,7 +177,8 @@ def write_choice(target: str, condition: str, folder: Path) -> str:
 
 def write_rules(target: RouteTarget) -> Iterator[str]:
     """Yield the lines that the twin has before those of the target's own backend. Raises Unencodable."""
-    namespace, is_success = bare_name(target.namespace), "{ status 200:399 }"
+    # The response to a resent request was confirmed where that request arrived.
+    namespace, is_success = bare_name(target.namespace), f"{{ status 200:399 }} !{WAS_RESENT}"
     yield f"filter lua.durable_body {namespace}"
     # Behind a filter, the kernel would wait 200 ms for more data after each piece of a stream.
     yield "option http-no-delay"

@@ -15,6 +15,7 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
+from runtime.proxy import holding
 from runtime.proxy.durable import name_target
 from runtime.proxy.haproxy import Haproxy, ProxyError
 from runtime.proxy.plan import app_of
@@ -76,6 +77,14 @@ class _Row(Struct, frozen=True):
     mean_response_s: float
     received_bytes: int
     sent_bytes: int
+
+    def minus(self, other: _Row) -> _Row:
+        return _Row(
+            tuple(own - less for own, less in zip(self.answers, other.answers, strict=True)),
+            self.mean_response_s,
+            self.received_bytes - other.received_bytes,
+            self.sent_bytes - other.sent_bytes,
+        )
 
     def since(self, before: _Row) -> Requests:
         if self.received_bytes < before.received_bytes:
@@ -206,4 +215,8 @@ def parsed(answer: str) -> _Worker | None:
             rows[key] = row
     except (ValueError, IndexError):
         return None
+    for target, _ in [key for key in rows if key[1] == holding.SERVER]:
+        # A resent request is counted again where it arrives.
+        if (resent := rows.pop((target, holding.SERVER))) != _NOTHING and (target, _BACKEND) in rows:
+            rows[target, _BACKEND] = rows[target, _BACKEND].minus(resent)
     return rows

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 
+from runtime.proxy import holding
 from runtime.proxy.config import Server
 
 _SOCKET = "unix@"
@@ -48,6 +49,18 @@ class LiveServers:
             for replica, server in servers.items()
         )
 
+    def is_awaiting_replica(self, target: str) -> bool:
+        """Whether the target has no replica, and holds its requests."""
+        return self.is_held(target) and len(self.present[target]) == 1
+
+    def is_held(self, target: str) -> bool:
+        server = self.present.get(target, {}).get(holding.SERVER)
+        return server is not None and server.weight > 0
+
+    def list_changed(self, wanted: Servers) -> list[str]:
+        """The known targets of `wanted` whose servers differ. Ask before `changes`."""
+        return [target for target, servers in wanted.items() if servers != self.present.get(target, servers)]
+
     def changes(self, wanted: Servers, targets: Iterable[str] | None = None) -> Iterator[str]:
         """The commands that make the servers of known targets as `wanted`, but for what `needs_reload` is about.
 
@@ -66,11 +79,13 @@ class LiveServers:
                 elif replica in left:
                     yield from _changed(name, left.pop(replica), server)
                     yield f"set server {name} state ready"
+                elif replica == holding.SERVER:
+                    continue  # It comes and goes with its rules, in a reload.
                 else:
                     yield f"add server {name} {server.arguments}"
                     yield f"enable server {name}"
                 present[replica] = server
-            for replica in sorted(present.keys() - servers.keys()):
+            for replica in sorted(present.keys() - servers.keys() - {holding.SERVER}):
                 left[replica] = present.pop(replica)
                 yield f"set server {target}/{replica} state maint"
 
@@ -83,7 +98,7 @@ class LiveServers:
 
 def has_relays(servers: Mapping[str, Server]) -> bool:
     """Whether the daemon leads to any of the servers."""
-    return any(server.address.startswith(_SOCKET) for server in servers.values())
+    return any(server.address.startswith(_SOCKET) for name, server in servers.items() if name != holding.SERVER)
 
 
 def _can_change(now: Server, server: Server) -> bool:

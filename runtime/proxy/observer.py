@@ -29,8 +29,9 @@ from consensus.store.state import State
 from runtime.proxy.config import Config
 from runtime.proxy.driver import ProxyDriver
 from runtime.proxy.figures import Requests
+from runtime.proxy.holding import PROBE_AGENT
 from runtime.proxy.plan import API, RouteTarget
-from runtime.proxy.prober import AGENT, Prober, Request
+from runtime.proxy.prober import Prober, Request
 from runtime.proxy.route_watch import BUCKET_S, RECHECK_S, Probe, RouteWatch, Verdict
 from runtime.waiting import wait_first
 
@@ -185,7 +186,7 @@ class DomainObserver:
             route.watch.reset()
         else:
             was_up = route.watch.has_worked or route.watch.verdict is not None
-            route.is_judged = bool(config.servers.get(target.name)) or (was_up and not app.rollout)
+            route.is_judged = bool(config.list_replicas(target.name)) or (was_up and not app.rollout)
         if route.is_judged and not was_judged:
             route.judged_s, route.probed_s = trio.current_time(), -math.inf
         return route.is_judged
@@ -214,7 +215,7 @@ class DomainObserver:
                 route.is_probing = True
                 yield Request(
                     target=target.name,
-                    host=spec.domain.replace(WILDCARD, f"{AGENT}."),
+                    host=spec.domain.replace(WILDCARD, f"{PROBE_AGENT}."),
                     path=spec.probe or spec.path,
                     port=settings.https_port if is_secure else settings.http_port,
                     is_secure=is_secure,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import enum
 import hashlib
 from collections.abc import Collection, Iterable, Sequence, Set
 from functools import cached_property
@@ -15,7 +16,15 @@ from consensus.model.domain_page import DomainPage
 from consensus.model.http_route import LONGEST_TIMEOUT_S, OFF, HttpRoute
 from consensus.model.namespace import DEFAULT, short
 from consensus.model.service import Service, Strategy
+from consensus.queries.interruptions import (
+    Availability,
+    assess_availability,
+    is_switched_off,
+    list_dependencies,
+    list_dependents,
+)
 from consensus.queries.restores import is_closed
+from consensus.queries.volume_groups import list_group_tasks
 from consensus.store.state import State
 from runtime.network.route_table import has_other_holders, list_deployed_apps
 from runtime.network.routes import Backend, backend_of
@@ -29,6 +38,16 @@ UNEXPECTED = "an unexpected error, which the node's log has"
 PLAIN = "plain"
 """The last part of the names of backends whose domains have no certificate."""
 _DEFAULT_PAGE = DomainPage()
+
+
+class Hold(enum.IntEnum):
+    """Why new requests wait."""
+
+    NONE = 0
+    FOR_DEPENDENCY = 1
+    FOR_REPLICA = 2
+    FOR_RECOVERY = 3
+    """The replicas have failed while a dependency was interrupted, and need a moment after its return."""
 
 
 class Replica(Struct, frozen=True):
@@ -48,6 +67,8 @@ class RouteTarget(Struct, frozen=True, kw_only=True, dict=True):
         problem: why the route is left out; "" if it is not.
         verifier: the server of the route's `forward_auth`, if it has that.
         page: what visitors get in place of the app.
+        hold: whether new requests wait. Like `replicas`, it changes without a reload.
+        is_single: whether the app has at most one replica.
     """
 
     app: str
@@ -59,6 +80,16 @@ class RouteTarget(Struct, frozen=True, kw_only=True, dict=True):
     problem: str = ""
     verifier: Verifier | None = None
     page: DomainPage = _DEFAULT_PAGE
+    hold: Hold = Hold.NONE
+    is_single: bool = False
+
+    @cached_property
+    def may_hold(self) -> bool:
+        return self.app != API and not self.page.maintenance and self.route.hold_timeout_s > 0
+
+    def omit_servers(self) -> RouteTarget:
+        """Return the target without what changes while the proxy runs."""
+        return replace(self, replicas=(), hold=Hold.NONE) if self.replicas or self.hold else self
 
     @cached_property
     def name(self) -> str:
@@ -99,14 +130,14 @@ def api_target(domain: str, *, is_served: bool) -> RouteTarget:
     )
 
 
-def app_targets(state: State, app: App) -> tuple[RouteTarget, ...]:
-    """The targets of all routes of `app`."""
+def app_targets(state: State, app: App, before: Sequence[RouteTarget] = ()) -> tuple[RouteTarget, ...]:
+    """The targets of all routes of `app`. `before` is the last result."""
     if not app.spec.routes:
         return ()
     service = state.services.get(app.service_name)
     tasks = [task for task in state.list_app_tasks(app.name) if state.takes_traffic(task)]
     weights = (1,) * len(tasks) if service is None else weights_of(state, service, tasks, 0)
-    targets = []
+    targets, hold = [], _choose_hold(state, app, before)
     for route in app.spec.routes:
         replicas = []
         for task, weight in zip(tasks, weights, strict=True):
@@ -124,9 +155,26 @@ def app_targets(state: State, app: App) -> tuple[RouteTarget, ...]:
                 replicas=tuple(replicas),
                 verifier=None if auth is None else find_verifier(state, route, auth.server, tasks),
                 page=DomainPage(html=page.html, maintenance=True) if is_closed(state, app.spec) else page,
+                hold=hold,
+                is_single=app.spec.most_replicas <= 1 and not app.spec.is_global,
             )
         )
     return tuple(targets)
+
+
+def _choose_hold(state: State, app: App, before: Sequence[RouteTarget]) -> Hold:
+    own = assess_availability(state, app)
+    needed = [assess_availability(state, each) for each in list_dependencies(state, app)]
+    if own is Availability.SERVING:
+        return Hold.FOR_DEPENDENCY if Availability.INTERRUPTED in needed else Hold.NONE
+    is_recovering = any(
+        each.hold in (Hold.FOR_DEPENDENCY, Hold.FOR_RECOVERY) or (each.replicas and Availability.INTERRUPTED in needed)
+        for each in before
+    )
+    # A new version that fails is broken by itself.
+    if is_recovering and not (app.rollout or Availability.DOWN in needed or is_switched_off(state, app)):
+        return Hold.FOR_RECOVERY
+    return Hold.FOR_REPLICA if own is Availability.INTERRUPTED else Hold.NONE
 
 
 def _closed_targets(app: App) -> tuple[RouteTarget, ...]:
@@ -172,7 +220,7 @@ def differ_in_servers_only(before: Sequence[RouteTarget], after: Sequence[RouteT
     # The guards of stripped paths depend on the ports of replicas.
     if any(each.route.stripped for each in after) and any(each.route.is_guarded for each in after):
         return False
-    return [replace(each, replicas=()) for each in before] == [replace(each, replicas=()) for each in after]
+    return [each.omit_servers() for each in before] == [each.omit_servers() for each in after]
 
 
 class TargetChanges(Struct, frozen=True):
@@ -194,6 +242,7 @@ class TargetTable:
         self._by_app: dict[str, tuple[RouteTarget, ...]] = {}
         self._verified: set[str] = set()
         """The apps with a target that has a verifier."""
+        self._holding: set[str] = set()
         self._apps = Units("app")
 
     @property
@@ -210,6 +259,12 @@ class TargetTable:
         services = state.services.diff(before.services)
         served = (name for service in services for name in state.apps_by_service.get(service, ()))
         apps.update(filter(self._by_app.__contains__, (*served, *list_deployed_apps(before, state))))
+        for group in filter(None, map(state.volume_groups.get, state.volume_groups.diff(before.volume_groups))):
+            apps.update(task.app for task in list_group_tasks(state, group))
+        for app in [app for name in apps if (app := state.apps.get(name) or before.apps.get(name))]:
+            apps.update(each.name for each in list_dependents(state, app) if each.spec.routes)
+        # A hold may also end because of a migration, a tenant or a node.
+        apps |= self._holding
         tables = ("apps", "services", "network_policies", "tenants")
         if any(getattr(before, table) is not getattr(state, table) for table in tables):
             return apps | self._verified
@@ -225,13 +280,16 @@ class TargetTable:
             with self._apps.guard(name):
                 if app is not None:
                     targets = _closed_targets(app)
-                    targets = app_targets(state, app)
+                    targets = app_targets(state, app, self._by_app.get(name, ()))
             if targets == self._by_app.get(name, ()):
                 continue
             if differ_in_servers_only(self._by_app.get(name, ()), targets):
                 changed += targets
             else:
                 needs_full_update = True
+            self._holding.discard(name)
+            if any(target.hold for target in targets):
+                self._holding.add(name)
             self._verified.discard(name)
             if any(target.verifier is not None for target in targets):
                 self._verified.add(name)

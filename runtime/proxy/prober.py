@@ -16,11 +16,11 @@ import trio
 from msgspec import Struct
 
 from runtime.proxy.config import QUIET_HEADER
+from runtime.proxy.holding import PROBE_AGENT
 from runtime.proxy.route_watch import Probe
 
 TIMEOUT_S = 10.0
 """Shorter than a bucket, so that a route that hangs is probed at the end of each."""
-AGENT = "hivemind-probe"
 _LANES = 32
 _NEXT_LANE_S = 0.1
 _BODY_S = 0.05
@@ -115,7 +115,7 @@ class Prober:
 
 
 def _encode(parser: h11.Connection, request: Request) -> bytes:
-    headers = [("Host", request.host), ("User-Agent", AGENT), ("Accept", "*/*")]
+    headers = [("Host", request.host), ("User-Agent", PROBE_AGENT), ("Accept", "*/*")]
     if request.is_quiet:
         headers.append((QUIET_HEADER, "1"))
     head = parser.send(h11.Request(method="GET", target=request.path, headers=headers))

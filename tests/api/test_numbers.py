@@ -20,7 +20,8 @@ HARMLESS = {
         parallelism disk_size_gb monthly_cost_limit hourly_price sample_rate uses limit cpu_target tolerance hsts""",
     "only paces or ends work that can be repeated": """interval timeout timeout_seconds retries start_period
         healthy_threshold unhealthy_threshold max_attempts window backoff max_backoff backoff_limit retry_delay
-        starting_deadline poll_interval session_timeout up_window down_window reschedule_after drain_timeout""",
+        starting_deadline poll_interval session_timeout up_window down_window reschedule_after drain_timeout
+        hold_timeout""",
     "sets the pace of an update, whose plan shows it": """min_available min_healthy progress_deadline max_failure_ratio
         max_unavailable max_surge batch_delay monitor verification_timeout keep_old duration""",
     "has Docker's meaning, which compose files rely on": "stop_grace_period max_files",

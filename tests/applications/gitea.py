@@ -105,7 +105,7 @@ class Gitea(Application):
             f"http.extraHeader=Authorization: {visitor.headers['Authorization']}",
         )
         done = subprocess.run(
-            ["timeout", "60", "git", *(word for setting in settings for word in ("-c", setting)), *arguments],
+            ["timeout", "180", "git", *(word for setting in settings for word in ("-c", setting)), *arguments],
             cwd=self.folder / "code",
             env={"PATH": os.environ["PATH"], "GIT_CONFIG_NOSYSTEM": "1", "GIT_TERMINAL_PROMPT": "0"},
             capture_output=True,

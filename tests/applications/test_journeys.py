@@ -38,9 +38,10 @@ def test_journey(kind, platform_kind, hosts, tmp_path):
         use_at_every_host(platform, application, release=1)
 
         platform.publish(application, 2)
-        with application.keep_writing() as failures:
+        with application.keep_writing(pause_s=0.3) as failures:
             platform.update(application)
         print(f"writes that failed during the update: {len(failures)}")
+        assert platform_kind is Compose or not failures
         use_at_every_host(platform, application, release=2)
 
         # A reboot must not upgrade the application.

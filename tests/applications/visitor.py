@@ -16,7 +16,8 @@ class Visitor(httpx2.Client):
     def __init__(self, domain: str, address: str, ca: Path) -> None:
         self.domain, self.address, self.ca = domain, address, ca
         self.tls = ssl.create_default_context(cafile=ca)
-        super().__init__(base_url=f"https://{domain}", transport=_Transport(self), trust_env=False, timeout=30)
+        # Like a browser, it waits for longer than the proxy holds a request.
+        super().__init__(base_url=f"https://{domain}", transport=_Transport(self), trust_env=False, timeout=90)
 
 
 class _Transport(httpx2.HTTPTransport):

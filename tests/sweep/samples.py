@@ -19,7 +19,7 @@ _DURATIONS = (
     *("timeout", "interval", "start_period", "stop_grace_period", "drain_timeout", "reschedule_after", "window"),
     *("backoff", "max_backoff", "min_healthy", "progress_deadline", "batch_delay", "monitor", "verification_timeout"),
     *("keep_old", "duration", "up_window", "down_window", "starting_deadline", "retry_delay", "session_timeout"),
-    *("delay", "start_interval"),
+    *("delay", "start_interval", "hold_timeout"),
 )
 _SIZES = (
     *("size", "memory", "memory_limit", "memswap_limit", "shm_size", "max_size", "max_body", "storage_limit"),

@@ -136,7 +136,7 @@ RULES: Mapping[type[Struct], Mapping[str, Rule]] = {
     HttpRoute: _all(
         CONFINED,
         "domain path exact port scheme tls keep_http strip_path redirect basic_auth allow_from timeout max_body sticky"
-        " login compress hsts probe strip_prefix durable_responses",
+        " login compress hsts probe strip_prefix durable_responses hold_timeout",
     ),
     RouteLogin: _all(CONFINED, "groups forward"),
     ForwardAuth: _all(CONFINED, "url style method request_headers response_headers cookies signin keep_location"),

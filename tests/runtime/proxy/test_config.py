@@ -124,7 +124,7 @@ def test_users_and_paths_add_no_lines(name: str, path: str) -> None:
         plain = target(basic_auth="users", path=path, strip_path=path != "/")
         config = compiled(plain, access={plain.name: Access((User(name, _HASH),))})
         maps = (content for file, content in config.files.items() if not file.endswith((".lua", ".html")))
-        assert sum(content.count("\n") for content in maps) == (4 if path == "/" else 9)
+        assert sum(content.count("\n") for content in maps) == (5 if path == "/" else 10)
         return [words(line.strip())[0] for line in config.text.removesuffix("\n").split("\n")]
 
     assert lines(name, path) == lines("ann", "/" if path == "/" else "/plain")
@@ -228,7 +228,7 @@ def test_large_weights_fit() -> None:
     web = target(ports=(1, 2))
     weighted = [Replica(replica.backend, weight) for replica, weight in zip(web.replicas, (999, 1), strict=True)]
     web = RouteTarget(app="web", namespace="default", route=web.route, strategy="", replicas=tuple(weighted))
-    assert [server.weight for server in compiled(web).servers[web.name].values()] == [256, 1]
+    assert [server.weight for server in compiled(web).servers[web.name].values()] == [256, 1, 0]
 
 
 @pytest.mark.parametrize(

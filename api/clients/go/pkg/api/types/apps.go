@@ -665,6 +665,9 @@ type HttpRoute struct {
 	// DurableResponses: delay the successful response to a write until the replicated volumes of the namespace have
 	// that write on a second node, so that a failover cannot lose it.
 	DurableResponses bool `json:"durable_responses,omitempty"`
+	// HoldTimeout: how long a request waits while the app, or a service that it depends on, is being updated,
+	// restarted, moved or failed over. With 0s, requests never wait.
+	HoldTimeout Quantity `json:"hold_timeout,omitempty"`
 
 	rest string // of a newer server
 }

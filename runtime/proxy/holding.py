@@ -1,0 +1,200 @@
+"""The rules and the Lua with which HAProxy holds requests while their app is interrupted. Pure.
+
+Each backend has a backup server, `SERVER`, whose weight is the route's `Hold`. So a hold begins and ends without a
+reload, and no Lua runs while the weight is 0.
+
+That server leads through a Unix socket to the same backend in the newest worker. Two kinds of requests are resent
+there. Those whose connection to a lost replica never opened have passed the rules already, and could not wait
+otherwise. Those in an old worker would never reach the next replica, because old workers refuse commands about servers.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+
+from consensus.model.http_route import LONGEST_TIMEOUT_S
+from runtime.proxy.encoding import quoted
+from runtime.proxy.plan import Hold, RouteTarget
+
+FILE = "holding.lua"
+FRONTEND = "resent"
+SERVER = "_hold"
+OUTDATED = "outdated.list"
+"""In an old worker, the backends whose servers have changed since the reload."""
+PROBE_AGENT = "hivemind-probe"
+"""The user agent of the node's own probes. They never wait, so that site health sees an outage."""
+WAS_RESENT = f"{{ srv_name -m str {SERVER} }}"
+"""The condition for responses that have passed the backend once already."""
+TICKET_FORMAT = "unique-id-format %[var(txn.ticket)]:%[var(txn.hold_until)]"
+"""The line by which a frontend puts the ticket and the deadline of a resent request in its PROXY header."""
+MAX_PER_ROUTE = 1000
+MAX_PER_NODE = 4000
+_FAIR_SHARE = 50
+"""Once half of the node's limit is used, only routes with fewer held requests may hold more."""
+_SOCKET = "hold.sock"
+_OVERDUE = "overdue.list"
+"""The backends in whose current hold a request has timed out."""
+_TICKETS = "tickets.map"
+_IS_HELD = f"{{ srv_uweight({SERVER}) gt 0 }}"
+_IS_RESENT = "{ var(txn.is_resent) -m found }"
+_LUA = """
+local POLL_MS, SECOND = 200, 1 << 20
+local threads
+
+local function now_ms()
+  local now = core.now()
+  return now.sec * 1000 + now.usec // 1000
+end
+
+-- Lua is not told of a client that leaves, so a counter would leak. Instead, each request is counted anew every second.
+-- Each thread has its own variables, since there is no atomic increment. A value holds the second and its count.
+local function read_count(txn, key, thread, second)
+  local name = ("proc.held_%s_%d_%d"):format(key, thread, second % 2)
+  local value = txn:get_var(name) or 0
+  return value // SECOND == second and value % SECOND or 0, name
+end
+
+local function add_request(txn, route, second)
+  for _, key in ipairs({route, "node"}) do
+    local count, name = read_count(txn, key, core.thread, second)
+    txn:set_var(name, second * SECOND + count + 1)
+  end
+end
+
+local function count_requests(txn, key, second)
+  threads = threads or math.tointeger(core.get_info().Nbthread)
+  local total = 0
+  for thread = 1, threads do
+    total = total + math.max((read_count(txn, key, thread, second - 1)), (read_count(txn, key, thread, second)))
+  end
+  return total
+end
+
+local function admit(txn, route, second)
+  local own, all = count_requests(txn, route, second), count_requests(txn, "node", second)
+  if all >= MAX_PER_NODE or own >= (all < MAX_PER_NODE // 2 and MAX_PER_ROUTE or FAIR_SHARE) then
+    return false
+  end
+  -- The last second's count is the larger one until all requests have woken up.
+  add_request(txn, route, second - 1)
+  return true
+end
+
+local function is_stopping(txn)
+  local stopping = txn.f:stopping()
+  return stopping == true or stopping == 1
+end
+
+local function wait(txn, route, until_ms)
+  local counted
+  local may_wait = not txn:get_var("txn.is_overdue") and txn.sf:req_fhdr("user-agent") ~= PROBE_AGENT
+  while not is_stopping(txn) do
+    local hold, now = txn.f:srv_uweight(SERVER), now_ms()
+    local second = now // 1000
+    if hold == 0 then
+      return "pass"
+    elseif now >= until_ms then
+      -- The app is not merely interrupted, so later requests do not wait.
+      core.add_acl(OVERDUE, txn.f:be_name())
+      may_wait = false
+    end
+    if not (may_wait and (counted or admit(txn, route, second))) then
+      -- The app may not need its dependency for this request.
+      return hold == FOR_DEPENDENCY and "pass" or "refuse"
+    end
+    if counted ~= second then
+      counted = second
+      add_request(txn, route, second)
+    end
+    core.msleep(POLL_MS)
+  end
+  return "resend"
+end
+
+core.register_action("hold", {"http-req"}, function(txn, route, timeout_ms)
+  local until_ms = tonumber(txn:get_var("txn.hold_until") or "") or now_ms() + tonumber(timeout_ms)
+  txn:set_var("txn.hold_until", until_ms)
+  -- HAProxy continues with the next rule if it aborts the script.
+  txn:set_var("txn.hold", "refuse")
+  txn:set_var("txn.hold", wait(txn, route, until_ms))
+end, 2)
+"""
+
+
+def with_lua(*lines: str) -> tuple[str, ...]:
+    """Return `lines` in a condition. Holding is on by default, and must not break a build of HAProxy without Lua."""
+    return ".if feature(LUA)", *lines, ".endif"
+
+
+def make_ticket(target: RouteTarget, *, app_has_login: bool) -> str:
+    """Return the backend's name for resent requests. They skip authentication, so the name changes with it."""
+    return _digest(repr((target.name, target.route.basic_auth, target.route.login, app_has_login)))
+
+
+def make_files(tickets: Mapping[str, str], folder: Path, max_connections: int) -> dict[str, str]:
+    """Return the script and its maps, by name. `tickets` has the backend of each."""
+    per_node = min(MAX_PER_NODE, max_connections // 4)
+    constants = (
+        f'local SERVER, PROBE_AGENT, FOR_DEPENDENCY = "{SERVER}", "{PROBE_AGENT}", {Hold.FOR_DEPENDENCY}\n'
+        f'local OVERDUE = "{folder}/{_OVERDUE}"\n'
+        f"local MAX_PER_ROUTE, MAX_PER_NODE, FAIR_SHARE = {MAX_PER_ROUTE}, {per_node}, {_FAIR_SHARE}\n"
+    )
+    return {
+        FILE: constants + _LUA,
+        OUTDATED: "",
+        _OVERDUE: "",
+        _TICKETS: "".join(f"{ticket} {backend}\n" for ticket, backend in tickets.items()),
+    }
+
+
+def write_frontend(folder: Path, user: str | None) -> Iterator[str]:
+    """Yield the lines that accept a resent request and set its `txn.target`. `user` is the workers' user, if any."""
+    yield f"bind {locate_server(folder)} accept-proxy mode 600" + (f" user {quoted(user)}" if user else "")
+    yield TICKET_FORMAT
+    yield "http-request set-var(txn.is_resent) bool(true)"
+    yield "http-request set-var(txn.hold_until) fc_pp_unique_id,field(2,:)"
+    yield f"http-request set-var(txn.target) fc_pp_unique_id,field(1,:),map_str({folder}/{_TICKETS})"
+
+
+def locate_server(folder: Path) -> str:
+    return f"unix@{folder}/{_SOCKET}"
+
+
+def write_server_options(scheme: str) -> str:
+    """Return the options of `SERVER`. gRPC needs HTTP/2 all the way."""
+    protocol = "" if scheme == "http" else " proto h2 ws h1"
+    return f" backup pool-max-conn 0 send-proxy-v2 proxy-v2-options unique-id{protocol}"
+
+
+def write_wait(target: RouteTarget, ticket: str, folder: Path) -> Iterator[str]:
+    """Yield the rules in which a request waits. Those up to `SKIP_IF_RESENT` apply to a resent request again."""
+    route = target.route
+    yield f"http-request set-var(txn.ticket) str({ticket})"
+    yield f"http-request set-var(txn.is_overdue) int(1) if {_IS_HELD} {{ be_name -f {folder}/{_OVERDUE} }}"
+    is_outdated = f"{{ stopping }} {{ be_name -f {folder}/{OUTDATED} }}"
+    arguments = f"{_digest(target.name)} {round(route.hold_timeout_s * 1000)}"
+    yield from with_lua(f"http-request lua.hold {arguments} if {_IS_HELD} || {is_outdated}")
+    must_resend = "{ var(txn.hold) -m str resend }"
+    # It would go to the backup server again, endlessly.
+    yield f"http-request deny deny_status 503 if {_IS_RESENT} {_IS_HELD} !{must_resend}"
+    timeout_s = min(route.timeout_s + route.hold_timeout_s, LONGEST_TIMEOUT_S)
+    yield f"http-request set-timeout server {round(timeout_s * 1000)}ms if {must_resend}"
+
+
+SKIP_IF_RESENT = f"http-request allow if {_IS_RESENT}"
+LAST_RULES = (
+    "http-request deny deny_status 503 if { var(txn.hold) -m str refuse }",
+    f"use-server {SERVER} if {{ var(txn.hold) -m str resend }}",
+)
+"""They follow the guards, which also protect the error page."""
+
+
+def write_reset(backend: str, folder: Path) -> str:
+    """Return the command that lets requests wait again, although the backend's last hold was overdue."""
+    return f"del acl {folder}/{_OVERDUE} {backend}"
+
+
+def _digest(text: str) -> str:
+    return hashlib.blake2s(text.encode(), digest_size=16).hexdigest()
