@@ -35,7 +35,7 @@ from tests.support.waiting import wait_until  # noqa: E402
 
 HTTP_PORT, HTTPS_PORT = 18080, 18443
 CONNECTIONS = 32
-_REPLICA = """
+REPLICA = """
 defaults
   mode http
   timeout client 60s
@@ -133,7 +133,7 @@ def main() -> None:
     require_root()
     with tempfile.TemporaryDirectory() as name, Cluster(nodes=1, data_dir=Path(name, "cluster")) as cluster:
         folder, address = Path(name), cluster.nodes[0].address
-        (folder / "replica.cfg").write_text(_REPLICA)
+        (folder / "replica.cfg").write_text(REPLICA)
         # Clients name no domain in the TLS handshake if it is an address.
         certificate = self_signed(address)
         with cluster.client(1) as client:

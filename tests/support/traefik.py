@@ -37,6 +37,8 @@ class Quiet(BaseHTTPRequestHandler):
 
 
 class _Server(ThreadingHTTPServer):
+    request_queue_size = 256
+
     def handle_error(self, request: Any, client_address: Any) -> None:
         """Proxies are killed with their connections open."""
 
