@@ -128,7 +128,7 @@ async def run_backups(call: Call) -> Response:
         for stack in _list_own_stacks(call)
         if get_stack_backup(state, stack).settings.schedule != OFF and not stack_backups.is_removed(state, stack)
     ]
-    command = RequestStackBackups(tuple(stacks), with_state=True)
+    command = RequestStackBackups(tuple(stacks), with_state=call.reach.everywhere and not body.stacks)
     await call.propose(command)
     # Any backup that begins after `state` has all that was written before this request.
     numbers = {stack: get_stack_backup(state, stack).next_number for stack in stacks}

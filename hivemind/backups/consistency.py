@@ -100,18 +100,25 @@ class StackCapture:
         """Return why the volumes could not be captured at one instant; "" if they were.
 
         No node captures before all are frozen, and each checks that its freeze has lasted. So they share an instant.
+        Snapshots on one node also work without a freeze, but may then lack a file that was not synced, and have the
+        row that refers to it. So for several volumes that is the last resort.
         """
-        is_alone, problem = len({self._homes[name] for name in volumes}) == 1, ""
-        for attempt in range(_ATTEMPTS):
+        may_run = len({self._homes[name] for name in volumes}) == 1 and all(self._facts[n].is_pooled for n in volumes)
+        problem = ""
+        for attempt in range(0 if may_run and len(volumes) == 1 else _ATTEMPTS):
             if attempt:
                 # The application catches up with its requests.
                 await trio.sleep(self._limit_s / 2)
-            is_optional = is_alone and not attempt
-            await self._call(services.FREEZE, volumes, Freezing, limit_s=self._limit_s, is_optional=is_optional)
-            problem = max(await self._call(services.CAPTURE, volumes, Step), default="")
-            if problem in ("", services.NO_FREEZER):
+            if not (problem := await self._try_once(volumes, self._limit_s)):
+                return ""
+            if problem == services.NO_FREEZER:
                 break
-        return problem
+        return await self._try_once(volumes, 0.0) if may_run else problem
+
+    async def _try_once(self, volumes: Collection[str], limit_s: float) -> str:
+        await self._call(services.PREPARE, volumes, Step)
+        await self._call(services.FREEZE, volumes, Freezing, limit_s=limit_s)
+        return max(await self._call(services.CAPTURE, volumes, Step), default="")
 
     async def _call(
         self, service: Service[S, R], volumes: Collection[str], make: Callable[..., S], **fields: object

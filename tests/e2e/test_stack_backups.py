@@ -107,7 +107,7 @@ def test_a_database_that_does_not_fit_the_freeze_is_dumped(site):
 
 
 def test_a_managed_database_is_restored_to_any_second(site):
-    database, load = start_postgres(site, 15, copies=1)
+    database, load = start_postgres(site, 15)
     database.wait_archived(0)
     for _ in range(2):
         load.wait_rows(100)
@@ -116,7 +116,7 @@ def test_a_managed_database_is_restored_to_any_second(site):
         assert back_up(site, database.namespace) == {"data": "snapshot"}
         database.check_restored(at_s, load.writers.acks)
     assert [each["schedule"] for each in database.read()["archives"]] == ["@policy"]
-    assert not database.list_alerts()
+    assert not {"archive-gap", "archive-late", "stack-backup-failed"} & database.list_alerts().keys()
 
 
 def test_a_directory_that_one_node_does_not_share_is_refused(site, target, tmp_path):

@@ -95,6 +95,7 @@ class NodeCaptures:
         self._nursery: trio.Nursery | None = None
         self._workers: dict[tuple[str, str], _Worker] = {}
         nodes.serve(services.OPEN, self._open)
+        nodes.serve(services.PREPARE, partial(self._call, Session.prepare))
         nodes.serve(services.FREEZE, partial(self._call, Session.freeze))
         nodes.serve(services.CAPTURE, partial(self._call, Session.capture))
         nodes.serve(services.DUMP, partial(self._call, Session.dump))

@@ -1,7 +1,7 @@
 """The steps of a capture. All raise VolumeError, and name volumes by their keys.
 
-OPEN comes first and FINISH last. In between, each volume is read by FREEZE and CAPTURE, by DUMP, or by READ_LIVE.
-A later step replaces the result of an earlier one.
+OPEN comes first and FINISH last. In between, each volume is read by PREPARE, FREEZE and CAPTURE, by DUMP, or by
+READ_LIVE. A later step replaces the result of an earlier one.
 """
 
 from __future__ import annotations
@@ -32,10 +32,9 @@ class Opening(Step, frozen=True, kw_only=True):
 
 
 class Freezing(Step, frozen=True, kw_only=True):
-    """`is_optional`: whether the containers may keep running if snapshots alone can capture the volumes."""
+    """With a limit of 0, which is only for pooled volumes, the containers keep running."""
 
     limit_s: float
-    is_optional: bool
 
 
 class Dumping(Step, frozen=True, kw_only=True):
@@ -55,6 +54,8 @@ class Progress(Struct, frozen=True):
 
 
 OPEN = Service("capture.open", Opening, dict[str, VolumeFacts], _LONG_S, VOLUME_ERRORS)
+PREPARE = Service("capture.prepare", Step, NOTHING, _LONG_S, VOLUME_ERRORS)
+"""Does the slow work before any node freezes."""
 FREEZE = Service("capture.freeze", Freezing, NOTHING, _LONG_S, VOLUME_ERRORS)
 CAPTURE = Service("capture.capture", Step, str, _LONG_S, VOLUME_ERRORS)
 """Also thaws the containers. Returns why the volumes were not captured at one instant; "" if they were."""

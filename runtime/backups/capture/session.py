@@ -35,6 +35,7 @@ from runtime.volumes.backups.volume_backups import SnapshotWitness
 from runtime.volumes.data import VolumeData
 from runtime.volumes.disk_errors import disk_errors
 from runtime.volumes.mirrors.instants import Source, try_instant
+from runtime.volumes.pool import btrfs
 from runtime.volumes.pool.pool import remove_tree
 from runtime.volumes.results import DumpFailed, VolumeBusy
 
@@ -158,13 +159,17 @@ class Session:
             volume.is_quiet = (await _scan(volume.name, volume.directory)).fingerprint == volume.scan.fingerprint
         return all(each.is_quiet for each in quiet)
 
+    async def prepare(self, step: Step) -> None:
+        pooled = [each for each in self._select(step) if each.snapshots is not None]
+        for volume in pooled:
+            volume.witness = await self._deps.find_witness(volume.name)
+        if pooled:
+            # A snapshot first writes all dirty pages.
+            with disk_errors(pooled[0].name):
+                await trio.to_thread.run_sync(btrfs.sync, pooled[0].directory)
+
     async def freeze(self, step: Freezing) -> None:
-        busy = [each for each in self._select(step) if not each.is_quiet]
-        for volume in busy:
-            if volume.snapshots is not None:
-                volume.witness = await self._deps.find_witness(volume.name)
-        if step.is_optional and all(each.snapshots is not None for each in busy):
-            busy = []
+        busy = [each for each in self._select(step) if step.limit_s and not each.is_quiet]
         self._freeze = Freeze(self._deps.engine, [each.engine_name for each in busy], step.limit_s)
         self._stack.push_async_callback(self._freeze.aclose)
         await self._freeze.begin()

@@ -95,7 +95,7 @@ def info(session: Session, name: str) -> None:
         for each in row["ranges"]
     ]
     if row["volume"] is not None and not row["archives"]:
-        row["archives"] = f"none: volume {row['volume']} has no backup schedule of its files (`hivemind backup init`)"
+        row["archives"] = f"none: volume {row['volume']} needs the storage pool, and `hivemind backup init`"
     show(session.output, row)
     for problem in problems:
         warn(f"some times that can be restored may be missing: {escape_controls(problem)}")
