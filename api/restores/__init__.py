@@ -4,5 +4,7 @@ objects.py     collects the objects of a namespace; contents.py: adds its secret
 submission.py  reads a recovery point, admits its restore, and records it
 selection.py   guards the choice of the newest recovery point
 swap.py        turns saved contents into operations, and commits them; values.py: those for secrets and config files
+data_rollback.py  the restore that undoes a deploy with its migration
+cloning.py     the restore of a stack into an isolated namespace
 calls.py       the requests in whose name the leader does that
 """

@@ -15,6 +15,7 @@ from api.dispatch.call import Call
 from api.dispatch.repositories import use_repository
 from api.http.errors import Conflict, NotFound, PermissionDenied, translate_refusal
 from api.resources.names import get_read_need
+from api.restores.contents import collect_contents
 from api.restores.selection import explain_doubt, prefer_own
 from api.restores.swap import SwapPlan, rehearse_swap
 from consensus.commands import AnyCommand, BeginRestore
@@ -22,6 +23,8 @@ from consensus.log.features import RESTORES
 from consensus.model.ownership import Person
 from consensus.model.recovery_point import NoSuchPoint, RecoveryPoint, RepositoryAccess, find_time_limit
 from consensus.model.restore import Restore, RestoreKind, RestoreSource, VolumeRestore
+from consensus.model.secret import SecretUnavailable
+from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_contents import StackContents, decode_contents, seal_contents
 from consensus.model.stack_deploy import DeployAuthor
 from consensus.outcomes import refuse_level
@@ -85,6 +88,15 @@ async def read_point(call: Call, stack: str, wanted: str | None, access: Reposit
     return FoundPoint(
         point, contents, source, volumes, tuple(_list_gaps(point)), explain_doubt(point, contents, listing.points)
     )
+
+
+async def read_local_contents(call: Call, stack: str, objects: ReplacedObjects | None = None) -> StackContents:
+    """Return what a recovery point would hold now. `objects` take the place of the present ones."""
+    authorise_restore(call, stack)
+    try:
+        return await trio.to_thread.run_sync(collect_contents, call.deps, call.state, stack, objects)
+    except SecretUnavailable as error:
+        raise Conflict(str(error)) from error
 
 
 def _list_gaps(point: RecoveryPoint) -> Iterator[str]:

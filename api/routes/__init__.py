@@ -10,6 +10,7 @@ top_level_domains.py  tells which names of namespaces would hide public or local
 apps.py              apps; deployments.py: their changes and history; app_requests.py: the requests to their domains
 stacks.py            compose projects; git_stacks.py: their repositories; manifests.py: Kubernetes manifests
 stack_deploys.py     the history and the progress of a stack's deploys
+clones.py            rollbacks with data, clones of stacks, and restore tests
 restores.py          restores of whole stacks, and their undo
 stack_runs.py        one-off containers of a compose project's services
 catalog.py           the catalogue: its sources, their templates, and the stacks from these

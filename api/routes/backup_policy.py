@@ -38,11 +38,13 @@ class BackupPolicyChange(Struct, frozen=True, kw_only=True, forbid_unknown_field
     Attributes:
         schedule: a cron expression, or ``off``; at first ``0 3 * * *``.
         time_zone: the IANA time zone of all schedules; at first UTC.
+        verify_schedule: when restores are tested: a cron expression, or ``off``; at first ``0 5 * * 0``.
     """
 
     schedule: Schedule | None = None
     time_zone: TimeZone | None = None
     keep: PointRetention | None = None
+    verify_schedule: Schedule | None = None
 
 
 class BackupPolicyBody(BackupPolicyChange, frozen=True, kw_only=True):

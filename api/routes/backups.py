@@ -64,7 +64,7 @@ def _require_stack(call: Call) -> str:
     return stack
 
 
-def _list_own_stacks(call: Call) -> list[str]:
+def list_own_stacks(call: Call) -> list[str]:
     if call.reach.namespaces is None:
         return stack_backups.list_stacks(call.state)
     return sorted(name for name in call.reach.namespaces if stack_backups.is_covered(call.state, name))
@@ -100,7 +100,7 @@ async def list_stack_backups(call: Call) -> Response:
     """List the last good backup of each stack, and the data that has none."""
     running = list(filter(call.reach.holds, call.state.find(lookups.RUNNING_BACKUPS, True)))
     progress = await _measure_progress(call, running)
-    return await call.paginate(_list_own_stacks(call), lambda stack: _view(call, stack, progress.get(stack)))
+    return await call.paginate(list_own_stacks(call), lambda stack: _view(call, stack, progress.get(stack)))
 
 
 async def get_stack_backups(call: Call) -> Response:
@@ -125,7 +125,7 @@ async def run_backups(call: Call) -> Response:
     state = call.state
     stacks = sorted(set(body.stacks)) or [
         stack
-        for stack in _list_own_stacks(call)
+        for stack in list_own_stacks(call)
         if get_stack_backup(state, stack).settings.schedule != OFF and not stack_backups.is_removed(state, stack)
     ]
     command = RequestStackBackups(tuple(stacks), with_state=call.reach.everywhere and not body.stacks)

@@ -32,6 +32,7 @@ from runtime.backups.repository.repository import Repository
 from runtime.volumes.backups.location import open_location
 from runtime.volumes.backups.store import StoreError
 
+PointChoice = Annotated[str, Meta(min_length=1, max_length=100)]
 Action = Literal["restore", "cancel", "release"]
 
 
@@ -52,7 +53,7 @@ class StackRestoreBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         dry_run: whether to only check the restore, and report what it would change.
     """
 
-    point: Annotated[str, Meta(min_length=1, max_length=100)] | None = None
+    point: PointChoice | None = None
     repository: RestoreRepository | None = None
     dry_run: bool = False
 
@@ -80,13 +81,10 @@ async def restore_stack(call: Call) -> Response:
 
     The stack keeps serving while the data is fetched. Then it stops, all of it is replaced at once, and it starts.
     """
-    stack = _read_stack(call)
+    stack = read_stack(call)
     submission.authorise_restore(call, stack)
     body = await call.decode_body(StackRestoreBody) if await call.has_body() else StackRestoreBody()
-    try:
-        find_time_limit(body.point)
-    except NoSuchPoint as error:
-        raise InvalidRequest(f"point: {error}") from None
+    check_point(body.point)
     access = None if body.repository is None else await _unlock(call, body.repository)
     found = await submission.read_point(call, stack, body.point, access)
     if body.point is None and found.doubt:
@@ -95,7 +93,7 @@ async def restore_stack(call: Call) -> Response:
     row = submission.make_restore(
         call, kind="restore", source=found.source, contents=found.contents, volumes=volumes, warnings=found.warnings
     )
-    return _describe(call, *await submission.begin_restore(call, row, dry_run=body.dry_run))
+    return describe_restore(call, *await submission.begin_restore(call, row, dry_run=body.dry_run))
 
 
 async def undo_stack_restore(call: Call) -> Response:
@@ -103,7 +101,7 @@ async def undo_stack_restore(call: Call) -> Response:
 
     An undo is itself a restore, which the next undo reverses.
     """
-    stack = _read_stack(call)
+    stack = read_stack(call)
     submission.authorise_restore(call, stack)
     body = await call.decode_body(StackUndoBody) if await call.has_body() else StackUndoBody()
     state = call.state
@@ -113,7 +111,7 @@ async def undo_stack_restore(call: Call) -> Response:
     obstacle = "its previous state is no longer kept" if row is None else restores.explain_no_undo(state, row)
     if row is not None and not obstacle and (row is newest or not is_open):
         undo = restores.make_undo(state, row, submission.name_author(call))
-        return _describe(call, *await submission.begin_restore(call, undo, dry_run=body.dry_run))
+        return describe_restore(call, *await submission.begin_restore(call, undo, dry_run=body.dry_run))
     if not (is_open or newest.lacks_data):
         raise Conflict(f"the restore of stack {stack!r} cannot be undone: {obstacle}")
     cancel = AdvanceRestore(
@@ -121,7 +119,7 @@ async def undo_stack_restore(call: Call) -> Response:
     )
     if not body.dry_run:
         await call.propose(cancel if is_open else ReleaseRestore(newest.id, starts=True))
-    return _describe(
+    return describe_restore(
         call, call.state.restores.get(newest.id, newest), SwapPlan([], []), "cancel" if is_open else "release"
     )
 
@@ -143,14 +141,21 @@ async def get_stack_restore(call: Call) -> Response:
     return Response(view_restore(call.state, row))
 
 
-def _read_stack(call: Call) -> str:
+def check_point(point: str | None) -> None:
+    try:
+        find_time_limit(point)
+    except NoSuchPoint as error:
+        raise InvalidRequest(f"point: {error}") from None
+
+
+def read_stack(call: Call) -> str:
     if not re.fullmatch(NAME_PATTERN, stack := call.path["stack_name"]):
         raise InvalidRequest(f"stack_name: expected lowercase letters, digits, '.', '_' and '-', got {stack[:80]!r}")
     return stack
 
 
 def _read_visible_stack(call: Call) -> str:
-    if not call.identity.reach(get_read_need("apps")).holds(stack := _read_stack(call)):
+    if not call.identity.reach(get_read_need("apps")).holds(stack := read_stack(call)):
         raise NotFound(f"there is no stack {stack!r}")
     return stack
 
@@ -177,7 +182,7 @@ async def _unlock(call: Call, given: RestoreRepository) -> RepositoryAccess:
     return RepositoryAccess(target=target, key_sealed=call.deps.seal(repository.key))
 
 
-def _describe(call: Call, row: Restore, plan: SwapPlan, action: Action = "restore") -> Response:
+def describe_restore(call: Call, row: Restore, plan: SwapPlan, action: Action = "restore") -> Response:
     changes = [describe_object(each) for each in plan.changes]
     return Response(RestoreStarted(**asdict(view_restore(call.state, row)), action=action, changes=changes))
 

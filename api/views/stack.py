@@ -52,6 +52,7 @@ class StackItem(Struct, frozen=True, kw_only=True):
             ``copies_and_backups``; ``stateless`` if it has no data on nodes.
         deployed_at: when the last deploy began that changed its files, or created or updated an app.
         last_deploy: the newest deploy; null if the stack has none on record.
+        clone_of: the stack of which it is an isolated clone; null for other stacks.
     """
 
     name: str
@@ -66,6 +67,7 @@ class StackItem(Struct, frozen=True, kw_only=True):
     protection: Protection = "stateless"
     deployed_at: str | None = None
     last_deploy: StackDeploySummary | None = None
+    clone_of: str | None = None
 
 
 class StackDetail(StackItem, frozen=True, kw_only=True):
@@ -158,6 +160,7 @@ def _describe_empty_stack(
         updated_at=format_utc(0.0 if pipeline is None else pipeline.updated_at_s),
         services=[],
         source=source,
+        clone_of=state.clones[name].source if name in state.clones else None,
         last_deploy=summarise_newest_deploy(state, name, now_s, deploy_watch_s),
     )
 

@@ -10,6 +10,7 @@ from msgspec import Struct
 
 from api.views.backup import S3Body, describe_target, hide_secret_key
 from api.views.container import time_or_none
+from api.views.restore_test import RestoreTestItem, view_restore_test
 from consensus.encoding.timestamp import format_utc
 from consensus.model.backup import DirectoryTarget
 from consensus.model.backup_policy import OFF, BackupPolicy, PointResult, StackBackup, StackBackupSettings
@@ -36,6 +37,7 @@ class BackupPolicyDetail(Struct, frozen=True, kw_only=True):
     schedule: str
     time_zone: str
     keep: PointRetention
+    verify_schedule: str
     created_at: str
     state_stored_at: str | None
     state_pending: bool
@@ -88,6 +90,7 @@ class StackBackupItem(Struct, frozen=True, kw_only=True):
     unprotected: list[UnprotectedData]
     settings: StackBackupSettings
     last: StackBackupResult | None
+    restore_test: RestoreTestItem
     done_bytes: int | None = None
     total_bytes: int | None = None
 
@@ -132,6 +135,7 @@ def view_policy(policy: BackupPolicy, warnings: Iterable[str] = ()) -> BackupPol
         schedule=settings.schedule,
         time_zone=settings.time_zone,
         keep=settings.keep,
+        verify_schedule=settings.verify_schedule,
         created_at=format_utc(policy.created_at_s),
         state_stored_at=time_or_none(uploads.stored_at_s),
         state_pending=uploads.requested > uploads.handled,
@@ -157,6 +161,7 @@ def view_stack_backup(state: State, stack: str, now_s: float) -> StackBackupItem
             for name, reason in sorted(stack_backups.map_unprotected(state, stack).items())
         ],
         settings=row.settings,
+        restore_test=view_restore_test(state, row, now_s),
         last=None if row.last is None else _view_result(row.last),
     )
 

@@ -16,7 +16,7 @@ batch.py           several commands that are applied together or not at all
 catalog_source.py  the sources of the catalogue
 certificate.py     certificates of domains
 clock.py           schedules that have run ahead with a wrong clock
-clone.py           the isolation of clones
+clone.py           the isolation of clones, and restore tests
 cloud.py           cloud providers, and the machines that the cluster creates there; node_pool.py: node pools
 cluster.py         founding, and the cluster's own secrets
 cluster_image.py   images that the cluster itself holds
@@ -209,6 +209,10 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.RequestDeployPoint: deploy_point.request,
     commands.CloseDeployPoint: deploy_point.give_up,
     commands.CreateClone: clone.create,
+    commands.RequestRestoreTests: clone.request_tests,
+    commands.BeginRestoreTest: clone.begin_test,
+    commands.EndRestoreTest: clone.end_test,
+    commands.DeleteTestClone: clone.delete_test,
     commands.RenewCopy: copy_record.renew,
     commands.ReportReversion: copy_record.report_reversion,
     commands.RewindSchedules: clock.rewind,

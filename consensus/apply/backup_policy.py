@@ -45,13 +45,14 @@ def delete_policy(draft: Draft, _command: commands.DeleteBackupPolicy) -> AnyOut
 def _forget_results(draft: Draft) -> None:
     for stack, row in sorted(draft.state.stack_backups.items()):
         draft.put(StackBackup(stack=stack, settings=row.settings, next_number=row.next_number))
+        alert.resolve_kind(draft, AlertKind.RESTORE_TEST_FAILED, stack)
         alert.resolve_kind(draft, _FAILED, stack)
 
 
 def forget_cluster(draft: Draft) -> None:
     """Drop the work of the cluster from whose state a new one is restored."""
     for _, row in sorted(draft.state.stack_backups.items()):
-        draft.put(replace(row, running=None, is_requested=False))
+        draft.put(replace(row, running=None, is_requested=False, tests=replace(row.tests, is_requested=False)))
 
 
 def set_settings(draft: Draft, command: commands.SetStackBackupSettings) -> AnyOutcome:
@@ -113,6 +114,7 @@ def forget_point(draft: Draft, command: commands.ForgetRecoveryPoint) -> AnyOutc
 def forget_stack(draft: Draft, command: commands.ForgetStackBackup) -> AnyOutcome:
     if command.stack in draft.state.stack_backups and not is_covered(draft.state, command.stack):
         alert.resolve_kind(draft, _FAILED, command.stack)
+        alert.resolve_kind(draft, AlertKind.RESTORE_TEST_FAILED, command.stack)
         draft.delete(StackBackup, command.stack)
     return Done()
 

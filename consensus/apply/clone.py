@@ -1,30 +1,105 @@
-"""The start and the end of a clone's isolation."""
+"""The start and the end of clones, and of restore tests."""
 
 from __future__ import annotations
 
+from typing import Any
+
+from msgspec.structs import replace
+
+from consensus.apply import alert, preview, restore
 from consensus.apply.draft import Draft
-from consensus.commands import CreateClone
+from consensus.commands import BeginRestoreTest, CreateClone, DeleteTestClone, EndRestoreTest, RequestRestoreTests
+from consensus.model.alert import AlertKind, Severity
 from consensus.model.clone import Clone
-from consensus.outcomes import AnyOutcome, Done, conflict
-from consensus.queries.clones import is_occupied
-from consensus.store.tables import find_namespace
+from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, not_found
+from consensus.queries.clones import has_ended, is_in_use, is_occupied
+from consensus.queries.previews import has_objects
+from consensus.queries.stack_backups import explain_suspension, get_stack_backup, is_covered
+from consensus.store.tables import find_namespace, list_keys
 
 _OCCUPYING = frozenset({"apps", "jobs", "volumes", "tasks"})
+_LONGEST_STEM = 45
 
 
 def create(draft: Draft, command: CreateClone) -> AnyOutcome:
     name = command.row.namespace
-    if is_occupied(draft.state, name):
-        return conflict(f"name: namespace {name!r} is in use")
+    state = draft.state
+    # The end of a test deletes all that its namespace has.
+    has_more = has_objects(state, name) if command.row.is_test else list_keys(state, "pipelines", name)
+    if is_in_use(state, name) or has_more or name in state.previews or state.is_restore_test(name):
+        advice = f"; to replace that clone, first run `hivemind stack rm {name} --volumes`" * (name in state.clones)
+        return conflict(f"name: namespace {name!r} is in use{advice}")
     draft.put(command.row)
     return Done()
 
 
 def track(draft: Draft) -> None:
-    """At the end of an entry, forget the clones that it has emptied."""
+    """At the end of an entry, forget the clones that it has emptied, or whose restore has ended without any object."""
     if not draft.state.clones:
         return
     deleted = (each for each in draft.written if each[0] in _OCCUPYING and each[1] not in getattr(draft.state, each[0]))
-    for name in sorted({find_namespace(draft.before, table, key) or "" for table, key in deleted}):
-        if name in draft.state.clones and not is_occupied(draft.state, name):
+    names = {find_namespace(draft.before, table, key) or "" for table, key in deleted}
+    names.update(
+        row.stack for table, key in draft.written if table == "restores" and (row := draft.before.restores.get(key))
+    )
+    for name in sorted(names):
+        if name in draft.state.clones and not draft.state.is_restore_test(name) and not is_occupied(draft.state, name):
             draft.delete(Clone, name)
+
+
+def request_tests(draft: Draft, command: RequestRestoreTests) -> AnyOutcome:
+    if reason := explain_suspension(draft.state):
+        return conflict(reason)
+    for stack in command.stacks:
+        if not is_covered(draft.state, stack):
+            return not_found("stack", stack)
+        if command.point is None and get_stack_backup(draft.state, stack).last_good is None:
+            return conflict(f"stack {stack!r} has no backup yet: run `hivemind backup run {stack}`")
+        _update_tests(draft, stack, is_requested=True, wanted_point=command.point)
+    return Done()
+
+
+def begin_test(draft: Draft, command: BeginRestoreTest) -> AnyOutcome:
+    row = draft.state.stack_backups.get(command.stack)
+    if row is None or row.tests.namespace:
+        return conflict(f"stack {command.stack!r} has no backups, or is being tested")
+    namespace = f"verify-{row.stack[:_LONGEST_STEM]}-{draft.mint()}"
+    _update_tests(draft, row.stack, namespace=namespace, is_requested=False, wanted_point=None)
+    return Done()
+
+
+def end_test(draft: Draft, command: EndRestoreTest) -> AnyOutcome:
+    stack, result, kind = command.stack, command.result, AlertKind.RESTORE_TEST_FAILED
+    tests = get_stack_backup(draft.state, stack).tests
+    if not tests.namespace or tests.namespace != command.namespace:
+        return conflict(f"this restore test of stack {stack!r} has already ended")
+    passed_at_s = draft.time_s if result.status == "passed" else tests.passed_at_s
+    _update_tests(draft, stack, namespace="", last=result, ended_at_s=draft.time_s, passed_at_s=passed_at_s)
+    if result.status == "failed":
+        message = (
+            f"the restore test of stack {stack} failed: {result.message}. `hivemind backup verify {stack}` repeats it"
+        )
+        alert.raise_kind(draft, kind, stack, Severity.WARNING, f"stack-backup/{stack}", message)
+    elif result.status != "skipped":
+        alert.resolve_kind(draft, kind, stack)
+    return Done()
+
+
+def _update_tests(draft: Draft, stack: str, **changes: Any) -> None:
+    row = get_stack_backup(draft.state, stack)
+    draft.put(replace(row, tests=replace(row.tests, **changes)))
+
+
+def delete_test(draft: Draft, command: DeleteTestClone) -> AnyOutcome:
+    name = command.namespace
+    if name not in draft.state.clones or not has_ended(draft.state, draft.state.clones[name]):
+        return conflict(f"namespace {name!r} is not that of a finished restore test")
+    restore.forget_stack(draft, name)
+    outcomes = list(preview.delete_objects(draft, name))
+    refusals = [each for each in outcomes if isinstance(each, Refusal)]
+    # Some objects can only be deleted once the containers have stopped.
+    if refusals and len(refusals) == len(outcomes):
+        return refusals[0]
+    if not (is_occupied(draft.state, name) or has_objects(draft.state, name)):
+        draft.delete(Clone, name)
+    return Done()

@@ -22,7 +22,7 @@ from consensus.model.stack_deploy import KEPT_DEPLOYS, ObjectChange, StackDeploy
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict
 from consensus.queries import data_uses
-from consensus.queries.deploy_points import find_point_holder, list_undone_deploys
+from consensus.queries.deploy_points import find_point_holder, is_continuation, list_undone_deploys
 from consensus.queries.endings import is_stopped
 from consensus.queries.restores import explain_restoring
 from consensus.queries.stack_deploys import find_newest_deploy, find_open_deploy, find_row, is_down, list_deploys
@@ -61,6 +61,8 @@ def begin(draft: Draft, command: BeginStackDeploy) -> AnyOutcome:
         objects=_capture(draft.state, row.stack, command.pending),
         down=tuple(sorted(down)),
     )
+    if previous is not None and is_continuation(previous, row):
+        row = replace(row, continues=previous.first_attempt)
     if deploy_point.needs_point(draft.state, row):
         before = _capture(draft.before, row.stack, ReplacedObjects())
         row = replace(row, point=deploy_point.make_point(before, row.objects))

@@ -112,7 +112,7 @@ from consensus.commands.certificate import (
     RequestCertificate,
 )
 from consensus.commands.clock import RewindSchedules
-from consensus.commands.clone import CreateClone
+from consensus.commands.clone import BeginRestoreTest, CreateClone, DeleteTestClone, EndRestoreTest, RequestRestoreTests
 from consensus.commands.cloud import (
     CreateCloudMachine,
     CreateCloudProvider,
@@ -405,6 +405,10 @@ AnyCommand = (
     | RequestDeployPoint
     | CloseDeployPoint
     | CreateClone
+    | RequestRestoreTests
+    | BeginRestoreTest
+    | EndRestoreTest
+    | DeleteTestClone
     | SetVolumePolicy
     | BeginHandover
     | CancelHandover

@@ -25,7 +25,15 @@ from typing import Any
 
 from msgspec import Struct
 
-from consensus.commands import CloseDeployPoint, RequestDeployPoint, StartNode
+from consensus.commands import (
+    BeginRestoreTest,
+    CloseDeployPoint,
+    DeleteTestClone,
+    EndRestoreTest,
+    RequestDeployPoint,
+    RequestRestoreTests,
+    StartNode,
+)
 from consensus.commands.access import MarkAuditExport
 from consensus.commands.address import AnnounceHolder, AssignAddress
 from consensus.commands.alert_receiver import RecordSentAlerts
@@ -503,6 +511,10 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     AdvanceStackDeploy: STACK_DEPLOYS,
     RequestDeployPoint: STACK_DEPLOYS,
     CloseDeployPoint: STACK_DEPLOYS,
+    RequestRestoreTests: RESTORES,
+    BeginRestoreTest: RESTORES,
+    EndRestoreTest: RESTORES,
+    DeleteTestClone: RESTORES,
     SetOwnership: OWNERS,
     ClaimRequest: STORED_RESPONSES,
     StoreResponses: STORED_RESPONSES,
@@ -759,6 +771,7 @@ ALERT_KINDS_SINCE: Mapping[str, int] = {
     AlertKind.DAEMON_RESTARTING: 6,
     AlertKind.STACK_BACKUP_FAILED: BACKUP_POLICY,
     AlertKind.OUT_OF_MEMORY: 6,
+    AlertKind.RESTORE_TEST_FAILED: 6,
     AlertKind.TARGET_SHARED: 6,
 }
 """Kinds of alerts that were added after level 3. Below their level, only the id of an alert names its kind."""

@@ -69,6 +69,7 @@ class AlertKind(enum.StrEnum):
     REHEARSAL = "rehearsal"
     UNRESOLVED_SECRET = "unresolved-secret"
     DAEMON_RESTARTING = "daemon-restarting"
+    RESTORE_TEST_FAILED = "restore-test-failed"
     STACK_BACKUP_FAILED = "stack-backup-failed"
     OUT_OF_MEMORY = "out-of-memory"
     TARGET_SHARED = "target-shared"

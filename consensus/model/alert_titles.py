@@ -16,6 +16,7 @@ TITLES: Mapping[AlertKind, str] = {
     AlertKind.DISK_FULL: "Disk of {subject} is full",
     AlertKind.PORT_CLOSED: "A published port is closed on {subject}",
     AlertKind.BACKUP_FAILED: "Backup of {resource} failed",
+    AlertKind.RESTORE_TEST_FAILED: "Restore test of stack {subject} failed",
     AlertKind.STACK_BACKUP_FAILED: "Backup of stack {subject} failed",
     AlertKind.OVERLAY_EXHAUSTED: "The overlay has run out of addresses",
     AlertKind.VULNERABLE_IMAGE: "Vulnerable image in {resource}",

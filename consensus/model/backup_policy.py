@@ -10,6 +10,7 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
+from consensus.model.clone import RestoreTests
 from consensus.model.quantity import Duration, duration_problems, duration_s
 from consensus.model.recovery_point import Consistency, PointRetention, RepositoryAccess
 from consensus.model.schedule import schedule_problems
@@ -27,14 +28,17 @@ Exclusions = Annotated[tuple[Annotated[str, Meta(min_length=1, max_length=4096)]
 
 
 class PolicySettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """When backups are made, and which are kept."""
+    """When backups are made and tested, and which are kept."""
 
     schedule: Schedule = "0 3 * * *"
     time_zone: TimeZone = "UTC"
     keep: PointRetention = PointRetention()
+    verify_schedule: Schedule = "0 5 * * 0"
 
     def problems(self) -> Iterator[tuple[str, str]]:
         yield from schedule_problems("@daily" if self.schedule == OFF else self.schedule, self.time_zone)
+        if self.verify_schedule != OFF:
+            yield from (("verify_schedule", text) for _, text in schedule_problems(self.verify_schedule, "UTC"))
 
 
 class StateUploads(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -141,3 +145,4 @@ class StackBackup(Struct, frozen=True, kw_only=True, omit_defaults=True):
     last: PointResult | None = None
     last_good: PointResult | None = None
     failures: int = 0
+    tests: RestoreTests = RestoreTests()

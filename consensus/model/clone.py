@@ -1,10 +1,15 @@
-"""Clones: namespaces that hold a copy of a stack, and must not act as production."""
+"""Clones, which hold a copy of a stack and must not act as production; and the restore tests that use them."""
 
 from __future__ import annotations
+
+from typing import Literal
 
 from msgspec import Struct
 
 from consensus.model.namespace import Name
+
+RestoreTestStatus = Literal["passed", "data_verified", "failed", "skipped"]
+"""`data_verified`: all data was restored, but the stack could not be started or checked in isolation."""
 
 
 class Clone(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -20,3 +25,28 @@ class Clone(Struct, frozen=True, kw_only=True, omit_defaults=True):
     source: Name
     outbound: bool = False
     is_test: bool = False
+
+
+class RestoreTestResult(Struct, frozen=True, omit_defaults=True):
+    """`point`: the id of the tested recovery point, if one was found."""
+
+    status: RestoreTestStatus
+    message: str = ""
+    point: str = ""
+
+
+class RestoreTests(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The restore tests of one stack.
+
+    Attributes:
+        wanted_point: selects the recovery point of the requested test; None for the newest.
+        namespace: that of the running test; "" if none runs.
+        ended_at_s: the time of `last`.
+    """
+
+    is_requested: bool = False
+    wanted_point: str | None = None
+    namespace: str = ""
+    last: RestoreTestResult | None = None
+    ended_at_s: float | None = None
+    passed_at_s: float | None = None

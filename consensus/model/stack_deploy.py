@@ -143,6 +143,7 @@ class StackDeploy(Struct, frozen=True, kw_only=True, omit_defaults=True):
         overridden: the apps and jobs that a user has updated or deleted meanwhile. They are left alone.
         rollback_changes: None until the rollback has been submitted.
         message: why the deploy failed.
+        continues: the deploy that left the last working version, if the stack has had none since; else 0.
         point: None if the deploy changes no code, or the stack has no pooled data.
     """
 
@@ -170,11 +171,16 @@ class StackDeploy(Struct, frozen=True, kw_only=True, omit_defaults=True):
     message: str = ""
     warnings: tuple[str, ...] = ()
     superseded_by: int = 0
+    continues: int = 0
     point: DeployPoint | None = None
 
     @property
     def id(self) -> str:
         return make_deploy_id(self.stack, self.number)
+
+    @property
+    def first_attempt(self) -> int:
+        return self.continues or self.number
 
     @property
     def has_deferred_changes(self) -> bool:

@@ -4,7 +4,7 @@ addresses.py        which addresses may float, and which nodes may hold them
 alerts.py           the commands that make the stored alerts equal the observed problems
 awaited_ports.py    the ports on which a replica must listen before it gets requests
 certificates.py     which certificate serves a domain
-clones.py           whether the namespace of a clone is in use
+clones.py           whether the namespace of a clone is in use, and when restore tests are due
 confinement.py      keeps what users of single namespaces write off the process engine, where it would run as the
                     daemon's user
 mirror_quota.py     what copies on other nodes, and automatic snapshots in use, add to the storage that quotas count

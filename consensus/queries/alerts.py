@@ -11,6 +11,7 @@ from consensus.commands import RaiseAlert, ResolveAlert
 from consensus.log.features import ALERT_KINDS_SINCE, FIELDS_SINCE
 from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.store.state import State
+from consensus.store.tables import find_resource_namespace
 
 
 class Problem(Struct, frozen=True):
@@ -48,6 +49,8 @@ def match_alert(
     If the problem becomes critical, a new alert replaces the old one. A raised alert does not become less severe.
     Without `refresh`, its message changes only with the problem's headline, which saves entries of the log.
     """
+    if problem and state.clones and state.is_restore_test(find_resource_namespace(state, problem.resource) or ""):
+        problem = None  # The test's own result reports it.
     alert = state.alerts.get(kind.id_of(subject))
     critical = problem is not None and problem.severity is Severity.CRITICAL
     if alert is not None and (problem is None or (critical and alert.severity is not Severity.CRITICAL)):

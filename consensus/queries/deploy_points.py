@@ -4,16 +4,39 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from msgspec import Struct
+from msgspec.structs import replace
+
 from consensus.model.namespace import short
-from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
+from consensus.model.stack_checkpoint import ReplacedObjects
+from consensus.model.stack_deploy import POINT_FREEZE_S, StackDeploy, StackDeployStatus
 from consensus.model.task import Task
 from consensus.model.update_snapshot import UpdateSnapshot
+from consensus.queries.restores import has_data
 from consensus.queries.stack_deploys import find_newest_deploy, list_deploys
 from consensus.queries.update_snapshots import list_update_snapshots
 from consensus.store.state import State
 
 _STARTING = (StackDeployStatus.APPLYING, StackDeployStatus.FINISHING, StackDeployStatus.FAILED)
 """A failed deploy that was not rolled back may still start containers, as when a registry is back."""
+
+
+class LocalPoint(Struct, frozen=True, kw_only=True):
+    """What is left of a deploy's recovery point. Volumes have their bare names.
+
+    Attributes:
+        objects: all members of the stack before the deploy.
+        spread_s: how far apart the snapshots may be; 0 if they are of one instant.
+        missing: why a volume cannot be restored.
+        is_complete: whether only anonymous volumes are missing. They cannot be declared as pooled.
+    """
+
+    objects: ReplacedObjects
+    at_s: float
+    spread_s: float
+    snapshots: dict[str, str]
+    missing: dict[str, str]
+    is_complete: bool
 
 
 def find_owner(state: State, task: Task) -> str:
@@ -32,7 +55,9 @@ def find_awaited_deploy(state: State, task: Task) -> StackDeploy | None:
     name = short(find_owner(state, task))
     # A restart of an old replica must not depend on a leader.
     is_new = task.status.started_at_s is None
-    return row if is_new and any(each.name == name and each.runs_new_code for each in row.changes) else None
+    # An unchanged migration runs again, and may find new files.
+    is_started = any(each.name == name and (each.runs_new_code or each.change == "start") for each in row.changes)
+    return row if is_new and is_started else None
 
 
 def list_pending_deploys(state: State) -> list[StackDeploy]:
@@ -58,33 +83,22 @@ def list_undone_deploys(state: State, stack: str, to: int | None = None) -> list
     for as long as it ran.
     """
     rows = list_deploys(state, stack)
-    if to is not None:
-        later = [row for row in rows if row.number > to and not row.changes_nothing]
-        while len(later) > 1 and later[0].status is StackDeployStatus.ROLLED_BACK:
-            del later[0]
-        first = rows.index(later[0]) if later else None
+    changes = [row for row in rows if not row.changes_nothing]
+    if to is None:
+        first = max((row.first_attempt for row in changes if row.source.kind != "rollback"), default=0)
     else:
-        changes = (at for at, row in enumerate(rows) if not row.changes_nothing and row.source.kind != "rollback")
-        first = max(changes, default=None)
-        while first and _continues(rows[first - 1], rows[first]):
-            first -= 1
-    if first is None:
-        return []
-    end = first + 1
-    while end < len(rows) and _continues(rows[end - 1], rows[end]):
-        end += 1
-    return rows[first:end]
+        outcomes = {row.first_attempt: row.status for row in changes if row.first_attempt > to}
+        lasting = (number for number, status in outcomes.items() if status is not StackDeployStatus.ROLLED_BACK)
+        first = next(lasting, max(outcomes, default=0))
+    undone = [row for row in rows if row.first_attempt == first]
+    return undone if undone and undone[0].number == first else []
 
 
-def _continues(earlier: StackDeploy, later: StackDeploy) -> bool:
-    """Return whether the stack had no working version between two deploys."""
-    if earlier.number + 1 != later.number and not later.down:
-        return False
-    if earlier.status is StackDeployStatus.SUPERSEDED:
-        return bool(earlier.checkpoint) and (earlier.mode == "atomic" or bool(later.down))
-    return earlier.status is StackDeployStatus.FAILED and bool(
-        set(later.down) & {each.name for each in earlier.failures}
-    )
+def is_continuation(earlier: StackDeploy, later: StackDeploy) -> bool:
+    """Return whether the stack had no working version between its newest deploy and the next one."""
+    if not earlier.status.is_final:
+        return bool(earlier.checkpoint or earlier.continues) and (earlier.mode == "atomic" or bool(later.down))
+    return earlier.status is StackDeployStatus.FAILED and any(each.name in later.down for each in earlier.failures)
 
 
 def find_point_holder(undone: Sequence[StackDeploy]) -> StackDeploy | None:
@@ -100,3 +114,48 @@ def find_point_holder(undone: Sequence[StackDeploy]) -> StackDeploy | None:
 def is_repair(state: State, row: StackDeploy) -> bool:
     """Return whether a rollback of the newest deploy, `row`, needs an earlier point, which retention must then keep."""
     return find_point_holder(list_undone_deploys(state, row.stack)) is not None
+
+
+def find_local_point(state: State, undone: Sequence[StackDeploy]) -> LocalPoint | None:
+    """Return the point from before these deploys; None if they took none."""
+    holder = find_point_holder(undone)
+    if holder is None or (point := holder.point) is None:
+        return None
+    missing = dict(point.missing)
+    for volume, key in point.snapshots.items():
+        snapshot = state.volumes.get(key)
+        if snapshot is None or not snapshot.is_snapshot_of(volume) or volume not in state.volumes:
+            missing[volume] = "its snapshot was deleted"
+        elif not has_data(state, snapshot):
+            missing[volume] = f"its snapshot on node {snapshot.node_id} is unavailable"
+    new, old = next((row.objects, row.point.replaced) for row in undone if row.point is not None)
+    objects = replace(old, apps=new.apps | old.apps, jobs=new.jobs | old.jobs, policies=new.policies | old.policies)
+    specs = filter(None, (*objects.apps.values(), *objects.jobs.values()))
+    mounts = [mount for spec in specs for mount in spec.all_volumes]
+    snapshots = {short(volume): key for volume, key in point.snapshots.items() if volume not in missing}
+    at_s = point.requested_at_s or 0.0
+    spread_s = (point.closed_at_s or at_s) - at_s
+    return LocalPoint(
+        objects=objects,
+        at_s=at_s,
+        spread_s=spread_s if spread_s > POINT_FREEZE_S and len(snapshots) > 1 else 0.0,
+        snapshots=snapshots,
+        missing={short(volume): reason for volume, reason in sorted(missing.items())},
+        is_complete=bool(snapshots) and not any(each.may_mean(short(name)) for each in mounts for name in missing),
+    )
+
+
+def advise_data_rollback(state: State, stack: str) -> str:
+    """Return the advice to roll back with data; "" if nothing is known from which that could work."""
+    if not (undone := list_undone_deploys(state, stack)):
+        return ""
+    local, backups, policy = find_local_point(state, undone), state.stack_backups.get(stack), state.backup_policy
+    has_backup = bool(backups and backups.last_good and policy and policy.created_at_s < undone[0].created_at_s)
+    command, since = f"hivemind stack rollback {stack} --with-data", f"before deploy {undone[0].number}"
+    if local is not None and local.is_complete:
+        return f"`{command}` restores the code and the data from {since}"
+    if has_backup:
+        return f"`{command}` restores the newest backup from {since}"
+    if local is not None and local.snapshots:
+        return f"`{command} --partial` restores the code and the volumes {', '.join(local.snapshots)} from {since}"
+    return ""

@@ -78,7 +78,7 @@ def find_step(state: State, preview: Preview, now_s: float) -> tuple[Step | None
         return None, ""
     if preview.has_namespace:
         if find_stack_pipeline(state, preview.id) or (
-            state.find_preview_tenant(preview) and _has_objects(state, preview.id)
+            state.find_preview_tenant(preview) and has_objects(state, preview.id)
         ):
             return Step.EMPTY if now_s >= preview.retry_at_s else None, ""
         # The tenant isolates the containers until they have ended.
@@ -138,11 +138,11 @@ def _is_taken(state: State, namespace: str) -> bool:
         or namespace in state.tenant_by_namespace
         or any(permission.scope == scope for role in state.roles.values() for permission in role.permissions)
         or bool(list_keys(state, "network_policies", namespace))
-        or _has_objects(state, namespace)
+        or has_objects(state, namespace)
     )
 
 
-def _has_objects(state: State, namespace: str) -> bool:
+def has_objects(state: State, namespace: str) -> bool:
     has_images = any(state.cluster_images[key].digest for key in list_keys(state, "cluster_images", namespace))
     return has_images or any(list_keys(state, table, namespace) for table in (*NAMED_TABLES, "kept_copies"))
 

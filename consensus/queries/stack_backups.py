@@ -36,7 +36,7 @@ def get_stack_backup(state: State, stack: str) -> StackBackup:
 
 def is_covered(state: State, stack: str) -> bool:
     """Return whether the namespace exists, and is not a temporary copy of another one."""
-    if stack in state.previews:
+    if stack in state.previews or stack in state.clones:
         return False
     return any(state.get_members(lookups.IN_NAMESPACE[table], stack) for table in _CONTENT_TABLES)
 

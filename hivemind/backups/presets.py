@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from api.formats.catalog.servers import find_server, is_below
+from api.formats.catalog.servers import Server, find_server, is_below
 from api.formats.compose.databases import list_start_words
+from consensus.model.app_spec import AppSpec
 from consensus.model.backup import Dump
 from consensus.model.namespace import short
 from consensus.model.task import TaskState
@@ -22,9 +23,17 @@ def find_dump(state: State, volume: str) -> Dump | None:
     database = state.databases.get(spec.name)
     if database is not None and database.data is not None and database.data.volume == volume:
         return Dump(app=short(spec.name), preset="postgres")
-    server = find_server(spec, ImageFacts(), " ".join(["", *list_start_words(spec)]))
+    server = _find_server(spec)
     if server is None or server.preset is None:
         return None
     mounts = (mount for mount in spec.volumes if is_below(server.directory, mount.mount_path))
     data = max(mounts, key=lambda mount: len(mount.mount_path), default=None)
     return Dump(app=short(spec.name), preset=server.preset) if data is not None and data.name == volume else None
+
+
+def is_database(spec: AppSpec) -> bool:
+    return spec.database is not None or _find_server(spec) is not None
+
+
+def _find_server(spec: AppSpec) -> Server | None:
+    return find_server(spec, ImageFacts(), " ".join(["", *list_start_words(spec)]))

@@ -25,6 +25,7 @@ from runtime.agent_config import AgentConfig
 from runtime.backups.capture.node import NodeCaptures
 from runtime.backups.capture.session import CaptureDeps
 from runtime.backups.opening import Repositories
+from runtime.backups.restore.checks import CHECK_DATABASE, check_database
 from runtime.backups.restore.fetch import Fetcher
 from runtime.backups.restore.node import NodeRestores
 from runtime.data_mounts.delivery import DataDelivery
@@ -196,6 +197,7 @@ class ContainerParts:
             scratch=config.data_dir,
             find_witness=lambda volume: self.databases.find_witness(volume, POLICY_ARCHIVE),
         )
+        core.nodes.serve(CHECK_DATABASE, partial(check_database, capture_deps.dumps))
         self._captures = NodeCaptures(fsm, core.nodes, capture_deps)
         self._target_watch = TargetWatch(node_id, fsm, core.proposer, backups, caught_up)
         self.volumes = VolumeGateway(core.nodes, volume_data, backups)

@@ -22,6 +22,7 @@ from hivemind.api_server.server import ApiServer
 from hivemind.api_server.tls import ApiCertificates
 from hivemind.backups.driver import BackupDriver
 from hivemind.backups.run import RunDeps
+from hivemind.backups.verify_driver import VerifyDriver
 from hivemind.cluster.orchestrator_deps import CpuCounters, LastLines, LeaderRaft
 from hivemind.credentials.token_keys import TokenKeys
 from hivemind.node.address_parts import AddressParts
@@ -196,6 +197,7 @@ class Parts:
                 self.containers.repositories.open(access), self.images.content, versions
             ),
         )
+        self._verify_driver = VerifyDriver(self.api.services, core.leader_proposer, LeaderRaft(core.raft))
         self._deploy_driver = DeployDriver(
             self.api.services, core.leader_proposer, LeaderRaft(core.raft), LastLines(self.containers.gateway)
         )
@@ -222,6 +224,7 @@ class Parts:
             Part("orchestrator", self.orchestrator.run),
             Part("stack-deploys", self._deploy_driver.run),
             Part("restores", self._restore_driver.run),
+            Part("restore-tests", self._verify_driver.run),
             Part("volume-groups", self._keep_volumes, optional=False),
             Part("replica-growth", self._growth.run),
             Part("image-updates", self._image_watcher.run, outbound=True),

@@ -15,6 +15,7 @@ from consensus.apply.stack_rollouts import find_step_blockers
 from consensus.commands import AdvanceStackDeploy
 from consensus.model.deployment import DeploymentStatus, FailedReplica
 from consensus.model.stack_deploy import DeployFailure, StackDeploy, StackDeployStatus
+from consensus.queries.deploy_points import advise_data_rollback
 from consensus.queries.deploy_progress import ServiceProgress, observe_services
 from consensus.queries.endings import is_stopped
 from consensus.queries.restores import explain_restoring
@@ -74,7 +75,9 @@ def abandon(state: State, row: StackDeploy, reason: str, failures: Sequence[Depl
         return _advance(row, StackDeployStatus.FAILED, message, failures)
     if _may_roll_back(state, row):
         return _advance(row, StackDeployStatus.ROLLING_BACK, reason, failures)
-    if find_checkpoint(state, row) is not None:
+    if row.source.kind == "rollback" and (advice := advise_data_rollback(state, row.stack)):
+        reason += f". If the newer version has migrated the data, {advice}"
+    elif find_checkpoint(state, row) is not None:
         reason += f"; `hivemind stack rollback {row.stack}` restores the previous version"
     return _advance(row, StackDeployStatus.FAILED, reason, failures)
 
@@ -149,6 +152,8 @@ def _fail_rollback(state: State, row: StackDeploy, failed: Sequence[ServiceProgr
 
 
 def _advise_repair(state: State, row: StackDeploy) -> str:
+    if advice := advise_data_rollback(state, row.stack):
+        return f"If the new version has migrated the data, {advice}. Otherwise, fix the cause and deploy again"
     good = [each for each in list_deploys(state, row.stack) if each.status is StackDeployStatus.SUCCEEDED]
     retry = f", or try `hivemind stack rollback {row.stack} --to {good[-1].number}`" if good else ""
     return (

@@ -14,6 +14,7 @@ moves.py      the domains and ports that move from one app to another
 notes.py      what a file asks for and Hivemind does otherwise
 older_mounts.py  the mounts in a cluster with nodes of an older version
 outdated_jobs.py  warnings about separate jobs that keep an image which a deploy replaces
+clones.py       what a clone of a stack may have
 previews.py   what the preview of a pull request gets of its files
 secret_rows.py the secrets in which stacks and releases keep their own data
 stack_jobs.py what stopping and starting a stack does with its scheduled jobs

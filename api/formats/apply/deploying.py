@@ -12,6 +12,7 @@ from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.formats.apply.changes import DISMISS, Misplaced, Planned, note_volume_differences, plan_changes, plan_deletions
 from api.formats.apply.ciphertext import note_ciphertext
+from api.formats.apply.clones import adapt_to_clone
 from api.formats.apply.digests import plan_with_digests
 from api.formats.apply.endpoints import adapt_endpoints, adapt_port_modes
 from api.formats.apply.execution import Deployed, DeployedObject, describe_object, execute, rehearse_plan
@@ -140,7 +141,7 @@ async def prepare(
     call.identity.authorise_in(SEE_ENV, namespace)
     stage = submission.stage
     submission.check(call.state)
-    wanted = adapt_to_preview(call.state, namespace, wanted)
+    wanted = adapt_to_clone(call.state, namespace, adapt_to_preview(call.state, namespace, wanted))
     if wanted.unnumbered_ports:
         wanted = await trio.to_thread.run_sync(assign_free_ports, call.state, namespace, wanted)
     if refusals := [*wanted.refusals, *await trio.to_thread.run_sync(note_ciphertext, wanted)]:

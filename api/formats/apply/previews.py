@@ -45,7 +45,7 @@ def adapt_to_preview(state: State, namespace: str, wanted: Wanted) -> Wanted:
         wanted,
         apps=apps,
         jobs={name: replace(spec, priority_class=None) for name, spec in wanted.jobs.items()},
-        volumes={name: _make_local(volume) for name, volume in wanted.volumes.items()},
+        volumes={name: make_local(volume) for name, volume in wanted.volumes.items()},
         external=frozenset(),
         unnumbered_ports={},
         certificates={},
@@ -100,8 +100,8 @@ def _choose_entry(wanted: Wanted, main: str | None) -> tuple[str, int] | None:
     return min(ports, key=lambda entry: entry[1] not in _HTTP_PORTS, default=None)
 
 
-def _make_local(volume: Volume) -> Volume:
-    """Return an empty volume of the preview's own in place of one with the data of a server or of a node."""
+def make_local(volume: Volume) -> Volume:
+    """Return an empty local volume in place of one with the data of a server or of a node."""
     if volume.type == "ephemeral":
         return volume
     return Volume(

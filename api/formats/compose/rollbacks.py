@@ -110,9 +110,16 @@ async def return_to_deploy(call: Call, row: StackDeploy, timeout_s: float) -> De
     state, stack, source = call.state, row.stack, DeploySource(kind="rollback", restores=row.number)
     call.identity.authorise_in(SEE_ENV, stack)
     submission = Submission(atomic=True, timeout_s=timeout_s, source=source)
-    _rely_on_mounted_data(call, row)
+    rely_on_mounted_data(call, stack, row.objects)
     plan, warnings = await trio.to_thread.run_sync(
-        partial(plan_rollback, state, stack, _add_deletions(state, row), is_requested=True, unsized=row.unsized)
+        partial(
+            plan_rollback,
+            state,
+            stack,
+            add_deletions(state, stack, row.objects),
+            is_requested=True,
+            unsized=row.unsized,
+        )
     )
     done = await submit(call, plan, submission, await plan_earlier_files(call, stack, row.objects.files_version))
     return replace(done, warnings=[*warnings, *done.warnings, *_warn_of_jobs(call, plan)])
@@ -123,21 +130,21 @@ def _warn_of_jobs(call: Call, plan: Plan) -> list[str]:
     return list(map(str, note_outdated_jobs(plan.state, plan.stack, plan.changes, may_read)))
 
 
-def _add_deletions(state: State, row: StackDeploy) -> ReplacedObjects:
+def add_deletions(state: State, stack: str, recorded: ReplacedObjects) -> ReplacedObjects:
     """Return the objects of a deploy, with None for the members that the stack has gained since."""
-    objects = {field: dict(getattr(row.objects, field)) for field in MEMBER_KINDS.values()}
-    for kind, spec in list_members(state, row.stack):
+    objects = {field: dict(getattr(recorded, field)) for field in MEMBER_KINDS.values()}
+    for kind, spec in list_members(state, stack):
         if HOOK_LABEL not in spec.labels:
             objects[MEMBER_KINDS[kind]].setdefault(short(spec.name), None)
-    return replace(row.objects, **objects)
+    return replace(recorded, **objects)
 
 
-def _rely_on_mounted_data(call: Call, row: StackDeploy) -> None:
+def rely_on_mounted_data(call: Call, stack: str, objects: ReplacedObjects) -> None:
     """Once a privileged service is gone, any member can write the secrets and config files that it mounted."""
-    for spec in (*row.objects.apps.values(), *row.objects.jobs.values()):
+    for spec in (*objects.apps.values(), *objects.jobs.values()):
         for table in data_uses.FIELDS if spec is not None and has_power(call.state, spec) else ():
             assert spec is not None
             for mount in data_uses.list_data_mounts(spec, table):
-                data = find_row(call.state, table, row.stack, mount.name)
+                data = find_row(call.state, table, stack, mount.name)
                 if data is not None and (mount.used_version or data.version) in data.versions:
-                    rely_on(call, data, row.stack, mount.used_version or 0)
+                    rely_on(call, data, stack, mount.used_version or 0)

@@ -75,10 +75,11 @@ def make_room(
     """Find room for the tasks in `failed`, which are in order of priority. Tasks that no preemption helps are left out.
 
     Tasks that mount a local volume preempt nothing: the volume decides where they run. Nor do tasks with the network of
-    their node: preemption frees no port. Tasks with devices wait for free ones.
+    their node: preemption frees no port. Tasks with devices wait for free ones. Clones only use free room.
     """
     asking = [(task, pending) for task, pending in failed if not (pending.demand.volumes or pending.demand.bound_ports)]
     asking = [(task, pending) for task, pending in asking if not pending.demand.devices]
+    asking = [(task, pending) for task, pending in asking if state.resolve_spec(task).namespace not in state.clones]
     least = _find_least_priority(state)
     asking = [(task, pending) for task, pending in asking if state.priority(state.resolve_spec(task)) > least][:AT_ONCE]
     if not asking:

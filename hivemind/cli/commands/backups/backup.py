@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from hivemind.cli.commands.backups import points, policy, status
+from hivemind.cli.commands.backups import clones, points, policy, status
 from hivemind.cli.commands.backups.export import export
 from hivemind.cli.commands.backups.restore import list_restores, restore, undo
 
@@ -26,3 +26,4 @@ backup.add_command(export)
 backup.add_command(restore)
 backup.add_command(undo)
 backup.add_command(list_restores)
+backup.add_command(clones.verify)

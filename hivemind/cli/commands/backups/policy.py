@@ -27,6 +27,7 @@ _PERIODS = ("last", "daily", "weekly", "monthly")
 _policy_options = combine_options(
     (
         click.option("--schedule", help='Cron expression such as @hourly, or off (at first: "0 3 * * *").'),
+        click.option("--verify-schedule", help='Cron expression for restore tests, or off (at first: "0 5 * * 0").'),
         click.option("--time-zone", help="Time zone of all schedules, such as Europe/Berlin (at first: UTC)."),
         click.option("--keep-last", type=click.IntRange(min=1), help="Newest recovery points to keep (at first: 3)."),
         click.option("--keep-daily", type=click.IntRange(min=0), help="Daily points to keep (at first: 7)."),
@@ -37,7 +38,7 @@ _policy_options = combine_options(
 
 
 async def _make_change(client: AsyncRequests, options: dict[str, Any]) -> dict[str, Any]:
-    change = pick_given(options, ("schedule", "time_zone"))
+    change = pick_given(options, ("schedule", "time_zone", "verify_schedule"))
     if keep := pick_given(options, _PERIODS, prefix="keep_"):
         change["keep"] = (await fetch_policy(client) or {}).get("keep", {}) | keep
     return change
@@ -114,7 +115,7 @@ def set_settings(
     if stack is None and (exclude or no_exclude or "max_freeze" in given):
         raise click.UsageError("--exclude, --no-exclude and --max-freeze need a STACK")
     if stack is not None and given - {"schedule", "max_freeze"}:
-        raise click.UsageError("--time-zone and --keep-… apply to the whole cluster: expected no STACK")
+        raise click.UsageError("--time-zone, --verify-schedule and --keep-… are cluster-wide: expected no STACK")
 
     async def change_policy(client: AsyncRequests) -> Any:
         return await client.patch(_PATH, await _make_change(client, options))

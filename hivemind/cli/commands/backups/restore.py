@@ -28,8 +28,8 @@ _COLUMNS = {
     "STARTED": "created_at",
     "MESSAGE": "message",
 }
-_dry_run_option = click.option("--dry-run", is_flag=True, help="Only check, and show what would change.")
-_detach_option = click.option("-d", "--detach", is_flag=True, help="Return at once. The cluster finishes the restore.")
+dry_run_option = click.option("--dry-run", is_flag=True, help="Only check, and show what would change.")
+detach_option = click.option("-d", "--detach", is_flag=True, help="Return at once. The cluster finishes the restore.")
 
 
 @click.command()
@@ -38,8 +38,8 @@ _detach_option = click.option("-d", "--detach", is_flag=True, help="Return at on
 @click.option("--from", "location", metavar="LOCATION", help="Repository of another cluster: a directory or s3://…")
 @passphrase_option(help="File with the passphrase of the repository in --from.")
 @location_options
-@_dry_run_option
-@_detach_option
+@dry_run_option
+@detach_option
 @add_yes_option
 @pass_session
 def restore(
@@ -68,18 +68,18 @@ def restore(
     path = _make_path(stack)
     if dry_run or may_ask(yes=yes):
         plan = session.ask(lambda client: copy_data(client, path, {**body, "dry_run": True}))
-        if not _approve(session, plan, _describe_plan(plan), dry_run=dry_run):
+        if not approve(session, plan, describe_plan(plan), dry_run=dry_run):
             return
         if not any(each["latest_commits"] for each in plan["volumes"]):
             # A backup of the damaged data may finish while the question waits.
             body["point"] = plan["point"]
-    _follow(session, session.ask(lambda client: copy_data(client, path, body)), detach=detach)
+    follow(session, session.ask(lambda client: copy_data(client, path, body)), detach=detach)
 
 
 @click.command()
 @click.argument("stack")
-@_dry_run_option
-@_detach_option
+@dry_run_option
+@detach_option
 @add_yes_option
 @pass_session
 def undo(session: Session, stack: str, dry_run: bool, detach: bool, yes: bool) -> None:
@@ -94,11 +94,11 @@ def undo(session: Session, stack: str, dry_run: bool, detach: bool, yes: bool) -
             "cancel": f"This cancels restore {plan['number']} of stack {stack}.",
             "release": f"This lets stack {stack} start although its data is incomplete.",
         }
-        if not _approve(session, plan, texts.get(plan["action"]) or _describe_plan(plan), dry_run=dry_run):
+        if not approve(session, plan, texts.get(plan["action"]) or describe_plan(plan), dry_run=dry_run):
             return
     row = session.ask(lambda client: client.post(path, {}))
     if row["action"] == "restore":
-        _follow(session, row, detach=detach)
+        follow(session, row, detach=detach)
     elif row["action"] == "cancel":
         _show(session, row, f"Restore {row['number']} of stack {stack} was {row['message']}.")
     else:
@@ -129,7 +129,7 @@ def _make_path(stack: str) -> str:
     return f"/stacks/{path_part(stack)}/restores"
 
 
-def _approve(session: Session, plan: Mapping[str, Any], text: str, *, dry_run: bool) -> bool:
+def approve(session: Session, plan: Mapping[str, Any], text: str, *, dry_run: bool) -> bool:
     """Show the plan, and return whether to execute it. Raises click.Abort."""
     _print_warnings(plan)
     if dry_run:
@@ -140,7 +140,7 @@ def _approve(session: Session, plan: Mapping[str, Any], text: str, *, dry_run: b
     return True
 
 
-def _follow(session: Session, started: Mapping[str, Any], *, detach: bool) -> None:
+def follow(session: Session, started: Mapping[str, Any], *, detach: bool, summary: str = "") -> None:
     stack = started["stack"]
     hint = f"`hivemind backup restores {stack}` shows its progress, and `hivemind backup undo {stack}` cancels it."
     if detach:
@@ -149,19 +149,19 @@ def _follow(session: Session, started: Mapping[str, Any], *, detach: bool) -> No
         return
     with explain_interrupt(f"The restore continues. {hint}"):
         row = session.run(lambda client: wait_for_restore(client, started))
-    lines = [f"Restored stack {stack} to {_describe_source(row)}."]
+    lines = [summary or f"Restored stack {stack} to {describe_source(row)}."]
     for each in (each for each in row["volumes"] if each["latest_commits"]):
         lines.append(
-            f"The database in volume {each['name']} has all commits up to {_format_time(each['data_at'])}, so it is"
+            f"The database in volume {each['name']} has all commits up to {format_time(each['data_at'])}, so it is"
             f" newer than the files and the code. `--point {row['point']}` restores all of them to the same instant."
         )
     if row["undo_until"]:
-        lines.append(f"`hivemind backup undo {stack}` reverses this until {_format_time(row['undo_until'])}.")
+        lines.append(f"`hivemind backup undo {stack}` reverses this until {format_time(row['undo_until'])}.")
     _show(session, row, *lines)
 
 
-def _describe_plan(plan: Mapping[str, Any]) -> str:
-    text = f"This restores stack {plan['stack']} to {_describe_source(plan)}."
+def describe_plan(plan: Mapping[str, Any]) -> str:
+    text = f"This restores stack {plan['stack']} to {describe_source(plan)}."
     if volumes := [each["name"] + " (with all archived commits)" * each["latest_commits"] for each in plan["volumes"]]:
         text += f" It replaces the data of {', '.join(volumes)}."
     for verb in ("create", "update", "delete"):
@@ -172,12 +172,12 @@ def _describe_plan(plan: Mapping[str, Any]) -> str:
     return text
 
 
-def _describe_source(row: Mapping[str, Any]) -> str:
-    time = _format_time(row["data_at"])
+def describe_source(row: Mapping[str, Any]) -> str:
+    time = format_time(row["data_at"])
     return f"recovery point {row['point']} ({time})" if row["point"] else f"its state at {time}"
 
 
-def _format_time(time: str) -> str:
+def format_time(time: str) -> str:
     return f"{time[:19].replace('T', ' ')} UTC"
 
 

@@ -19,7 +19,14 @@ if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
 
 _SUMMARY = {"STACK": "name", "BACKUP": "status", "LAST GOOD": "last_success_at"}
-_COLUMNS = {**_SUMMARY, "CONSISTENCY": "consistency", "NEXT": "next_backup_at", "EXCLUDED": "excluded"}
+_COLUMNS = {
+    **_SUMMARY,
+    "CONSISTENCY": "consistency",
+    "NEXT": "next_backup_at",
+    "RESTORE TEST": "tested",
+    "LAST PASSED": "passed_at",
+    "EXCLUDED": "excluded",
+}
 _MOST_STACKS = 10
 _MOST_NAMES = 10
 
@@ -39,6 +46,7 @@ def describe_policy(policy: Mapping[str, Any]) -> dict[str, Any]:
     return {
         "location": policy["location"],
         "schedule": f"{policy['schedule']} ({policy['time_zone']})",
+        "verify_schedule": policy["verify_schedule"],
         "retention": ", ".join(f"{count} {period}" for period, count in policy["keep"].items()),
     }
 
@@ -58,12 +66,18 @@ def status(session: Session, stack: str | None) -> None:
         return
     if policy is not None:
         show("table", describe_policy(policy) | {"state_stored_at": policy["state_stored_at"]})
-    show("table", [{**each, "excluded": ", ".join(each["settings"]["exclude"])} for each in stacks], _COLUMNS)
+    show("table", list(map(_make_row, stacks)), _COLUMNS)
     remarks = [f"{e['name']}: {e['message']}" for e in stacks if e["message"] and e["status"] != "unprotected"]
+    remarks += (f"{e['name']}: restore test: {text}" for e in stacks if (text := e["restore_test"]["message"]))
     if policy is not None and policy["state_error"]:
         remarks.append(f"the last upload of the cluster state failed: {policy['state_error']}")
     for remark in (*remarks, *_describe_gaps(stacks)):
         print_remark(escape_controls(remark))
+
+
+def _make_row(stack: Mapping[str, Any]) -> dict[str, Any]:
+    test, excluded = stack["restore_test"], ", ".join(stack["settings"]["exclude"])
+    return {**stack, "excluded": excluded, "tested": test["status"], "passed_at": test["last_passed_at"]}
 
 
 def print_backup_summary(session: Session) -> None:

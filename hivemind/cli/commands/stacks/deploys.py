@@ -9,8 +9,11 @@ from typing import Any
 
 import click
 
+from hivemind.cli.commands.backups.clones import roll_back_with_data
+from hivemind.cli.commands.backups.options import point_option
 from hivemind.cli.commands.backups.status import warn_of_unprotected_data
 from hivemind.cli.commands.stacks import git
+from hivemind.cli.commands.volumes.losses import add_yes_option
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.seconds import Seconds
 from hivemind.cli.templates.rows import Row, list_options
@@ -274,13 +277,42 @@ def history(session: Session, name: str | None, manual: bool) -> list[Row]:
 @click.option("--to", "number", type=click.IntRange(min=1), metavar="N", help="Restore this deploy of `stack history`.")
 @click.option("--detach", "-d", is_flag=True, help="Do not wait for the deploy.")
 @make_timeout_option()
+@click.option(
+    "--with-data", is_flag=True, help="Also restore the data from before the deploy, discarding later writes."
+)
+@click.option("--partial", "is_partial", is_flag=True, help="With --with-data: skip the volumes without a snapshot.")
+@point_option
+@click.option("--dry-run", is_flag=True, help="With --with-data: only show what would change.")
+@add_yes_option
 @pass_session
-def rollback(session: Session, name: str, commit: str | None, number: int | None, detach: bool, timeout: float) -> None:
-    """Roll a stack back to its previous deploy, or to an earlier one. The data in volumes stays.
+def rollback(
+    session: Session,
+    name: str,
+    commit: str | None,
+    number: int | None,
+    detach: bool,
+    timeout: float,
+    with_data: bool,
+    is_partial: bool,
+    point: str | None,
+    dry_run: bool,
+    yes: bool,
+) -> None:
+    """Roll a stack back to its previous deploy, or to an earlier one.
 
     A second rollback undoes the first. A stack from a repository deploys an earlier COMMIT again, by default the one
     before. It stays until the next push.
+
+    The data in volumes stays, unless you add --with-data to undo a migration too. `backup undo` reverses that.
     """
+    if with_data and commit is not None:
+        raise click.UsageError("expected --to N instead of COMMIT with --with-data; `stack history` lists both")
+    if with_data:
+        choice = {"to": number, "point": point, "partial": is_partial}
+        roll_back_with_data(session, name, choice, dry_run=dry_run, detach=detach, yes=yes)
+        return
+    if is_partial or point is not None or dry_run:
+        raise click.UsageError("--partial, --point and --dry-run need --with-data")
     if commit is not None and number is not None:
         raise click.UsageError("give either COMMIT or --to")
     stack = {} if commit is not None else _fetch_stack(session, name)

@@ -10,6 +10,7 @@ import click
 from msgspec.structs import replace
 
 from hivemind.cli.commands.apps.job import print_stack_jobs
+from hivemind.cli.commands.backups.clones import clone
 from hivemind.cli.commands.stacks import deploys, git
 from hivemind.cli.commands.stacks.previews import previews
 from hivemind.cli.commands.stacks.run import compose_run, run
@@ -189,6 +190,7 @@ for command in (
     deploys.cancel,
     deploys.history,
     deploys.rollback,
+    clone,
     git.detach,
 ):
     stack.add_command(command)

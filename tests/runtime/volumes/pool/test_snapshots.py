@@ -6,6 +6,7 @@ import os
 from pathlib import Path
 
 import pytest
+import trio
 
 from consensus import commands as c
 from consensus.model.copy_record import is_pooled
@@ -19,7 +20,9 @@ from runtime.volumes.archive import read_archive
 from runtime.volumes.pool import btrfs, quotas
 from runtime.volumes.results import VolumeBusy
 from runtime.volumes.update_snapshots import SnapshotTaker
+from tests.consensus.apply.test_deploy_point import LABELS, begin_deploy
 from tests.consensus.apply.test_update_snapshot import begin_migration
+from tests.consensus.making import spec
 from tests.runtime.volumes.hosts import World, pieces_of
 from tests.runtime.volumes.test_folder_sync import read, write
 from tests.support.pools import MIB
@@ -231,3 +234,39 @@ async def test_a_new_limit_reaches_a_volume_that_was_made_from_a_kept_copy(host)
     host.world.feed.accepted(c.SetVolumePolicy(VolumePolicy(volume="old"), size="16Mi"))
     await host.clean()
     assert quotas.read_usage(old).limit_bytes == 16 * MIB
+
+
+@pytest.mark.parametrize("fault", [None, "full", "late"])
+async def test_a_deploy_waits_for_the_snapshot_of_another_node_but_never_fails_with_it(host, monkeypatch, fault):
+    world, other, create = host.world, host.world.join("b"), host.provider.create_from
+    world.feed.accepted(
+        c.DeployApp(spec("sql", labels=LABELS, volumes=MOUNTS)), c.DeployApp(spec("web", labels=LABELS))
+    )
+    task_id, started, creating = begin_deploy(world.feed, "new"), trio.Event(), trio.Event()
+    owner, starter = (SnapshotTaker(each.provider, each.cleaner, list) for each in (host, other))
+    world.feed.accepted(c.RequestDeployPoint(task_id))
+
+    async def create_with_fault(*args, like):
+        creating.set()
+        if fault == "full":
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+        if fault == "late":
+            await started.wait()
+        return await create(*args, like=like)
+
+    async def take():
+        await owner.take_for_deploys()
+        starter.note_state()
+
+    monkeypatch.setattr(host.provider, "create_from", create_with_fault)
+    monkeypatch.setattr(update_snapshots, "POINT_WAIT_S", 0 if fault == "late" else 600)
+    starter.note_state()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(take)
+        await creating.wait()
+        await starter.take_due(task_id, [])
+        (await host.mount("data") / "migrated").touch()
+        started.set()
+    assert [await host.rows(name) for name in list_snapshots(host)] == ([] if fault else [{"monday"}])
+    assert len(await host.provider.local_volumes()) == (1 if fault else 2)
+    assert bool(world.state.stack_deploys["default/1"].warnings) == bool(fault)

@@ -1,0 +1,111 @@
+"""Removes from a clone's specs what would let it act as production. Pure.
+
+The same rules apply when a stack is cloned, and when production's files are later deployed to the clone.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TypeVar
+
+from msgspec.structs import replace
+
+from api.formats.apply.notes import Note
+from api.formats.apply.previews import make_local
+from api.formats.apply.wanted import Wanted
+from consensus.model.app_spec import AppSpec
+from consensus.model.container_settings import ContainerSettings
+from consensus.model.host_access import added_capabilities, host_access, loosening_options
+from consensus.model.job import JobSpec
+from consensus.model.volume import Volume
+from consensus.model.workload import WorkloadSpec
+from consensus.store.state import State
+from consensus.store.tables import list_keys
+
+C = TypeVar("C", bound=ContainerSettings)
+W = TypeVar("W", bound=WorkloadSpec)
+_TIME_ZONE_FILES = ("/etc/localtime", "/etc/timezone")
+
+
+def adapt_to_clone(state: State, namespace: str, wanted: Wanted) -> Wanted:
+    """Return `wanted` as the clone in `namespace` gets it. Domains and ports that its source does not have stay."""
+    if (clone := state.clones.get(namespace)) is None:
+        return wanted
+    source = [state.apps[key].spec for key in list_keys(state, "apps", clone.source)]
+    apps = {name: isolate_app(spec, source) for name, spec in wanted.apps.items()}
+    jobs = {name: isolate_job(spec) for name, spec in wanted.jobs.items()}
+    notes = [Note(namespace, f"it is a clone of {clone.source}, and stays isolated")]
+    notes += (note for name in apps for note in note_changes(wanted.apps[name], apps[name]))
+    notes += (note for name in jobs for note in note_changes(wanted.jobs[name], jobs[name]))
+    notes += (note for volume in wanted.volumes.values() for note in note_volume(volume))
+    volumes = {name: isolate_volume(volume) for name, volume in wanted.volumes.items()}
+    return replace(wanted, apps=apps, jobs=jobs, volumes=volumes, certificates={}, notes=(*wanted.notes, *notes))
+
+
+def isolate_app(spec: AppSpec, production: list[AppSpec]) -> AppSpec:
+    domains = {domain for each in production for domain in each.domains}
+    taken = {port for each in production for port in each.published_addresses}
+    ports = (port.unpublished if (port.host_port, port.protocol) in taken else port for port in spec.ports)
+    routes = [route for route in spec.routes if route.domain not in domains]
+    return replace(
+        _confine(spec), ports=list(dict.fromkeys(ports)), routes=routes, image_updates=None, without_copy="continue"
+    )
+
+
+def isolate_job(spec: JobSpec) -> JobSpec:
+    return replace(_confine(spec), suspended=spec.suspended or spec.schedule is not None)
+
+
+def is_shared(volume: Volume) -> bool:
+    return volume.is_remote or volume.type == "hostpath"
+
+
+def isolate_volume(volume: Volume) -> Volume:
+    return make_local(volume) if is_shared(volume) else volume
+
+
+def list_node_access(spec: WorkloadSpec) -> list[str]:
+    """Return the fields with node access that the workload may depend on."""
+    return [
+        path
+        for path, value in host_access(spec).items()
+        if not (path.endswith("binds") and all(bind.host_path in _TIME_ZONE_FILES for bind in value))
+    ]
+
+
+def note_changes(given: W, isolated: W) -> Iterator[Note]:
+    if fields := list_node_access(given):
+        yield Note(given.name, f"a clone has no access to nodes, so it runs without {', '.join(fields)}")
+    if isinstance(given, JobSpec) and given.schedule is not None and not given.suspended:
+        yield Note(given.name, "its schedule is suspended in the clone")
+    if isinstance(given, AppSpec) and isinstance(isolated, AppSpec):
+        ports = sorted(given.published_addresses.keys() - isolated.published_addresses.keys())
+        lost = sorted(given.domains - isolated.domains) + [
+            f"port {number}/{protocol}" for number, protocol in ports[:5]
+        ]
+        if lost:
+            yield Note(given.name, f"the clone does not serve {', '.join(lost)}{', …' * bool(ports[5:])}")
+
+
+def note_volume(volume: Volume) -> Iterator[Note]:
+    if is_shared(volume):
+        yield Note(f"volume {volume.name}", f"the clone has an empty local volume instead of type {volume.type}")
+
+
+def _confine(spec: W) -> W:
+    mode = None if spec.network_mode == "host" else spec.network_mode
+    spec = replace(spec, network_mode=mode, pid=None, ipc=None, priority_class="low-priority")
+    return _confine_container(spec).with_sides(_confine_container)
+
+
+def _confine_container(container: C) -> C:
+    return replace(
+        container,
+        binds=[],
+        privileged=False,
+        devices=[],
+        gpus=None,
+        gpu_vendor=None,
+        cap_add=[name for name in container.cap_add if not added_capabilities([name])],
+        security_opt=[option for option in container.security_opt if not loosening_options([option])],
+    )

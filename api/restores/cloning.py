@@ -1,0 +1,136 @@
+"""Prepares the restore of a stack into another, isolated namespace."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import TypeVar
+
+from msgspec.structs import replace
+
+from api.dispatch.call import Call
+from api.formats.apply import clones
+from api.http.errors import Conflict, NotFound
+from api.restores.submission import make_restore, read_local_contents, read_point
+from consensus.model.app_spec import STACK_LABEL
+from consensus.model.clone import Clone
+from consensus.model.namespace import short
+from consensus.model.node import name_nodes
+from consensus.model.restore import Restore, RestoreSource, VolumeRestore
+from consensus.model.service import Service
+from consensus.model.stack_contents import StackContents
+from consensus.model.volume import Volume
+from consensus.model.volume_group import VolumePolicy
+from consensus.model.workload import WorkloadSpec
+from consensus.queries import stack_backups
+from consensus.queries.clones import is_in_use
+from consensus.queries.copy_records import list_active_users
+from consensus.queries.isolation_needs import UNGUARDED_LABEL, accepts_unguarded
+from consensus.queries.volume_groups import is_in_pool
+from consensus.store.state import State
+
+W = TypeVar("W", bound=WorkloadSpec)
+
+
+async def prepare_clone(call: Call, clone: Clone, point: str | None) -> Restore:
+    """Copy a recovery point, or the live volumes of a stack that has none. Raises ApiError."""
+    state, stack = call.state, clone.source
+    exists = is_in_use(state, stack)
+    if not exists and state.backup_policy is None:
+        raise NotFound(f"there is no stack {stack!r}")
+    if point is not None or not exists or stack_backups.get_stack_backup(state, stack).last_good is not None:
+        found = await read_point(call, stack, point)
+        source, contents, volumes, warnings = found.source, found.contents, found.volumes, found.warnings
+    else:
+        live = _list_live_volumes(state, stack)
+        source, contents = RestoreSource(stack=stack, at_s=call.now_s), await read_local_contents(call, stack)
+        volumes = tuple(VolumeRestore(name=short(each.name), source="snapshot", origin=each.name) for each in live)
+        warnings = tuple(_warn_of_live_copy(state, live))
+    contents, notes = isolate_contents(contents, clone.namespace)
+    notes += _check_isolation(state, clone.namespace)
+    return make_restore(
+        call, kind="clone", source=source, contents=contents, volumes=volumes, warnings=[*warnings, *notes]
+    )
+
+
+def isolate_contents(contents: StackContents, target: str) -> tuple[StackContents, list[str]]:
+    """Return the contents of a clone in the namespace `target`, and what it lacks. Pure.
+
+    Only the fields that are named here are copied, so a new one cannot connect a clone to production unnoticed.
+    """
+    prefix, production = f"{contents.namespace}_", list(contents.apps.values())
+
+    def relabel(labels: Mapping[str, str]) -> dict[str, str]:
+        return {key: target if key == STACK_LABEL else value for key, value in labels.items()}
+
+    def move(spec: W) -> W:
+        networks = [f"{target}_{each[len(prefix) :]}" if each.startswith(prefix) else each for each in spec.networks]
+        return replace(spec, namespace=target, labels=relabel(spec.labels), networks=networks)
+
+    volumes = {
+        name: replace(clones.isolate_volume(volume), namespace=target, labels=relabel(volume.labels))
+        for name, volume in contents.volumes.items()
+    }
+    pooled = {name for name, policy in contents.volume_policies.items() if policy.needs_pool}
+    isolated = StackContents(
+        namespace=target,
+        apps={name: move(clones.isolate_app(spec, production)) for name, spec in contents.apps.items()},
+        jobs={name: move(clones.isolate_job(spec)) for name, spec in contents.jobs.items()},
+        volumes=volumes,
+        volume_policies={
+            name: VolumePolicy(volume=name, pooled=name in pooled)
+            for name, each in volumes.items()
+            if each.type == "local"
+        },
+        secrets={name: replace(saved, labels=relabel(saved.labels)) for name, saved in contents.secrets.items()},
+        configs={name: replace(saved, labels=relabel(saved.labels)) for name, saved in contents.configs.items()},
+        services={name: _isolate_service(service, target) for name, service in contents.services.items()},
+        images=contents.images,
+        anonymous_volumes=contents.anonymous_volumes,
+        databases=contents.databases,
+        stopped=contents.stopped,
+        finished=contents.finished,
+    )
+    notes = [
+        note for pair in zip(contents.workloads, isolated.workloads, strict=True) for note in clones.note_changes(*pair)
+    ]
+    notes += (note for volume in contents.volumes.values() for note in clones.note_volume(volume))
+    omitted = [*contents.omitted, *(f"network policy {name}" for name in contents.policies)]
+    omitted += (
+        f"the external endpoints of service {name}" for name, each in contents.services.items() if each.endpoints
+    )
+    return isolated, [*map(str, notes), *([f"not cloned: {', '.join(omitted)}"] if omitted else [])]
+
+
+def _isolate_service(service: Service, target: str) -> Service:
+    ports = [replace(port, host_port=None, mode="ingress") for port in service.ports]
+    return replace(service, namespace=target, ports=ports, endpoints=[])
+
+
+def _list_live_volumes(state: State, stack: str) -> list[Volume]:
+    volumes = stack_backups.list_captured_volumes(state, stack)
+    unreadable = (stack_backups.explain_unreadable(state, each) for each in volumes)
+    if obstacle := stack_backups.explain_delay(state, stack) or next(filter(None, unreadable), ""):
+        raise Conflict(f"stack {stack!r} has no backup, and cannot be copied now: {obstacle}")
+    return volumes
+
+
+def _warn_of_live_copy(state: State, volumes: list[Volume]) -> Iterator[str]:
+    used = [each.name for each in volumes if list_active_users(state, each.name)]
+    if len(used) > 1 or not all(is_in_pool(state, name) for name in used):
+        yield (
+            "the stack has no backup, so its volumes are copied while it runs, and the copy may be inconsistent;"
+            " back it up or stop it first to avoid that"
+        )
+
+
+def _check_isolation(state: State, target: str) -> list[str]:
+    """Return a warning if the clone may run without isolation. Raises Conflict if it could not run at all."""
+    nodes = [node for node in state.nodes.values() if node.holds_tasks]
+    if exempt := [node.id for node in nodes if not node.filters_packets and accepts_unguarded(node, target)]:
+        return [f"the clone is not isolated on {name_nodes(exempt)}, because of the label {UNGUARDED_LABEL}"]
+    if not any(node.filters_packets for node in nodes):
+        raise Conflict(
+            "a clone needs the overlay network for its isolation, and no node has it. To run it without isolation,"
+            f" an admin can add {target} to a node's label {UNGUARDED_LABEL}"
+        )
+    return []

@@ -1,0 +1,85 @@
+"""Chooses the code and the data that undo a deploy together with its migration. All functions raise ApiError."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from api.dispatch.call import Call
+from api.formats.compose.rollbacks import add_deletions, rely_on_mounted_data
+from api.http.errors import Conflict, NotFound
+from api.restores.submission import make_restore, read_local_contents, read_point
+from consensus.encoding.timestamp import format_utc
+from consensus.model.restore import Restore, RestoreSource, VolumeRestore
+from consensus.model.stack_contents import StackContents
+from consensus.model.stack_deploy import make_deploy_id
+from consensus.queries.deploy_points import LocalPoint, find_local_point, list_undone_deploys
+from consensus.queries.stack_backups import list_uncovered
+from consensus.store.state import State
+
+
+async def prepare_data_rollback(call: Call, stack: str, to: int | None, *, is_partial: bool) -> Restore:
+    """Prefer the deploy's own snapshots, and fall back to the newest backup from before it."""
+    state = call.state
+    if to is not None and make_deploy_id(stack, to) not in state.stack_deploys:
+        raise NotFound(f"to: stack {stack!r} has no deploy {to}; `hivemind stack history {stack}` lists them")
+    if not (undone := list_undone_deploys(state, stack, to)):
+        raise Conflict(f"stack {stack!r} has no deploy to roll back{'' if to is None else f' after deploy {to}'}")
+    local = find_local_point(state, undone)
+    if local is not None and local.snapshots and (local.is_complete or is_partial):
+        return await _prepare_local(call, stack, local)
+    gaps = (
+        "; ".join(f"volume {name}: {reason}" for name, reason in local.missing.items()) if local else "none was taken"
+    )
+    lack = f"there is no snapshot of all data from before deploy {undone[0].number} ({gaps})"
+    remedy = "Deploys take snapshots of the volumes in the storage pool: see `hivemind help clones-and-rollbacks`"
+    if local is not None and local.snapshots:
+        remedy = f"--partial (`partial` in the API) restores only {', '.join(local.snapshots)}"
+    if state.backup_policy is None or is_partial:
+        raise Conflict(f"{lack}{'' if is_partial else ', and backups are not set up'}. {remedy}")
+    try:
+        row = await prepare_from_backup(call, stack, format_utc(math.floor(undone[0].created_at_s)))
+    except NotFound as error:
+        raise Conflict(f"{lack}, and {error.message}. {remedy}") from error
+    return replace(row, warnings=(f"using a backup, because {lack}", *row.warnings))
+
+
+async def prepare_from_backup(call: Call, stack: str, point: str) -> Restore:
+    found = await read_point(call, stack, point)
+    return make_restore(
+        call,
+        kind="rollback",
+        source=found.source,
+        contents=found.contents,
+        volumes=found.volumes,
+        warnings=found.warnings,
+    )
+
+
+async def _prepare_local(call: Call, stack: str, local: LocalPoint) -> Restore:
+    objects = add_deletions(call.state, stack, local.objects)
+    rely_on_mounted_data(call, stack, objects)
+    contents = await read_local_contents(call, stack, objects)
+    # Other apps and jobs of the namespace keep running.
+    apps = {name: spec for name, spec in contents.apps.items() if name in objects.apps}
+    jobs = {name: spec for name, spec in contents.jobs.items() if name in objects.jobs}
+    contents = replace(contents, apps=apps, jobs=jobs, paused=())
+    return make_restore(
+        call,
+        kind="rollback",
+        source=RestoreSource(stack=stack, at_s=local.at_s),
+        contents=contents,
+        volumes=[VolumeRestore(name=name, source="snapshot", origin=key) for name, key in local.snapshots.items()],
+        warnings=list(_warn(call.state, contents, local)),
+    )
+
+
+def _warn(state: State, contents: StackContents, local: LocalPoint) -> Iterator[str]:
+    yield from (f"volume {name} keeps its current data: {reason}" for name, reason in local.missing.items())
+    for name, _ in list_uncovered(state, contents.namespace):
+        if name not in local.missing:
+            yield f"{name} keeps its current data: it is not a local volume"
+    if local.spread_s:
+        yield f"the snapshots were taken up to {math.ceil(local.spread_s)} s apart, so their last writes may not match"

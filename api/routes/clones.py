@@ -1,0 +1,156 @@
+"""The other uses of a restore: a rollback with data, a clone, and restore tests."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from msgspec import Meta, Struct
+from msgspec.structs import replace
+
+from api.dispatch.call import Call
+from api.http.errors import Conflict, InvalidRequest
+from api.http.responses import Response
+from api.resources.route import Route
+from api.restores.cloning import prepare_clone
+from api.restores.data_rollback import prepare_data_rollback, prepare_from_backup
+from api.restores.submission import authorise_restore, begin_restore
+from api.routes.backups import list_own_stacks
+from api.routes.restores import PointChoice, RestoreStarted, check_point, describe_restore, read_stack
+from api.routes.stacks import require_visible_apps
+from consensus.commands import CreateClone, RequestRestoreTests
+from consensus.model.clone import Clone
+from consensus.model.namespace import DEFAULT, Name
+from consensus.queries.git_stacks import find_stack_pipeline
+from consensus.queries.stack_backups import explain_suspension, get_stack_backup
+from consensus.rights.access import Access
+
+
+class DataRollbackBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
+    """What to roll back to; by default the state before the last deploy. The body may be left out.
+
+    Attributes:
+        to: the number of the deploy whose code and data to restore.
+        point: the ID or time of a recovery point to use instead.
+        partial: whether to restore the deploy's snapshots even if some volumes have none, instead of a backup.
+        dry_run: whether to only check the rollback, and report what it would change.
+    """
+
+    to: Annotated[int, Meta(ge=1, le=2**53)] | None = None
+    point: PointChoice | None = None
+    partial: bool = False
+    dry_run: bool = False
+
+
+class StackCloneBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
+    """A new clone.
+
+    Attributes:
+        name: an unused namespace.
+        point: the ID or time of a recovery point; by default the newest, or the live data if the stack has no backup.
+        allow_outbound: whether its containers may reach the internet, the nodes and published ports.
+        dry_run: whether to only check the clone, and report what it would create.
+    """
+
+    name: Name
+    point: PointChoice | None = None
+    allow_outbound: bool = False
+    dry_run: bool = False
+
+
+class BackupVerifyBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
+    """The backups to test. The body may be left out.
+
+    Attributes:
+        stacks: by default all of yours that have a backup.
+        point: the ID or time of a recovery point; by default the newest.
+    """
+
+    stacks: list[Name] = []
+    point: PointChoice | None = None
+
+
+class RequestedRestoreTests(Struct, frozen=True):
+    """The stacks whose tests are queued. `restore_test` in each one's backup status has the result."""
+
+    stacks: list[str]
+
+
+async def roll_back_stack_data(call: Call) -> Response:
+    """Undo a deploy together with its migration. Later writes are discarded, and kept for an undo."""
+    stack = read_stack(call)
+    authorise_restore(call, stack)
+    require_visible_apps(call)
+    body = await call.decode_body(DataRollbackBody) if await call.has_body() else DataRollbackBody()
+    check_point(body.point)
+    if body.point is None:
+        row = await prepare_data_rollback(call, stack, body.to, is_partial=body.partial)
+    elif body.to is not None or body.partial:
+        raise InvalidRequest("point: expected none with `to` or `partial`")
+    else:
+        row = await prepare_from_backup(call, stack, body.point)
+    if find_stack_pipeline(call.state, stack) is not None:
+        warning = "the stack follows a git repository: revert the change there, or the next push deploys it again"
+        row = replace(row, warnings=(*row.warnings, warning))
+    return describe_restore(call, *await begin_restore(call, row, dry_run=body.dry_run))
+
+
+async def clone_stack(call: Call) -> Response:
+    """Copy a stack with its secrets and data into an isolated namespace. The response is a restore of the new stack."""
+    stack = read_stack(call)
+    authorise_restore(call, stack)
+    body = await call.decode_body(StackCloneBody)
+    check_point(body.point)
+    if body.name in (stack, DEFAULT):
+        raise InvalidRequest(f"name: expected a new namespace, got {body.name!r}")
+    authorise_restore(call, body.name)
+    clone = Clone(namespace=body.name, source=stack, outbound=body.allow_outbound)
+    row = await prepare_clone(call, clone, body.point)
+    return describe_restore(call, *await begin_restore(call, row, [CreateClone(clone)], dry_run=body.dry_run))
+
+
+async def verify_backups(call: Call) -> Response:
+    """Test backups now: each stack is restored as an isolated clone, started, checked and deleted."""
+    body = await call.decode_body(BackupVerifyBody) if await call.has_body() else BackupVerifyBody()
+    check_point(body.point)
+    state = call.state
+    stacks = sorted(set(body.stacks)) or [
+        each for each in list_own_stacks(call) if get_stack_backup(state, each).last_good
+    ]
+    if not stacks:
+        raise Conflict(explain_suspension(state) or "no stack has a backup yet: run `hivemind backup run`")
+    await call.propose(RequestRestoreTests(tuple(stacks), body.point))
+    return Response(RequestedRestoreTests(stacks), status=202)
+
+
+ROUTES = (
+    Route(
+        method="POST",
+        path="/stacks/{stack_name}/rollback-data",
+        access=Access.SELF,
+        handler=roll_back_stack_data,
+        body=DataRollbackBody,
+        answer=RestoreStarted,
+        batchable=False,
+        replicated=False,
+    ),
+    Route(
+        method="POST",
+        path="/stacks/{stack_name}/clone",
+        access=Access.SELF,
+        handler=clone_stack,
+        body=StackCloneBody,
+        answer=RestoreStarted,
+        batchable=False,
+        replicated=False,
+    ),
+    Route(
+        method="POST",
+        path="/backups/verify",
+        access=Access.OPERATE,
+        permission="backups:create",
+        handler=verify_backups,
+        body=BackupVerifyBody,
+        answer=RequestedRestoreTests,
+        status=202,
+    ),
+)

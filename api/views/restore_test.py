@@ -1,0 +1,59 @@
+"""The restore tests of a stack."""
+
+from __future__ import annotations
+
+import math
+from typing import Literal
+
+from msgspec import Struct
+
+from api.views.container import time_or_none
+from api.views.restore import view_restore
+from consensus.model.backup_policy import StackBackup
+from consensus.queries.clones import compute_test_due_s
+from consensus.queries.restores import find_newest_restore
+from consensus.store.state import State
+
+_Status = Literal["untested", "queued", "running", "passed", "data_verified", "failed", "skipped"]
+
+
+class RestoreTestItem(Struct, frozen=True, kw_only=True):
+    """The current or last restore test of a stack.
+
+    Attributes:
+        status: ``data_verified`` if all data was restored, but the stack could not be started or checked in isolation.
+        message: the progress, or the reason for the result.
+        point: the recovery point of the last test that has ended, at `finished_at`.
+        last_passed_at: when a restored copy of the stack last started and passed all checks.
+    """
+
+    status: _Status
+    message: str
+    point: str | None
+    finished_at: str | None
+    last_passed_at: str | None
+    next_test_at: str | None
+
+
+def view_restore_test(state: State, row: StackBackup, now_s: float) -> RestoreTestItem:
+    tests, due_s = row.tests, compute_test_due_s(state, row, now_s)
+    status, message = _describe(state, row)
+    return RestoreTestItem(
+        status=status,
+        message=message,
+        point=None if tests.last is None else tests.last.point or None,
+        finished_at=time_or_none(tests.ended_at_s),
+        last_passed_at=time_or_none(tests.passed_at_s),
+        next_test_at=time_or_none(None if due_s == math.inf else due_s),
+    )
+
+
+def _describe(state: State, row: StackBackup) -> tuple[_Status, str]:
+    tests = row.tests
+    if tests.namespace:
+        if (restore := find_newest_restore(state, tests.namespace)) is None:
+            return "running", "reading the recovery point"
+        return "running", "checking the result" if restore.status.is_final else view_restore(state, restore).message
+    if tests.is_requested:
+        return "queued", "stacks are tested one at a time"
+    return ("untested", "") if tests.last is None else (tests.last.status, tests.last.message)

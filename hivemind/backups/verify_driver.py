@@ -1,0 +1,96 @@
+"""Runs the restore tests that are due or requested, one at a time, while this node leads.
+
+A test ends with its leader, and is repeated a day later: it may be what made the daemon crash.
+"""
+
+from __future__ import annotations
+
+import math
+
+import trio
+
+from api.dispatch.call import Services
+from consensus.commands import BeginRestoreTest, DeleteTestClone, EndRestoreTest
+from consensus.model.clone import Clone, RestoreTestResult
+from consensus.queries.clones import compute_test_due_s, has_ended, is_occupied
+from consensus.queries.previews import has_objects
+from consensus.queries.restores import find_open_restore, list_open_restores
+from consensus.queries.stack_backups import get_stack_backup
+from consensus.replica.attempts import insist, try_command
+from consensus.replica.proposer import Proposer
+from consensus.store import lookups
+from hivemind.backups.verify_run import VerifyRun
+from hivemind.orchestrator.leading import while_leading
+from hivemind.orchestrator.raft_view import RaftView
+from runtime.supervision.containment import contain, contained, explain
+
+_SWEEP_S = 60.0
+_POLL_S = 1.0
+_STOP_WAIT_S = 120.0
+"""How long the next test waits for the containers of the last one. Those on a lost node stay for longer."""
+_INTERRUPTED = RestoreTestResult("skipped", "the leader restarted or changed during the test")
+
+
+class VerifyDriver:
+    """`proposer` submits to this node's Raft only."""
+
+    def __init__(self, services: Services, proposer: Proposer, raft: RaftView) -> None:
+        self._services = services
+        self._fsm = services.deps.replica
+        self._proposer = proposer
+        self._raft = raft
+
+    async def run(self) -> None:
+        await while_leading(self._raft, lambda _term: self._lead())
+
+    async def _lead(self) -> None:
+        for row in [row for row in self._fsm.state.stack_backups.values() if row.tests.namespace]:
+            await insist(self._proposer, EndRestoreTest(row.stack, row.tests.namespace, _INTERRUPTED))
+        while True:
+            inputs = self._fsm.state.select("stack_backups", "backup_policies", "clones")
+            for name in [name for name, clone in self._fsm.state.clones.items() if has_ended(self._fsm.state, clone)]:
+                await self._delete(name)
+            if (stack := await self._choose()) is not None:
+                await self._test(stack)
+            await trio.sleep(_POLL_S)
+            with trio.move_on_after(_SWEEP_S if any(inputs.values()) else math.inf):
+                await self._fsm.wait_for_change(**inputs)
+
+    async def _choose(self) -> str | None:
+        """Return the stack to test now. Scheduled tests give way to backups and to real restores."""
+        state, now_s = self._fsm.state, self._services.deps.now_s()
+        rows = sorted(state.stack_backups.values(), key=lambda row: (row.tests.ended_at_s or 0.0, row.stack))
+        requested = next((row.stack for row in rows if row.tests.is_requested), None)
+        if requested is not None or list_open_restores(state) or state.get_members(lookups.RUNNING_BACKUPS, True):
+            return requested
+        for row in rows:
+            with contained(f"restore test of stack {row.stack}"):
+                if compute_test_due_s(state, row, now_s) <= now_s:
+                    return row.stack
+            await trio.lowlevel.checkpoint()
+        return None
+
+    async def _test(self, stack: str) -> None:
+        wanted = get_stack_backup(self._fsm.state, stack).tests.wanted_point
+        await insist(self._proposer, BeginRestoreTest(stack))
+        if not (name := get_stack_backup(self._fsm.state, stack).tests.namespace):
+            return
+        try:
+            result = await VerifyRun(self._services, Clone(namespace=name, source=stack, is_test=True)).run(wanted)
+        except Exception as error:
+            contain(f"restore test of stack {stack}", error)
+            result = RestoreTestResult("skipped", explain(error))
+        await insist(self._proposer, EndRestoreTest(stack, name, result))
+        with trio.move_on_after(_STOP_WAIT_S):
+            while name in self._fsm.state.clones:
+                await self._delete(name)
+                await trio.sleep(_POLL_S)
+
+    async def _delete(self, name: str) -> None:
+        """Propose nothing while only stopping containers are left."""
+        if (
+            has_objects(self._fsm.state, name)
+            or find_open_restore(self._fsm.state, name)
+            or not is_occupied(self._fsm.state, name)
+        ):
+            await try_command(self._proposer, DeleteTestClone(name))

@@ -1,0 +1,129 @@
+"""Decides how much of a stack a restore test can run without harming anything else. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from api.formats.apply.clones import is_shared, list_node_access
+from api.restores.cloning import isolate_contents
+from consensus.apply.draft import Draft
+from consensus.log.entry import CommandId
+from consensus.model.app_spec import AppSpec
+from consensus.model.clone import Clone
+from consensus.model.namespace import qualified
+from consensus.model.quantity import size_text
+from consensus.model.stack_contents import StackContents
+from consensus.store.state import State
+from hivemind.orchestrator.dry_run import place_replicas
+from runtime.node.disks import Disk
+from runtime.node.node_vitals import NodeVitals
+
+MEMORY_RESERVE_BYTES = 128 << 20
+"""A test is stopped when one of its nodes has less memory available."""
+_HEADROOM = 1.5
+"""Programs need more memory while they start, and a loaded dump is larger than its text."""
+
+
+class NoRoom(Exception):
+    """Not even the data fits."""
+
+
+class Needs(Struct, frozen=True):
+    """`memory_bytes`: what a replica uses in production, by the bare name of its app, as far as that is known."""
+
+    disk_bytes: int
+    memory_bytes: Mapping[str, int]
+
+
+def plan_test(
+    state: State, clone: Clone, saved: StackContents, needs: Needs, vitals: Mapping[str, NodeVitals]
+) -> tuple[StackContents, str]:
+    """Return the contents to restore, and why they have no apps; "" if they have all. Raises NoRoom.
+
+    Only nodes with room for the whole stack are used, because the scheduler knows reservations and not actual use.
+    """
+    tenant, disk_bytes = state.find_node_tenant(clone.source), int(needs.disk_bytes * _HEADROOM)
+    nodes = {
+        node.id: load
+        for node in state.nodes.values()
+        if node.schedulable and node.belongs_to(tenant) and (load := vitals.get(node.id)) is not None
+        if Disk(load.disk_total_bytes, load.disk_available_bytes - disk_bytes).room >= 1
+    }
+    if not nodes:
+        raise NoRoom(f"no node has {size_text(disk_bytes)} of disk space to spare")
+    contents = isolate_contents(saved, clone.namespace)[0]
+    roomiest = max(sorted(nodes), key=lambda node_id: nodes[node_id].disk_available_bytes)
+    volumes = {
+        name: replace(each, node_id=roomiest) if each.is_bound else each for name, each in contents.volumes.items()
+    }
+    contents, apps = replace(contents, volumes=volumes), list(map(_shrink, contents.apps.values()))
+    memory_bytes = 2 * MEMORY_RESERVE_BYTES + sum(_estimate_bytes(spec, needs) for spec in apps)
+    # Not even the label `hivemind.unguarded` lets a test run without isolation.
+    isolating = sorted(filter(state.filters_packets, nodes))
+    fitting = [node_id for node_id in isolating if nodes[node_id].memory_available_bytes >= memory_bytes]
+    apps = [_restrict(spec, fitting) for spec in apps]
+    if not apps:
+        obstacle = ""
+    elif not isolating:
+        obstacle = "no node has the overlay network that isolates a test"
+    elif not fitting:
+        obstacle = f"no node has {size_text(memory_bytes)} of memory available"
+    else:
+        obstacle = _explain_dependence(saved) or _explain_misfit(state, clone, apps)
+    if obstacle:
+        return replace(contents, apps={}, jobs={}, services={}), obstacle
+    return replace(contents, apps={spec.name: spec for spec in apps}), ""
+
+
+def _shrink(spec: AppSpec) -> AppSpec:
+    """One replica is enough, unless replicas have their own data or form a cluster."""
+    needs_all = spec.has_own_volumes or spec.stable_names
+    return replace(spec, autoscale=None, replicas=spec.replicas if needs_all else min(spec.replicas, 1))
+
+
+def _estimate_bytes(spec: AppSpec, needs: Needs) -> int:
+    declared = spec.all_resources
+    used = needs.memory_bytes.get(
+        spec.name, declared.memory_limit_bytes or declared.memory_bytes or MEMORY_RESERVE_BYTES
+    )
+    return int(used * _HEADROOM) * spec.replicas
+
+
+def _restrict(spec: AppSpec, node_ids: list[str]) -> AppSpec:
+    terms = (spec.node_affinity, f"node.id in ({', '.join(node_ids)})")
+    return replace(spec, node_affinity=", ".join(filter(None, terms)))
+
+
+def _explain_dependence(saved: StackContents) -> str:
+    for name, spec in saved.apps.items():
+        if fields := list_node_access(spec):
+            return f"{name} needs access to its node ({', '.join(fields)})"
+        for volume in filter(None, (saved.volumes.get(mount.name) for mount in spec.all_volumes)):
+            if is_shared(volume):
+                return f"{name} needs the {volume.type} volume {volume.name}"
+    return ""
+
+
+def _explain_misfit(state: State, clone: Clone, apps: list[AppSpec]) -> str:
+    draft = Draft(state, index=0, time_s=0.0, command_id=CommandId("dry-run", 1))
+    draft.put(clone)
+    for spec in apps:
+        demand = AppSpec(
+            name=spec.name,
+            namespace=spec.namespace,
+            image=spec.image,
+            command=spec.command,
+            args=spec.args,
+            image_architectures=spec.image_architectures,
+            replicas=spec.replicas,
+            resources=spec.all_resources,
+            node_affinity=spec.node_affinity,
+            tolerations=spec.tolerations,
+        )
+        if not all(place_replicas(draft, demand)):
+            tasks = draft.state.list_app_tasks(qualified(spec.namespace, spec.name))
+            return f"{spec.name}: {next(task.placement_message for task in tasks if task.node_id is None)}"
+    return ""

@@ -1,0 +1,148 @@
+"""One restore test: restores a recovery point as a clone, waits for its services, and checks its databases."""
+
+from __future__ import annotations
+
+import trio
+from msgspec.structs import replace
+
+from api.dispatch.call import Services
+from api.http.errors import ApiError, NotFound, Timeout, Unavailable
+from api.restores.calls import make_system_call
+from api.restores.submission import FoundPoint, begin_restore, make_restore, read_point
+from consensus.commands import CreateClone
+from consensus.model.clone import Clone, RestoreTestResult
+from consensus.model.namespace import short
+from consensus.model.restore import Restore, RestoreStatus
+from consensus.model.task import Task, TaskState
+from consensus.queries.copy_records import is_away
+from consensus.queries.restores import find_newest_restore, find_volume_key
+from consensus.queries.stack_deploys import find_row
+from consensus.store.tables import list_keys
+from hivemind.backups.presets import find_dump, is_database
+from hivemind.backups.verify_plan import MEMORY_RESERVE_BYTES, Needs, NoRoom, plan_test
+from runtime.backups.restore.checks import CHECK_DATABASE, DatabaseCheck
+from runtime.container_access import GatewayError
+from runtime.node.node_vitals import NodeVitals
+from runtime.volumes.results import VolumeError
+
+_WATCH_S = 2.0
+_LONGEST_S = 86_400.0
+_LONGEST_START_S = 1800.0
+"""A migration has no deadline of its own, and may wait for the internet for ever."""
+
+
+class VerifyRun:
+    """The caller deletes the clone afterwards."""
+
+    def __init__(self, services: Services, clone: Clone) -> None:
+        self._services = services
+        self._deps = services.deps
+        self._fsm = services.deps.replica
+        self._clone = clone
+
+    async def run(self, wanted: str | None) -> RestoreTestResult:
+        point = ""
+        try:
+            found = await read_point(make_system_call(self._services, self._clone.source), self._clone.source, wanted)
+            point = found.point.id
+            obstacle = await self._begin(found)
+        except NoRoom as error:
+            return RestoreTestResult("skipped", str(error), point)
+        except ApiError as error:
+            says_nothing = isinstance(error, Unavailable | Timeout) or (isinstance(error, NotFound) and wanted)
+            return RestoreTestResult("skipped" if says_nothing else "failed", error.message, point)
+        return replace(await self._judge_while_safe(obstacle), point=point)
+
+    async def _begin(self, found: FoundPoint) -> str:
+        """Start the restore. Returns why it has only the data; "" if it starts the stack."""
+        needs = Needs(found.point.size_bytes, await self._measure_production())
+        call = make_system_call(self._services, self._clone.namespace)
+        contents, obstacle = await trio.to_thread.run_sync(
+            plan_test, call.state, self._clone, found.contents, needs, self._read_vitals()
+        )
+        row = make_restore(call, kind="test", source=found.source, contents=contents, volumes=found.volumes)
+        await begin_restore(call, row, [CreateClone(self._clone)])
+        return obstacle
+
+    def _list_running(self, namespace: str) -> list[Task]:
+        state = self._fsm.state
+        tasks = (task for app in list_keys(state, "apps", namespace) for task in state.list_app_tasks(app))
+        return [task for task in tasks if task.status.state is TaskState.RUNNING]
+
+    def _read_vitals(self) -> dict[str, NodeVitals]:
+        members = self._deps.cluster.members().items()
+        return {node_id: member.vitals for node_id, member in members if member.vitals}
+
+    async def _measure_production(self) -> dict[str, int]:
+        used = {}
+        for name, task in {short(task.app): task for task in self._list_running(self._clone.source)}.items():
+            try:
+                used[name] = (await self._deps.containers.stats(task)).memory_bytes
+            except GatewayError:
+                continue  # Its declared resources count instead.
+        return used
+
+    async def _judge_while_safe(self, obstacle: str) -> RestoreTestResult:
+        result = RestoreTestResult("skipped", "the test did not finish within a day")
+
+        async def watch() -> None:
+            nonlocal result
+            while not (danger := self._explain_danger()):  # noqa: ASYNC110 (vitals come by gossip)
+                await trio.sleep(_WATCH_S)
+            result = RestoreTestResult("skipped", f"the test was stopped, because {danger}")
+            nursery.cancel_scope.cancel()
+
+        with trio.move_on_after(_LONGEST_S):
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(watch)
+                result = await self._judge(await self._wait(), obstacle)
+                nursery.cancel_scope.cancel()
+        return result
+
+    def _explain_danger(self) -> str:
+        state, vitals = self._fsm.state, self._read_vitals()
+        row = find_newest_restore(state, self._clone.namespace)
+        for each in () if row is None else row.volumes:
+            if each.node_id and is_away(state, each.node_id):
+                return f"node {each.node_id} is down"
+        for task in self._list_running(self._clone.namespace):
+            if (load := vitals.get(task.node_id or "")) and load.memory_available_bytes < MEMORY_RESERVE_BYTES:
+                return f"node {task.node_id} is low on memory"
+        return ""
+
+    async def _wait(self) -> Restore | None:
+        """Return the restore when it has ended, or its services have had enough time; None if it was deleted."""
+        while (row := find_newest_restore(self._fsm.state, self._clone.namespace)) and not row.status.is_final:
+            with trio.move_on_after(_LONGEST_START_S) as patience:
+                while self._fsm.state.restores.get(row.id) == row:
+                    await self._fsm.wait_for_change(restores=self._fsm.state.restores)
+            if patience.cancelled_caught and row.status is RestoreStatus.STARTING:
+                return replace(row, message="the services did not become healthy in time")
+        return row
+
+    async def _judge(self, row: Restore | None, obstacle: str) -> RestoreTestResult:
+        if row is None or row.status is RestoreStatus.CANCELLED:
+            return RestoreTestResult("skipped", "the test was cancelled")
+        if (row.status is RestoreStatus.FAILED and not row.failures) or self._has_failed_database(row):
+            return RestoreTestResult("failed", row.message)
+        gaps = [f"not started: {obstacle}"] if obstacle else []
+        if row.status is not RestoreStatus.SUCCEEDED:
+            gaps.append(f"not started without outbound traffic: {row.message}")
+        for volume in row.volumes:
+            key = find_volume_key(self._fsm.state, row.stack, volume.name)
+            # Loading a dump has already read all of it.
+            dump = None if volume.source == "dump" else find_dump(self._fsm.state, key)
+            if dump is None or dump.app is None or dump.preset is None:
+                continue
+            try:
+                check = DatabaseCheck(key, dump.app, dump.preset)
+                if damage := await self._deps.nodes.call(volume.node_id, CHECK_DATABASE, check):
+                    return RestoreTestResult("failed", f"database {dump.app} cannot be read completely: {damage}")
+            except VolumeError as error:
+                gaps.append(f"database {dump.app} was not checked: {error}")
+        return RestoreTestResult("data_verified" if gaps else "passed", "; ".join(gaps))
+
+    def _has_failed_database(self, row: Restore) -> bool:
+        """Any other service may fail because it needs the internet. A failure without replicas found no node."""
+        apps = (find_row(self._fsm.state, "apps", row.stack, each.name) for each in row.failures if each.replicas)
+        return any(app is not None and is_database(app.spec) for app in apps)

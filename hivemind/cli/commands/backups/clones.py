@@ -1,0 +1,118 @@
+"""``stack clone``, ``backup verify``, and the work of ``stack rollback --with-data``."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from hivemind.cli.commands.backups import restore
+from hivemind.cli.commands.backups.options import point_option
+from hivemind.cli.commands.volumes.losses import may_ask
+from hivemind.cli.commands.volumes.requests import copy_data
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.client.address import path_part
+from hivemind.terminal.printing import show
+from hivemind.terminal.remarks import explain_interrupt, print_remark
+from hivemind.terminal.table import escape_controls
+
+if TYPE_CHECKING:
+    from hivemind.client import Client
+
+_COLUMNS = {"STACK": "name", "RESULT": "status", "POINT": "point", "LAST PASSED": "last_passed_at"}
+
+
+def roll_back_with_data(
+    session: Session, stack: str, body: Mapping[str, Any], *, dry_run: bool, detach: bool, yes: bool
+) -> None:
+    path, asks = f"/stacks/{path_part(stack)}/rollback-data", dry_run or may_ask(yes=yes)
+    if asks:
+        plan = session.ask(lambda client: copy_data(client, path, {**body, "dry_run": True}))
+        if not restore.approve(session, plan, f"{restore.describe_plan(plan)} {_describe_loss(plan)}", dry_run=dry_run):
+            return
+    started = session.ask(lambda client: copy_data(client, path, dict(body)))
+    if not asks:
+        print_remark(escape_controls(_describe_loss(started)))
+    summary = f"Rolled back stack {stack} with its data to {restore.describe_source(started)}."
+    restore.follow(session, started, detach=detach, summary=summary)
+
+
+def _describe_loss(row: Mapping[str, Any]) -> str:
+    names = ", ".join(each["name"] for each in row["volumes"])
+    return (
+        f"Writes to {names} since {restore.format_time(row['data_at'])} are discarded." if names else "No data changes."
+    )
+
+
+@click.command()
+@click.argument("stack")
+@click.argument("name")
+@point_option
+@click.option("--allow-outbound", is_flag=True, help="Let it reach the internet and production's public endpoints.")
+@restore.dry_run_option
+@restore.detach_option
+@pass_session
+def clone(
+    session: Session, stack: str, name: str, point: str | None, allow_outbound: bool, dry_run: bool, detach: bool
+) -> None:
+    """Copy a stack with its secrets and data to the isolated stack NAME.
+
+    The data comes from the newest backup, or from the live volumes if there is none. The clone has no domains,
+    published ports, host paths or outbound traffic, and its scheduled jobs are suspended.
+    """
+    body = {"name": name, "point": point, "allow_outbound": allow_outbound, "dry_run": dry_run}
+    row = session.ask(lambda client: copy_data(client, f"/stacks/{path_part(stack)}/clone", body))
+    what = f"stack {stack} as {name}, from {restore.describe_source(row)}."
+    if dry_run:
+        restore.approve(session, row, f"This clones {what}", dry_run=True)
+        return
+    advice = (
+        f"Connect with `hivemind port-forward {name}/SERVICE PORT`. `hivemind stack rm {name} --volumes` deletes it."
+    )
+    restore.follow(session, row, detach=detach, summary=f"Cloned {what} {advice}")
+
+
+@click.command()
+@click.argument("stacks", nargs=-1, metavar="[STACK]...")
+@point_option
+@click.option("-d", "--detach", is_flag=True, help="Return at once. `backup status` shows the results.")
+@pass_session
+def verify(session: Session, stacks: Sequence[str], point: str | None, detach: bool) -> None:
+    """Test that backups restore, by default those of all stacks.
+
+    Each stack is restored as an isolated clone, started, checked and deleted again. Exits with 1 if a test fails or
+    is skipped.
+    """
+    queued = session.ask(lambda client: client.post("/backups/verify", {"stacks": list(stacks), "point": point}))
+    if detach:
+        show(session.output, queued)
+        return
+    with explain_interrupt("The tests continue. `hivemind backup status` shows their results."):
+        results = session.run(lambda client: _wait(client, queued["stacks"]))
+    show(session.output, results, _COLUMNS)
+    for each in results:
+        if each["message"]:
+            print_remark(escape_controls(f"{each['name']}: {each['status'].replace('_', ' ')}, {each['message']}"))
+    if unproven := [each["name"] for each in results if each["status"] not in ("passed", "data_verified")]:
+        raise click.ClickException(f"not verified: {', '.join(unproven)}")
+
+
+async def _wait(client: Client, stacks: Sequence[str]) -> list[dict[str, Any]]:
+    from hivemind.terminal.progress import show_bar
+    from hivemind.watching.polling import look_until
+
+    results: list[dict[str, Any]] = []
+
+    async def look() -> bool:
+        for stack in stacks[len(results) :]:
+            test = (await client.get(f"/backups/stacks/{path_part(stack)}"))["restore_test"]
+            if test["status"] in ("queued", "running"):
+                bar.update(len(results), len(stacks), f"Testing {stack}: {test['message']}")
+                return False
+            results.append({"name": stack, **test})
+        return True
+
+    with show_bar("Testing restores") as bar:
+        await look_until(look)
+    return results

@@ -1,0 +1,90 @@
+"""Real applications are rolled back with their data, cloned, and restored in tests."""
+
+import os
+import re
+from unittest.mock import patch
+
+import pytest
+
+from tests.applications import images
+from tests.applications.gitea import Gitea
+from tests.applications.miniflux import Miniflux
+from tests.applications.platforms import Hivemind, open_platform
+from tests.applications.visitor import WAIT_S
+from tests.support.waiting import wait_until
+
+pytestmark = [pytest.mark.lab, pytest.mark.btrfs, pytest.mark.haproxy, pytest.mark.soak]
+MIGRATE_AND_CRASH = (
+    'PGPASSWORD="$GITEA__database__PASSWD" psql -h db -U "$GITEA__database__USER" gitea'
+    " -c 'UPDATE version SET version = 999'; mv /data/gitea/attachments /data/gitea/moved; exit 1"
+)
+
+
+@pytest.fixture
+def platform(tmp_path):
+    with open_platform(Hivemind, tmp_path, hosts=int(os.environ.get("HIVEMIND_TEST_HOSTS", "1"))) as running:
+        yield running
+
+
+def test_gitea_with_a_failed_migration_is_back_after_one_command(platform):
+    """The new release is psql under Gitea's name. The real Gitea then refuses the newer schema."""
+    git = platform.install(Gitea)
+    git.set_up()
+    git.write()
+    with patch.dict(images.IMAGES, {"gitea:latest": images.IMAGES["postgres:18"]}):
+        images.push(
+            platform.registry, "gitea:latest", 2, Entrypoint=["sh", "-c", MIGRATE_AND_CRASH], Cmd=[], Volumes={}
+        )
+    with git.keep_writing():
+        failure = platform.run("catalog", "upgrade", "gitea", status=1)
+        assert "the site is down" in failure
+        command = re.search(r"`hivemind (stack rollback gitea --with-data)`", failure)[1]
+        assert "Writes to database, files since" in platform.run(*command.split())
+    git.check_data()
+    git.run_journey()
+    assert platform.list_running_releases() == {1}
+    platform.wait_until_healthy()
+    for w in ("stack history gitea", "stack info gitea", "catalog ls", "alert ls", "volume ls", "stack diff gitea"):
+        print(platform.cluster.cli(1, *w.split()).stdout)  # TMP
+
+
+def query(platform, stack, sql):
+    script = 'psql -U "$POSTGRES_USER" -d "$POSTGRES_DB" -qAtc "$0"'
+    return platform.run("exec", f"{stack}/db", "--", "sh", "-c", script, sql).strip()
+
+
+def test_miniflux_is_cloned_in_isolation_and_its_restore_test_finds_a_damaged_table(platform):
+    feeds = platform.install(Miniflux)
+    feeds.set_up()
+    feeds.write()
+    query(platform, "miniflux", "CREATE TABLE notes AS SELECT generate_series(1, 1000) AS n; CHECKPOINT")
+    platform.run("stack", "clone", "miniflux", "staging")
+    assert query(platform, "staging", "DELETE FROM notes WHERE n > 5; SELECT count(*) FROM notes") == "5"
+    assert query(platform, "miniflux", "SELECT count(*) FROM notes") == "1000"
+
+    containers = platform.get("/containers", namespace="miniflux")["containers"]
+    database = next(each["ip_address"] for each in containers if "postgres" in each["image"])
+    places = ["db:5432", f"{database}:5432", f"{platform.lab.host(1).address}:443"]
+    probe = 'for place; do nc -w 3 "${place%:*}" "${place#*:}" -e true 2>/dev/null && echo "$place"; done; true'
+    for stack, reached in (("miniflux", places), ("staging", places[:1])):
+        assert platform.run("exec", f"{stack}/web", "--", "sh", "-c", probe, "sh", *places).split() == reached
+    for w in ("stack ls", "stack info staging", "catalog ls", "status"):
+        print(platform.cluster.cli(1, *w.split()).stdout)  # TMP
+    platform.run("stack", "rm", "staging", "--volumes")
+
+    (target := platform.folder / "backups").mkdir()
+    (passphrase := platform.folder / "passphrase").write_text("correct horse\n")
+    platform.run("backup", "init", str(target), "--passphrase-file", str(passphrase))
+    platform.run("backup", "run")
+    assert re.search(r"miniflux +passed", platform.run("backup", "verify"))
+
+    # Production keeps serving this table from its cache.
+    file = query(platform, "miniflux", "CHECKPOINT; SELECT pg_relation_filepath('notes')")
+    damage = f'yes | dd of="$PGDATA/{file}" bs=64 count=1 conv=notrunc'
+    platform.run("exec", "miniflux/db", "--", "sh", "-c", damage)
+    platform.run("backup", "run")
+    assert "invalid page" in platform.run("backup", "verify", status=1)
+    assert "restore-test-failed" in [each["kind"] for each in platform.get("/alerts")["alerts"]]
+    host = platform.lab.host(1)
+    wait_until(lambda: "verify-" not in host.docker("ps", "-a") + host.docker("volume", "ls"), WAIT_S, poll_s=2)
+    feeds.check_data()

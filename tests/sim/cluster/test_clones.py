@@ -1,0 +1,184 @@
+"""Clones, restore tests and rollbacks to a backup on whole daemons, through the command line."""
+
+from __future__ import annotations
+
+import pytest
+import yaml
+from msgspec.structs import replace
+
+from consensus.store.state import State
+from hivemind.backups.verify_driver import VerifyDriver
+from hivemind.backups.verify_run import VerifyRun
+from runtime.node.node_vitals import NodeVitals
+from tests.sim.cluster.test_backup_policy import Owner
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.slow
+SERVICE = {"image": "busybox:local", "pull_policy": "never", "command": ["sleep", "99999"]}
+ROOMY = NodeVitals(memory_available_bytes=8 << 30, disk_total_bytes=100 << 30, disk_available_bytes=90 << 30)
+
+
+class Shop(Owner):
+    vitals = ROOMY
+
+    def release(self, version, stack="shop", **web):
+        (self.home / "password").write_text(version)
+        route = {"x-hivemind": {"routes": [{"domain": "shop.example.com", "redirect": "https://www.example.com"}]}}
+        services = {
+            "web": SERVICE | route | {"environment": {"VERSION": version}, "depends_on": ["db"]} | web,
+            "db": SERVICE | {"volumes": ["rows:/data"], "secrets": ["password"]},
+            "mail": SERVICE | {"x-hivemind": {"schedule": "@yearly"}},
+        }
+        compose = {"services": services, "volumes": {"rows": {}}, "secrets": {"password": {"file": "password"}}}
+        (file := self.home / "compose.yaml").write_text(yaml.safe_dump(compose))
+        return self.run("stack", "deploy", "-f", file, stack)
+
+    @property
+    def state(self):
+        return self.replicas[-1].state
+
+    def find_rows(self, stack="shop"):
+        name = self.state.live_copies[f"{stack}/rows@{self.cluster.node(1).name}"].engine_name
+        (found,) = (self.home / "cluster").rglob(name)
+        return (found / "data" if (found / "data").exists() else found) / "rows"
+
+    def allow_unguarded(self):
+        self.run("node", "label", self.cluster.node(1).name, "hivemind.unguarded=*")
+
+    def back_up(self):
+        self.init()
+        self.run("backup", "run")
+
+    def get_test(self):
+        return self.get_status("shop")["restore_test"]
+
+    def wait_for_cleanup(self):
+        def list_remains():
+            tables = ("clones", "restores", "apps", "jobs", "volumes", "secrets", "services", "kept_copies", "alerts")
+            keys = [key for table in tables for key in getattr(self.state, table) if "verify-" in key]
+            return keys + list((self.home / "cluster").rglob("*rows-IN-verify-*"))
+
+        wait_until(lambda: not list_remains(), 200, lambda: f"the end of {list_remains()}", poll_s=2)
+
+
+async def crash(_process):
+    return 1
+
+
+@pytest.fixture
+def shop(simulate, tmp_path, monkeypatch):
+    replicas, run = [], VerifyDriver.run
+
+    async def note_replica(driver):
+        replicas.append(driver._fsm)
+        await run(driver)
+
+    monkeypatch.setattr(VerifyDriver, "run", note_replica)
+    shop = Shop(simulate(nodes=1), tmp_path)
+    shop.replicas = replicas
+    monkeypatch.setattr(VerifyRun, "_read_vitals", lambda _: {shop.cluster.node(1).name: shop.vitals})
+    shop.release("1")
+    shop.find_rows().write_text("monday")
+    return shop
+
+
+@pytest.fixture
+def overlay(shop, monkeypatch):
+    """Lets restore tests start containers, although simulated nodes have no packet rules."""
+    shop.allow_unguarded()
+    monkeypatch.setattr(State, "filters_packets", lambda *_: True)
+
+
+def test_a_clone_has_the_data_and_stays_a_clone_until_it_is_deleted(shop):
+    assert "needs the overlay" in shop.run("stack", "clone", "shop", "staging", fails=True)
+    shop.allow_unguarded()
+    assert "no stack 'shpo'" in shop.run("stack", "clone", "shpo", "staging", fails=True)
+    shop.run("stack", "clone", "shop", "staging", "--dry-run")
+    assert not shop.state.clones
+    output = shop.run("stack", "clone", "shop", "staging")
+    assert all(text in output for text in ("may be inconsistent", "not isolated", "does not serve shop.example.com"))
+    assert shop.find_rows("staging").read_text() == "monday"
+    assert "is in use" in shop.run("stack", "clone", "staging", "shop", fails=True)
+
+    assert "stays isolated" in shop.release("2", "staging")
+    assert not shop.state.apps["staging/web"].spec.routes
+    assert [shop.state.jobs[f"{name}/mail"].spec.suspended for name in ("shop", "staging")] == [False, True]
+    shop.back_up()
+    assert [each["stack"] for each in shop.read("backup", "ls")] == ["shop"]
+
+    shop.find_rows().write_text("tuesday")
+    shop.run("stack", "rm", "staging", "--volumes")
+    assert "recovery point" in shop.run("stack", "clone", "shop", "staging")
+    assert (shop.find_rows("staging").read_text(), shop.find_rows().read_text()) == ("monday", "tuesday")
+    shop.run("stack", "rm", "staging", "--volumes")
+    wait_until(lambda: not shop.state.clones, 60)
+
+
+def test_without_snapshots_a_rollback_uses_the_last_backup_before_the_deploy(shop):
+    assert "backups are not set up" in shop.run("stack", "rollback", "shop", "--with-data", fails=True)
+    shop.back_up()
+    shop.release("2")
+    shop.find_rows().write_text("migrated")
+    shop.run("backup", "run")
+    assert "Writes to rows since" in shop.run("stack", "rollback", "shop", "--with-data")
+    assert (shop.find_rows().read_text(), shop.state.apps["shop/web"].spec.env["VERSION"]) == ("monday", "1")
+    shop.run("backup", "undo", "shop")
+    assert (shop.find_rows().read_text(), shop.state.apps["shop/web"].spec.env["VERSION"]) == ("migrated", "2")
+
+
+def test_damage_fails_a_restore_test_and_a_clone_and_leaves_nothing(shop):
+    shop.allow_unguarded()
+    shop.back_up()
+    files = [path for path in shop.target.rglob("data/**/*") if path.is_file() and path.suffix != ".contents"]
+    intact = {path: path.read_bytes() for path in files}
+    for path, data in intact.items():
+        path.write_bytes(data[:-20] + bytes(20))
+    assert "volume rows" in shop.run("backup", "verify", fails=True)
+    assert "restore-test-failed" in shop.run("alert", "ls")
+    shop.run("stack", "clone", "shop", "staging", fails=True)
+    assert "staging" not in shop.state.clones
+
+    for path, data in intact.items():
+        path.write_bytes(data)
+    assert "data verified, not started: no node has the overlay" in shop.run("backup", "verify")
+    assert "restore-test-failed" not in shop.run("alert", "ls")
+    assert shop.get_test()["last_passed_at"] is None
+    shop.wait_for_cleanup()
+
+
+@pytest.mark.usefixtures("overlay")
+def test_scheduled_tests_start_the_stack_only_where_there_is_room(shop):
+    shop.back_up()
+    production = set(shop.state.tasks)
+    assert "verify_schedule" in shop.run("backup", "set", "--verify-schedule", "often", fails=True)
+    shop.run("backup", "set", "--verify-schedule", "* * * * *")
+    wait_until(lambda: shop.state.stack_backups["shop"].tests.last, 200, poll_s=2)
+    assert shop.get_test()["last_passed_at"], shop.get_test()["message"]
+    shop.run("backup", "set", "--verify-schedule", "off")
+    shop.vitals = replace(ROOMY, memory_available_bytes=200 << 20)
+    assert "of memory available" in shop.run("backup", "verify")
+    shop.vitals = replace(ROOMY, disk_available_bytes=1 << 20)
+    assert "skipped, no node has" in shop.run("backup", "verify", fails=True)
+    shop.wait_for_cleanup()
+    assert set(shop.state.tasks) == production
+
+
+@pytest.mark.usefixtures("overlay")
+@pytest.mark.parametrize("event", ["no internet", "crash", "low memory"])
+def test_a_test_that_cannot_finish_raises_no_alert_and_is_deleted(shop, event):
+    shop.cluster.programs["serve"] = shop.cluster.programs["sleep"]
+    shop.release("1", command=["serve", "99999"], restart="always")
+    shop.back_up()
+    shop.cluster.programs["serve"] = crash
+    shop.run("backup", "verify", "--detach")
+    wait_until(lambda: any("verify-" in task.app for task in shop.state.tasks.values()), 60)
+    if event == "crash":
+        shop.cluster.node(1).kill9()
+        shop.cluster.node(1).start()
+    elif event == "low memory":
+        shop.vitals = replace(ROOMY, memory_available_bytes=50 << 20)
+    wait_until(lambda: shop.state.stack_backups["shop"].tests.last, 900, poll_s=5)
+    expected = {"no internet": "without outbound traffic", "crash": "leader restarted", "low memory": "low on memory"}
+    assert expected[event] in shop.get_test()["message"]
+    assert "restore-test-failed" not in shop.run("alert", "ls")
+    shop.wait_for_cleanup()
