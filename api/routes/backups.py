@@ -103,7 +103,7 @@ async def list_stack_backups(call: Call) -> Response:
     return await call.paginate(list_own_stacks(call), lambda stack: _view(call, stack, progress.get(stack)))
 
 
-async def get_stack_backups(call: Call) -> Response:
+async def get_backup_status(call: Call) -> Response:
     """Get the backup status and settings of a stack."""
     stack = _require_stack(call)
     return Response(_view(call, stack, (await _measure_progress(call, [stack])).get(stack)))
@@ -156,6 +156,8 @@ async def delete_recovery_point(call: Call) -> Response:
         point = next((each for each in (await repository.list_points(stack)).points if each.id == wanted), None)
         if point is None:
             raise NotFound(f"stack {stack} has no recovery point {wanted[:80]!r}")
+        if point.id in stack_backups.list_points_in_use(call.state):
+            raise Conflict(f"recovery point {point.id} is being restored")
         await call.propose(ForgetRecoveryPoint(stack, point.id))
         await repository.remove_point(point)
         await _free_deleted_stack(call, repository, stack)
@@ -187,7 +189,7 @@ ROUTES = (
         path=_STACK,
         access=Access.VIEW,
         permission="backups:read",
-        handler=get_stack_backups,
+        handler=get_backup_status,
         answer=StackBackupItem,
         sifted=True,
     ),

@@ -12,7 +12,7 @@ from consensus.model.namespace import short
 from consensus.model.schedule import next_due_s
 from consensus.model.volume import Volume
 from consensus.queries.copy_records import find_live_copy, is_away, list_live_copies
-from consensus.queries.restores import find_newest_restore
+from consensus.queries.restores import find_newest_restore, list_open_restores
 from consensus.queries.stack_deploys import find_newest_deploy, find_open_deploy
 from consensus.queries.volume_groups import is_in_pool
 from consensus.store import lookups
@@ -98,8 +98,9 @@ def archives_wal(state: State, volume: str) -> bool:
 
 def is_removed(state: State, stack: str) -> bool:
     """Return whether only the volumes of a stack are left. New points would displace those that can start it again."""
-    good = get_stack_backup(state, stack).last_good
-    return good is not None and good.report.has_workloads and not list_workloads(state, stack)
+    row = get_stack_backup(state, stack)
+    had_workloads = any(each is not None and each.report.has_workloads for each in (row.last, row.last_good))
+    return had_workloads and not list_workloads(state, stack)
 
 
 def compute_due_s(state: State, stack: str, now_s: float) -> float:
@@ -150,6 +151,10 @@ def explain_delay(state: State, stack: str) -> str:
     return ""
 
 
+def list_points_in_use(state: State) -> set[str]:
+    return {row.source.point for row in list_open_restores(state)}
+
+
 def explain_unreadable(state: State, volume: Volume) -> str:
     """Return why one of `list_captured_volumes` cannot be read now; "" if it can."""
     copy = find_live_copy(state, volume.name, volume.node_id)
@@ -178,6 +183,10 @@ def map_unprotected(state: State, stack: str) -> dict[str, str]:
     """Return the volumes and host paths that have no good backup, neither by the policy nor by their own schedule."""
     reason = "backups are off" if get_schedule(state, stack) == OFF else PENDING
     missing = {
-        short(volume.name): reason for volume in list_captured_volumes(state, stack) if not has_backup(state, volume)
+        short(volume.name): PENDING
+        if any(not each.spec.suspended for each in state.list_backup_schedules(volume.name))
+        else reason
+        for volume in list_captured_volumes(state, stack)
+        if not has_backup(state, volume)
     }
     return dict(list_uncovered(state, stack)) | missing

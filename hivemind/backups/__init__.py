@@ -6,4 +6,5 @@ consistency.py  captures a stack's volumes by the best method that works
 presets.py      which volumes can be backed up as a dump
 verify_driver.py  begins the restore tests that are due, and deletes their clones
 verify_run.py   one restore test; verify_plan.py: how much of a stack it can run
+retention.py    the recovery points that outlast the retention
 """

@@ -26,6 +26,7 @@ from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from hivemind.backups.consistency import StackCapture
 from hivemind.backups.presets import find_dump
+from hivemind.backups.retention import list_last_of_replaced
 from runtime.backups.opening import Repositories
 from runtime.backups.repository.repository import Repository
 from runtime.peers.nodes import Nodes
@@ -68,13 +69,15 @@ class StackRun:
 
     async def prune(self) -> str:
         """Delete expired recovery points, and the remains of earlier failed backups. Returns a warning, or ""."""
-        policy = self._deps.fsm.state.backup_policy
-        if policy is None or not may_prune(self._deps.fsm.state, self._stack, clock.now_s()):
+        fsm, stack, began_s = self._deps.fsm, self._stack, self._run.started_at_s
+        policy, is_covered = fsm.state.backup_policy, stack_backups.is_covered(fsm.state, stack)
+        if policy is None or not is_covered or not may_prune(fsm.state, stack, clock.now_s()):
             return ""
         try:
-            await self._deps.repositories.open().prune(
-                self._stack, policy.settings.keep, before_s=self._run.started_at_s
-            )
+            repository = self._deps.repositories.open()
+            points = (await repository.list_points(stack, repository.incarnation)).points
+            protect = {*list_last_of_replaced(points, began_s), *stack_backups.list_points_in_use(fsm.state)}
+            await repository.prune(stack, policy.settings.keep, before_s=began_s, protect=protect)
         except StoreError as error:
             return f"expired recovery points were not deleted: {error}"
         return ""

@@ -35,6 +35,7 @@ UNTYPED = {
 PSQL = "hivemind exec db -n shop -- psql -U postgres -At -c"
 ORDERS = f"{PSQL} 'CREATE TABLE orders AS SELECT generate_series(1, 1042) AS n'"
 HAS_ORDERS = f"[ $({PSQL} 'SELECT count(*) FROM orders') = 1042 ]"
+IN_WEB, UPLOADS = "hivemind exec web -n shop -- sh -c", "/usr/share/nginx/html/uploads"
 WAIT_S = 60
 
 
@@ -98,13 +99,18 @@ def test_a_shop_is_kept_backed_up_and_restored(walk: Walk) -> None:
     walk.follow(keeping, "## A PostgreSQL that")
 
     walk.follow(backing, end="## Restoring", given="echo secret > key.txt; echo 'correct horse' > passphrase.txt")
-    walk.follow(backing, "## Restoring", "The first backup starts", f"{PSQL} 'DROP TABLE orders'")
-    walk.wait_printed(r"nightly +present", "database", "info", "db", "-n", "shop")
+    walk.follow(backing, "## Restoring", "## Point-in-time", f"{IN_WEB} 'touch {UPLOADS}/later'")
+    walk.type(f"{IN_WEB} '[ ! -e {UPLOADS}/later ]'")
+    walk.wait_printed(r"@policy +present", "database", "info", "db", "-n", "shop")
     walk.type(f"{HAS_ORDERS}; sleep 1")
     walk.words["2026-03-01 14:02"] = datetime.now().isoformat(" ")
-    walk.follow(backing, "The first backup starts", given=f"{PSQL} 'DROP TABLE orders'")
+    walk.follow(backing, "## Point-in-time", given=f"{PSQL} 'DROP TABLE orders'")
     walk.type(HAS_ORDERS)
 
+    walk.type(
+        "hivemind volume backup-schedule create dumps -n shop --volume data --dump postgres --schedule @yearly"
+        ' --directory "$PWD"; hivemind volume backup-schedule run dumps -n shop --wait'
+    )
     walk.follow(emergencies, given=f"{PSQL} 'DELETE FROM orders WHERE n > 7'")
     walk.wait_database()
     walk.type(f"[ $({PSQL} 'SELECT count(*) FROM orders') = 7 ]")

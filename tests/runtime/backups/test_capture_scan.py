@@ -1,0 +1,48 @@
+"""A scan decides that a volume needs no freeze, and that a live copy has a database."""
+
+from __future__ import annotations
+
+import os
+import sqlite3
+from contextlib import closing
+
+import pytest
+
+from runtime.backups.capture.scan import scan_directory
+from tests.support.waiting import wait_until
+
+
+def scan(root):
+    return scan_directory(root, lambda: None)
+
+
+def rewrite_keeping_times(path):
+    before = path.stat()
+    path.write_text("new")
+    os.utime(path, ns=(before.st_atime_ns, before.st_mtime_ns))
+
+
+@pytest.mark.parametrize(
+    "change", [rewrite_keeping_times, os.unlink, lambda path: path.chmod(0o600), lambda path: path.rename(f"{path}2")]
+)
+def test_any_change_is_noticed(tmp_path, change):
+    (file := tmp_path / "volume" / "folder" / "file").parent.mkdir(parents=True)
+    file.write_text("old")
+    before = scan(tmp_path / "volume")
+    wait_until(lambda: tmp_path.touch() or tmp_path.stat().st_ctime > before.changed_at_s, 5, "the next tick")
+    assert scan(tmp_path / "volume") == before
+    change(file)
+    assert scan(tmp_path / "volume").fingerprint != before.fingerprint
+
+
+@pytest.mark.parametrize("name", ["state", "a b.db", os.fsdecode(b"caf\xe9"), "back\\slash", "new\nline"])
+def test_sqlite_is_found_under_any_name_but_not_through_a_link(tmp_path, name):
+    with closing(sqlite3.connect(tmp_path / "outside")) as connection:
+        connection.execute("CREATE TABLE t (n)")
+    (root := tmp_path / "volume").mkdir()
+    (root / "link").symlink_to(tmp_path)
+    (root / "Thumbs.db").write_bytes(bytes(4096))
+    os.mkfifo(root / "pipe")
+    assert not scan(root).database
+    (tmp_path / "outside").rename(root / name)
+    assert scan(root).database.encode()

@@ -1,0 +1,43 @@
+"""Which recovery points are base backups, and whose WAL an archive in the repository reads."""
+
+from __future__ import annotations
+
+import pytest
+
+from consensus.model.recovery_point import RecoveryPoint, VolumeEntry, make_point_id
+from runtime.backups.repository.repository import Repository
+from runtime.databases.archive import ObjectDamaged
+from runtime.databases.catalog import Base, Chunk
+from runtime.databases.repository_archive import RepositoryArchive
+from runtime.volumes import sealing
+from tests.support.repositories import make_repository
+
+
+@pytest.mark.slow
+async def test_wal_is_kept_for_a_week_and_a_later_cluster_only_reads_it(tmp_path, monkeypatch):
+    monkeypatch.setattr(sealing, "MEMORY_BYTES", 1 << 16)
+    repository = await make_repository(tmp_path / "repository")
+    archive = RepositoryArchive(repository, "shop", "shop/data", ["first"])
+    history = await archive.name_history("ab", "1")
+    (volume := tmp_path / "volume").mkdir()
+    for number, day in enumerate([1, 30, 35, 36]):
+        point = make_point_id(at_s := day * 86400, "seed")
+        async with repository.begin_files("shop", point, None) as files:
+            await files.upload(volume)
+            entry = VolumeEntry(name="data", consistency="snapshot", line="ab", data=await files.finish())
+        manifest = RecoveryPoint(id=point, incarnation="first", name="shop", at_s=at_s, number=number, volumes=(entry,))
+        await repository.write_point(manifest, b"{}")
+        await archive.write(Base(history, 1, number, number, at_s * 1000, number), b"{}")
+        await archive.write(chunk := Chunk(history, 1, number, number + 1, at_s * 1000), b"x")
+    await archive.remove((await archive.read_catalog()).list_expired(history))
+
+    later = RepositoryArchive(Repository(repository.location, repository.key, "second"), "shop", "data")
+    catalog = await later.read_catalog()
+    assert sorted(each.start for each in catalog.list_entries(history)) == [1, 1, 2, 2, 3, 3]
+    assert catalog.find_chain(history, at_s).backup == point
+    assert not catalog.list_expired(await later.name_history("cd", "1"))
+    assert await later.read(chunk) == b"x"
+    (file,) = tmp_path.rglob(chunk.name)
+    file.write_bytes(file.read_bytes()[:-1])
+    with pytest.raises(ObjectDamaged):
+        await later.read(chunk)
