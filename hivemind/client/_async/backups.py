@@ -54,7 +54,7 @@ class AsyncBackupMethods(AsyncOperations):
         """List the last good backup of each stack, and the data that has none."""
         return await self.list_of("/backups/stacks", "stacks", models.StackBackup, query)
 
-    async def stack_backups(self, name: str) -> models.StackBackup:
+    async def backup_status(self, name: str) -> models.StackBackup:
         """Get the backup status and settings of a stack."""
         return typed(await self.get(f"/backups/stacks/{path_part(name)}"), models.StackBackup)
 
@@ -65,9 +65,10 @@ class AsyncBackupMethods(AsyncOperations):
         schedule: str | None = None,
         exclude: Sequence[str] | None = None,
         max_freeze: str | int | float | None = None,
+        from_file: bool | None = None,
     ) -> models.Done:
         """Replace the backup settings of a stack."""
-        body = given({"schedule": schedule, "exclude": exclude, "max_freeze": max_freeze})
+        body = given({"schedule": schedule, "exclude": exclude, "max_freeze": max_freeze, "from_file": from_file})
         return typed(await self.put(f"/backups/stacks/{path_part(name)}", body), models.Done)
 
     async def run_backups(self, *, stacks: Sequence[str] | None = None) -> models.RequestedBackups:

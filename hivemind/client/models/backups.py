@@ -113,10 +113,11 @@ class StackBackupResult(Struct, frozen=True, kw_only=True):
 
 
 class UnprotectedData(Struct, frozen=True, kw_only=True):
-    """A volume or a host path without a backup."""
+    """A volume or a host path without a backup. `pending`: whether the next backup will have it."""
 
     name: str
     reason: str
+    pending: bool = False
 
 
 class StackBackup(Struct, frozen=True, kw_only=True):

@@ -74,7 +74,8 @@ class Recovery(Struct, frozen=True, kw_only=True):
     """The backup that loses the least, if the volume's node is lost.
 
     Attributes:
-        kind: `archive` for the WAL archive of a database, `files`, or `dump`.
+        kind: `archive` for the WAL archive of a database, `files`, `dump`, or `point` for a recovery point.
+        schedule: empty for the backup repository.
         data_at: the time of its data; null for an archive that keeps up with the commits.
         message: all of this in words, with what would be lost.
     """

@@ -54,8 +54,8 @@ func (c *Client) StackBackups(ctx context.Context, query Query) (*Page[types.Sta
 	return list[types.StackBackup](ctx, c, "/backups/stacks", "stacks", query)
 }
 
-// StackBackups gets the backup status and settings of a stack.
-func (c *Client) StackBackups(ctx context.Context, name string) (*types.StackBackup, error) {
+// BackupStatus gets the backup status and settings of a stack.
+func (c *Client) BackupStatus(ctx context.Context, name string) (*types.StackBackup, error) {
 	return one[types.StackBackup](ctx, c, get, "/backups/stacks/"+part(name), nil)
 }
 

@@ -149,10 +149,11 @@ type StackBackup struct {
 	TotalBytes *int `json:"total_bytes"`
 }
 
-// UnprotectedData is a volume or a host path without a backup.
+// UnprotectedData is a volume or a host path without a backup. Pending: whether the next backup will have it.
 type UnprotectedData struct {
-	Name   string `json:"name"`
-	Reason string `json:"reason"`
+	Name    string `json:"name"`
+	Reason  string `json:"reason"`
+	Pending bool   `json:"pending"`
 }
 
 // StackBackupSettings is how the backups of one stack differ from the policy.
@@ -163,6 +164,8 @@ type StackBackupSettings struct {
 	Exclude []string `json:"exclude,omitempty"`
 	// MaxFreeze: how long the stack's containers may be frozen, so that all volumes are captured at one instant.
 	MaxFreeze Quantity `json:"max_freeze,omitempty"`
+	// FromFile: whether the compose file declares these settings, so that a deploy without them resets them.
+	FromFile bool `json:"from_file,omitempty"`
 
 	rest string // of a newer server
 }

@@ -138,8 +138,9 @@ type LastFailover struct {
 
 // Recovery is the backup that loses the least, if the volume's node is lost.
 type Recovery struct {
-	// Kind: archive for the WAL archive of a database, files, or dump.
-	Kind     string `json:"kind"`
+	// Kind: archive for the WAL archive of a database, files, dump, or point for a recovery point.
+	Kind string `json:"kind"`
+	// Schedule: empty for the backup repository.
 	Schedule string `json:"schedule"`
 	// DataAt: the time of its data; null for an archive that keeps up with the commits.
 	DataAt *time.Time `json:"data_at"`
