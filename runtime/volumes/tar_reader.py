@@ -14,7 +14,6 @@ import tarfile
 import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from decimal import Decimal
 from typing import IO, Self, cast
 
 from runtime.tar_headers import BoundedMember
@@ -25,7 +24,7 @@ from runtime.volumes.tar_writer import ATTRIBUTE
 _HOLE = bytes(64 * 1024)
 _READ_BYTES = 64 * 1024
 _SPOOLED_BYTES = 1 << 20
-_TIME = re.compile(r"-?[0-9]{1,10}\.[0-9]{1,9}")
+_TIME = re.compile(r"(-?[0-9]{1,10})\.([0-9]{1,9})")
 _FOLDER_FIELDS = ("name", "mode", "uid", "gid", "mtime", "pax_headers")
 
 
@@ -154,6 +153,7 @@ class _Extraction:
 
     def __init__(self, tar: TarReader, root: str, postponed: IO[bytes]) -> None:
         self._tar, self._top, self._postponed = tar, os.path.realpath(root), postponed
+        self._is_root = os.geteuid() == 0
         self._folders: dict[str, tarfile.TarInfo] = {}
         """The last directory and its parents. They are inside `root`, and nothing can replace them by a link."""
 
@@ -175,7 +175,9 @@ class _Extraction:
             return
         self._tar.extract(member, self._top, set_attrs=not member.isdir(), numeric_owner=True)
         if not member.isdir():
-            _set_extras(path, member)
+            # tarfile leaves out attributes, nanoseconds, and the time of a symbolic link.
+            _set_attributes(path, member)
+            os.utime(path, ns=(_find_time_ns(member),) * 2, follow_symlinks=False)
         elif _find_type(path) == stat.S_IFDIR:
             self._leave_folders(name)
             self._folders[name] = member
@@ -209,41 +211,40 @@ class _Extraction:
     def _create_file(self, path: str, member: tarfile.TarInfo) -> bool:
         """Return False if the name is taken. O_EXCL follows no link, so a new file needs no further checks."""
         try:
-            descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+            descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, member.mode & 0o777)
         except FileExistsError:
             return False
         try:
             self._tar.copy_contents(member, descriptor)
+            self._set_metadata(path, member, descriptor)
         finally:
             os.close(descriptor)
-        self._set_metadata(path, member)
         return True
 
-    def _set_metadata(self, path: str, member: tarfile.TarInfo) -> None:
-        # As in tarfile, a file system without owners, modes or times does not fail the extraction.
-        with suppress(tarfile.ExtractError):
-            self._tar.chown(member, path, numeric_owner=True)
-        with suppress(tarfile.ExtractError):
-            self._tar.chmod(member, path)
-        if not _set_extras(path, member):
-            with suppress(tarfile.ExtractError):
-                self._tar.utime(member, path)
+    def _set_metadata(self, path: str, member: tarfile.TarInfo, descriptor: int | None = None) -> None:
+        file, time_ns = path if descriptor is None else descriptor, _find_time_ns(member)
+        # As in tarfile, a file system without owners or modes does not fail the extraction.
+        with suppress(OSError):
+            if self._is_root:
+                os.chown(file, member.uid, member.gid)
+            os.chmod(file, member.mode)
+        _set_attributes(path, member)
+        os.utime(file, ns=(time_ns, time_ns))
 
 
-def _set_extras(path: str, member: tarfile.TarInfo) -> bool:
-    """Set what tarfile leaves out: attributes, nanoseconds, and a link's time. Returns whether it has set the time."""
+def _set_attributes(path: str, member: tarfile.TarInfo) -> None:
     given = {
         name.removeprefix(ATTRIBUTE).replace("%3D", "=").replace("%25", "%"): text.encode("utf-8", "surrogateescape")
         for name, text in member.pax_headers.items()
         if name.startswith(ATTRIBUTE)
     }
     set_attributes(path, given)
-    exact = _TIME.fullmatch(member.pax_headers.get("mtime", ""))
-    if not exact and not member.issym():
-        return False
-    time_ns = int(Decimal(exact[0] if exact else member.mtime).scaleb(9))
-    os.utime(path, ns=(time_ns, time_ns), follow_symlinks=False)
-    return True
+
+
+def _find_time_ns(member: tarfile.TarInfo) -> int:
+    if exact := _TIME.fullmatch(member.pax_headers.get("mtime", "")):
+        return int(exact[1] + exact[2].ljust(9, "0"))
+    return int(member.mtime * 10**9)
 
 
 def _find_type(path: str) -> int | None:

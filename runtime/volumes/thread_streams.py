@@ -12,7 +12,7 @@ import trio
 from runtime.waiting import open_plain_nursery
 
 _QUEUED_PIECES = 4
-_BUFFER_BYTES = 256 * 1024
+_BUFFER_BYTES = 64 * 1024
 
 
 class ThreadReader:
@@ -57,6 +57,27 @@ async def produce_in_thread(
         nursery.start_soon(run)
         yield receive
         nursery.cancel_scope.cancel()
+
+
+@asynccontextmanager
+async def read_ahead(pieces: Iterator[bytes]) -> AsyncIterator[Iterator[bytes]]:
+    """Yield the same pieces for a worker thread, while another thread computes the next. Errors keep their place."""
+    failures: list[Exception] = []
+
+    def produce(write: Callable[[bytes], None]) -> None:
+        try:
+            for piece in pieces:
+                write(piece)
+        except Exception as error:
+            failures.append(error)
+
+    def consume(ahead: AsyncIterator[bytes]) -> Iterator[bytes]:
+        yield from iter(ThreadReader(ahead).read, b"")
+        if failures:
+            raise failures.pop()
+
+    async with produce_in_thread(produce) as ahead:
+        yield consume(ahead)
 
 
 def open_pieces(pieces: Iterable[bytes]) -> IO[bytes]:

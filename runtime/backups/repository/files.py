@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import IO
 
 import trio
+import zstandard
 from msgspec import Struct
 from msgspec.structs import replace
 
@@ -24,7 +25,7 @@ from runtime.backups.repository.errors import ObjectLost, RepositoryDamaged
 from runtime.backups.repository.sealed_store import SealedStore
 from runtime.volumes.archive import PIECE_BYTES, ArchiveError, contents, write_archive
 from runtime.volumes.backups.increment_format import IncrementWriter, Index, rebuild_tar
-from runtime.volumes.thread_streams import in_turn, open_pieces, produce_in_thread
+from runtime.volumes.thread_streams import in_turn, open_pieces, produce_in_thread, read_ahead
 
 Progress = Callable[[int], object]
 """Is called in a worker thread with the number of bytes of files that were handled since the last call."""
@@ -197,7 +198,17 @@ async def read_tar(
 ) -> AsyncIterator[Iterator[bytes]]:
     """Yield the uncompressed tar of a backup, in pieces for a worker thread. Raises StoreError."""
     async with AsyncExitStack() as stack:
-        files = {name: open_pieces(await stack.enter_async_context(store.read_blocking(name))) for name in data.objects}
+        packed_index = open_pieces(await stack.enter_async_context(store.read_blocking(data.name)))
+        blocks: dict[str, Iterator[bytes]] = {}
+        for source in data.sources:
+            packed = open_pieces(await stack.enter_async_context(store.read_blocking(source.name)))
+            # This decompressor overlooks truncation, which the encryption and the digests of the blocks detect.
+            plain = zstandard.ZstdDecompressor().stream_reader(packed)
+            if 3 * source.used_bytes > sum(each.used_bytes for each in data.sources):
+                ahead = read_ahead(iter(partial(plain.read, 4 * PIECE_BYTES), b""))
+                blocks[source.name] = await stack.enter_async_context(ahead)
+            else:
+                blocks[source.name] = iter(partial(plain.read, PIECE_BYTES), b"")
 
         def rebuild() -> Iterator[bytes]:
             left_bytes = data.size_bytes
@@ -212,9 +223,9 @@ async def read_tar(
                     progress(size)
 
             try:
-                index = Index(files.pop(data.name))
+                index = Index(packed_index)
                 # The index also names the sources that turned out to be unused, which may have been pruned.
-                yield from rebuild_tar(index, [files.get(name) or open_pieces(()) for name in index.sources], count)
+                yield from rebuild_tar(index, [blocks.get(name, ()) for name in index.sources], count)
             except ArchiveError as error:
                 raise RepositoryDamaged(f"{store.describe(data.name)} is damaged: {error}") from error
 

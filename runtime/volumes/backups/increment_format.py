@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import hashlib
 import os
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import partial
 from typing import IO, BinaryIO, cast
 
@@ -30,7 +30,6 @@ from runtime.volumes.archive import (
     translate_archive_errors,
 )
 from runtime.volumes.results import Compression
-from runtime.volumes.sealing import read_exactly
 from runtime.volumes.tar_writer import FileReader, Parts, TarWriter
 from runtime.volumes.thread_streams import open_pieces
 
@@ -94,8 +93,8 @@ def _compute_digest(block: bytes | memoryview) -> bytes:
     return hashlib.blake2b(block, digest_size=_DIGEST_BYTES).digest()
 
 
-def _open_plain(packed: IO[bytes]) -> IO[bytes]:
-    return open_pieces(iter(partial(open_decompressor(Peekable(packed)).read, PIECE_BYTES), b""))
+def _decompress(packed: IO[bytes]) -> Iterator[bytes]:
+    yield from iter(partial(open_decompressor(Peekable(packed)).read, PIECE_BYTES), b"")
 
 
 class Index:
@@ -117,7 +116,7 @@ class Index:
     @staticmethod
     def _read(packed: IO[bytes]) -> Iterator[_Record]:
         with translate_archive_errors():
-            read = _open_plain(packed).read
+            read = open_pieces(_decompress(packed)).read
             if read(len(INDEX_MARK)) != INDEX_MARK:
                 raise ArchiveError("not the index of an incremental backup")
             while length := read(_LENGTH_BYTES):
@@ -292,22 +291,24 @@ def _split(parts: Parts) -> Iterator[tuple[int, int]]:
 class _Source:
     """The data of one backup, which is read forwards."""
 
-    def __init__(self, name: str, packed: IO[bytes]) -> None:
+    def __init__(self, name: str, plain: Iterable[bytes]) -> None:
         self._name = name
-        self._packed = packed
-        self._plain: IO[bytes] | None = None
+        self._plain = open_pieces(self._name_errors(name, plain))
         self._at = 0
+
+    @staticmethod
+    def _name_errors(name: str, plain: Iterable[bytes]) -> Iterator[bytes]:
+        try:
+            with translate_archive_errors():
+                yield from plain
+        except ArchiveError as error:
+            raise ArchiveError(f"its data {name}: {error}") from error
 
     def read_block(self, offset: int, size: int, digest: bytes) -> bytes:
         """Raises ArchiveError."""
-        try:
-            with translate_archive_errors():
-                self._plain = self._plain or open_decompressor(Peekable(self._packed))
-                while self._at < offset and (skipped := self._plain.read(min(offset - self._at, PIECE_BYTES))):
-                    self._at += len(skipped)
-                block = read_exactly(self._plain, size)
-        except ArchiveError as error:
-            raise ArchiveError(f"its data {self._name}: {error}") from error
+        while self._at < offset and (skipped := self._plain.read(min(offset - self._at, PIECE_BYTES))):
+            self._at += len(skipped)
+        block = self._plain.read(size)
         self._at += len(block)
         if _compute_digest(block) != digest:
             raise ArchiveError(f"its data {self._name} has a wrong block at byte {offset}")
@@ -320,26 +321,27 @@ def rebuild_archive(index: Index, data: Sequence[IO[bytes]], compression: Compre
     Args:
         data: the compressed data of each of the index's sources.
     """
-    return compress_pieces(rebuild_tar(index, data), compression)
+    return compress_pieces(rebuild_tar(index, [*map(_decompress, data)]), compression)
 
 
 def rebuild_tar(
-    index: Index, data: Sequence[IO[bytes]], progress: Callable[[int], object] = lambda _: None
+    index: Index, data: Sequence[Iterable[bytes]], progress: Callable[[int], object] = lambda _: None
 ) -> Iterator[bytes]:
-    """Like `rebuild_archive`, without compression. `progress` is called with the size of each span."""
-    sources = [_Source(name, packed) for name, packed in zip(index.sources, data, strict=True)]
-    piece = bytearray()
+    """Like `rebuild_archive`, with uncompressed input and output. `progress` gets the size of each span."""
+    sources = [_Source(name, plain) for name, plain in zip(index.sources, data, strict=True)]
+    parts, size = list[bytes](), 0
     for record in index.records:
-        if isinstance(record, _Literal):
-            piece += record.data
+        if isinstance(record, _Literal) and record.data:
+            parts.append(record.data)
+            size += len(record.data)
         elif isinstance(record, _Span):
-            for block in _read_span(record, sources):
-                piece += block
+            parts += _read_span(record, sources)
+            size += record.size
             progress(record.size)
-        if len(piece) >= PIECE_BYTES:
-            yield bytes(piece)
-            piece.clear()
-    yield bytes(piece)
+        if size >= PIECE_BYTES:
+            yield b"".join(parts)
+            parts, size = [], 0
+    yield b"".join(parts)
 
 
 def _read_span(span: _Span, sources: Sequence[_Source]) -> Iterator[bytes]:

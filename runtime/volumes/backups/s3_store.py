@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import copy
 import hashlib
+import io
 import os
 import threading
 from base64 import b64encode
@@ -69,9 +70,15 @@ def _service_descriptions() -> Any:
     return Session().get_component("data_loader")
 
 
-def _md5(data: bytes | bytearray) -> str:
+def _md5(data: bytes) -> str:
     """The Content-MD5 header (RFC 1864). Buckets with Object Lock require a checksum; all stores support this one."""
     return b64encode(hashlib.md5(data, usedforsecurity=False).digest()).decode()
+
+
+def _as_body(data: io.BytesIO) -> dict[str, Any]:
+    """A file is sent in small writes. One large write would have to finish within the timeout, even on a slow line."""
+    data.seek(0)
+    return {"Body": data, "ContentMD5": _md5(data.getvalue())}
 
 
 def _add_md5(request: Any, **_: Any) -> None:
@@ -168,29 +175,29 @@ class S3Store:
 
     async def write(self, name: str, pieces: AsyncIterator[bytes]) -> int:
         key = self._prefix + name
-        buffer, size, count, upload_id = bytearray(), 0, 0, ""
+        buffer, size, count, upload_id = io.BytesIO(), 0, 0, ""
         parts: dict[int, dict[str, Any]] = {}
         spare_buffers = trio.Semaphore(max(0, _BUFFERED_PARTS * MIN_PART_BYTES // self._part_bytes - 1))
 
-        async def send(number: int, data: bytearray) -> None:
+        async def send(number: int, data: io.BytesIO) -> None:
             parts[number] = await self._in_thread(self._send, key, upload_id, number, data)
             # botocore's reference cycles would keep the memory until the next garbage collection.
-            data.clear()
+            data.close()
             spare_buffers.release()
 
         try:
             async with open_plain_nursery() as nursery:
                 async for piece in pieces:
-                    buffer += piece
                     size += len(piece)
-                    while len(buffer) > self._part_bytes:
+                    while len(piece) > (room := self._part_bytes - buffer.tell()):
                         if (count := count + 1) == MAX_PARTS:
                             raise StoreError(f"the volume grew to over {size >> 30} GiB while it was read: try again")
                         upload_id = upload_id or await self._in_thread(self._begin, key)
-                        full, buffer = buffer, buffer[self._part_bytes :]
-                        del full[self._part_bytes :]
-                        nursery.start_soon(send, count, full)
+                        buffer.write(piece[:room])
+                        nursery.start_soon(send, count, buffer)
+                        buffer, piece = io.BytesIO(), piece[room:]
                         await spare_buffers.acquire()
+                    buffer.write(piece)
                 if upload_id:
                     await send(count + 1, buffer)
             if upload_id:
@@ -207,14 +214,14 @@ class S3Store:
     def _begin(self, key: str) -> str:
         return str(self._client().create_multipart_upload(Bucket=self._target.bucket, Key=key)["UploadId"])
 
-    def _send(self, key: str, upload_id: str, number: int, data: bytearray) -> dict[str, Any]:
+    def _send(self, key: str, upload_id: str, number: int, data: io.BytesIO) -> dict[str, Any]:
         answer = self._client().upload_part(
-            Bucket=self._target.bucket, Key=key, UploadId=upload_id, PartNumber=number, Body=data, ContentMD5=_md5(data)
+            Bucket=self._target.bucket, Key=key, UploadId=upload_id, PartNumber=number, **_as_body(data)
         )
         return {"ETag": answer["ETag"], "PartNumber": number}
 
-    def _put(self, key: str, data: bytearray) -> None:
-        self._client().put_object(Bucket=self._target.bucket, Key=key, Body=data, ContentMD5=_md5(data))
+    def _put(self, key: str, data: io.BytesIO) -> None:
+        self._client().put_object(Bucket=self._target.bucket, Key=key, **_as_body(data))
 
     def _complete(self, key: str, upload_id: str, parts: list[dict[str, Any]]) -> None:
         self._client().complete_multipart_upload(

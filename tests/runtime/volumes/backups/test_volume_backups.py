@@ -37,7 +37,7 @@ from consensus.store.state import State
 from runtime.volumes import key_derivation, sealing
 from runtime.volumes.backups import s3_store
 from runtime.volumes.backups.s3_store import S3Store
-from runtime.volumes.backups.store import StoreError
+from runtime.volumes.backups.store import StoreError, write_bytes
 from runtime.volumes.backups.stored_pieces import WritingKeys
 from runtime.volumes.backups.volume_backups import VolumeBackups
 from runtime.volumes.results import ArchiveRefused, BackupMissing, BackupStoreFailed, VolumeNotHere
@@ -376,7 +376,7 @@ async def test_many_objects_are_deleted_in_batches_where_the_store_can(
     store = S3Store(S3Target(bucket="batches", endpoint=strict_s3.url, access_key_id="id"), "secret", "nightly")
     await store._in_thread(lambda: store._client().create_bucket(Bucket="batches"))
     for name in "abcd":
-        await store._in_thread(store._put, f"nightly/{name}", b"")
+        await write_bytes(store, name, b"")
     await store.remove_many(["a", "b", "missing", "d"])
     assert ([each.name for each in await store.stored()], strict_s3.deletions) == (["c"], requests)
 
@@ -547,3 +547,19 @@ async def test_downloads_take_turns_and_hold_up_no_restore(node: Node, tmp_path:
         await trio.testing.wait_all_threads_completed()
         nursery.cancel_scope.cancel()
     assert sorted(opened_ones) == ["download", "read"]
+
+
+async def test_a_failed_part_ends_an_upload_whose_parts_overlap(s3: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(s3_store, "MIN_PART_BYTES", 1 << 20)
+    store = S3Store(S3Target(bucket="overlap", endpoint=s3, access_key_id="id"), "secret", "nightly")
+    await trio.to_thread.run_sync(lambda: store._client().create_bucket(Bucket="overlap"))
+    both = threading.Barrier(2, timeout=60)
+
+    def fail(*_: object) -> None:
+        both.wait()
+        raise StoreError("the bucket is full")
+
+    monkeypatch.setattr(store, "_send", fail)
+    with pytest.raises(StoreError, match="full"):
+        await write_bytes(store, "large", bytes(2 << 20))
+    assert await store.stored() == await _uploads(store) == []
