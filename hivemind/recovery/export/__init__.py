@@ -7,5 +7,8 @@ point.py       what every kind of recovery point can do
 finding.py     lists the recovery points of a location, and chooses one
 volumes.py     archives of volumes, incremental backups and dumps
 wal.py         a base backup of PostgreSQL with the WAL that follows it
+stacks.py      the recovery point of a stack as the files of a compose project
+compose.py     translates a stack's apps and jobs into a compose file
+images.py      built images and project folders
 outputs.py     creates files and directories only once they are complete
 """

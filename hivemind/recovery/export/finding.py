@@ -1,17 +1,27 @@
-"""Lists the recovery points of a location by the names of its objects, and chooses one."""
+"""Lists the recovery points of a location, and chooses one."""
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
+from itertools import groupby
 from pathlib import Path
 
 import trio
 
 from consensus.model.namespace import word
+from consensus.model.recovery_point import NoSuchPoint, RecoveryPoint, find_time_limit
 from hivemind.recovery.export.location import Passphrase, reading
 from hivemind.recovery.export.point import ExportError, Point, Summary
-from hivemind.recovery.export.volumes import DumpPoint, FilesPoint
+from hivemind.recovery.export.stacks import StackPoint
+from hivemind.recovery.export.volumes import DumpPoint, FilesPoint, read_scheduled
 from hivemind.recovery.export.wal import WAL, WalPoint
+from runtime.backups.repository.errors import RepositoryDamaged
+from runtime.backups.repository.manifests import PointListing
+from runtime.backups.repository.names import name_base
+from runtime.backups.repository.repository import Repository
+from runtime.backups.repository.sealed_store import SealedStore
 from runtime.databases.catalog import Catalog, parse_damage, parse_entry
 from runtime.volumes import sealing
 from runtime.volumes.archive import DUMP_MARKS
@@ -45,6 +55,12 @@ async def find_points(
     except StoreError as error:
         raise ExportError(str(error)) from error
     points, problems = list[Point](), list[str]()
+    try:
+        if (repository := await passphrase.unlock(location)) is not None:
+            listing = await repository.list_points(name)
+            points, problems = await _find_in_repository(repository, listing, passphrase), listing.problems
+    except StoreError as error:
+        problems.append(str(error))
     for folder in folders:
         if name is None or word(name) == (folder or location.name):
             try:
@@ -52,6 +68,48 @@ async def find_points(
             except StoreError as error:
                 problems.append(str(error))
     return points, problems
+
+
+async def _find_in_repository(repository: Repository, listing: PointListing, passphrase: Passphrase) -> list[Point]:
+    found: list[Point] = []
+    for stack in sorted({each.name for each in listing.points}):
+        points = [each for each in listing.points if each.name == stack]
+        doubt = _explain_stack_doubt(
+            await repository.list_points(stack) if listing.damaged else PointListing(points, {})
+        )
+        for point in points:
+            found.append(StackPoint(repository, point))
+            found[-1].doubt = doubt
+        for incarnation in dict.fromkeys(each.incarnation for each in points):
+            own = [each for each in points if each.incarnation == incarnation]
+            found += await _find_stack_wal(repository, own, passphrase)
+    return found
+
+
+def _explain_stack_doubt(listing: PointListing) -> str:
+    """Return why the newest point of one stack should not be chosen by default, or ""."""
+    writers = [key for key, _ in groupby(each.incarnation for each in listing.points)]
+    if len(writers) > len(set(writers)):
+        return "several clusters have backed up this stack during the same period"
+    try:
+        listing.select(None)
+    except (RepositoryDamaged, NoSuchPoint) as error:
+        return str(error)
+    return ""
+
+
+async def _find_stack_wal(
+    repository: Repository, points: Sequence[RecoveryPoint], passphrase: Passphrase
+) -> list[WalPoint]:
+    """`points` are those of one stack in one incarnation."""
+    open_folder = partial(repository.open_folder, WAL, points[0].name, incarnation=points[0].incarnation)
+    found: list[WalPoint] = []
+    for volume in await open_folder().list_folders():
+        bases = [(point, entry) for point in points for entry in point.volumes if entry.name == volume]
+        backups = {point.id: StackPoint(repository, point).open_volume(entry) for point, entry in bases}
+        store, names = open_folder(volume), [name_base(*each) for each in bases]
+        found += _find_wal(store, await store.list_sizes(), names, backups, passphrase)
+    return found
 
 
 async def _find_in_folder(location: Location, folder: str, passphrase: Passphrase) -> list[Point]:
@@ -75,7 +133,9 @@ async def _find_in_folder(location: Location, folder: str, passphrase: Passphras
             encrypted=name.sealed,
             size_bytes=each.total_bytes,
         )
-        points[name.text] = (DumpPoint if name.dump else FilesPoint)(summary, location, folder, passphrase)
+        points[name.text] = (DumpPoint if name.dump else FilesPoint)(
+            summary, partial(read_scheduled, summary, location, folder, passphrase)
+        )
     points[names[0].text].doubt = explain_doubt(list_candidates(stored, names[0].dump))
     wal = location.open(folder, WAL)
     return [*points.values(), *_find_wal(wal, await _list_sizes(wal), names, points, passphrase)]
@@ -100,7 +160,7 @@ def _find_wal(
                 point=chain.base.name,
                 first_s=chain.seconds[0],
                 at_s=chain.seconds[1],
-                encrypted=bool(history.key),
+                encrypted=bool(history.key) or isinstance(store, SealedStore),
                 size_bytes=base.summary.size_bytes + sum(sizes[chunk.name] for chunk, _ in chain.chunks),
             )
             forks = catalog.list_forks(history, chain.chunks[-1][0].timeline)
@@ -136,13 +196,22 @@ async def find_in_file(path: Path, passphrase: Passphrase) -> Point:
         encrypted=encrypted,
         size_bytes=status.st_size,
     )
-    return (DumpPoint if is_dump else FilesPoint)(summary, location, "", passphrase)
+    return (DumpPoint if is_dump else FilesPoint)(summary, partial(read_scheduled, summary, location, "", passphrase))
 
 
 def select_points(points: Sequence[Point], wanted: str | None) -> Sequence[Point]:
-    """Return the points whose ids contain `wanted`, or whose kind it is. Raises ExportError if there is none."""
+    """Return the points whose ids contain `wanted`, or whose kind it is; for a time, each name's newest until then.
+
+    Raises ExportError if there is none.
+    """
     if wanted is None:
         return points
+    if (limit_s := find_time_limit(wanted)) is not None:
+        earlier = [each for each in points if each.is_automatic and each.summary.at_s <= limit_s]
+        if not earlier:
+            until = f" at or before {wanted}" if limit_s < math.inf else ""
+            raise ExportError(f"there is no complete recovery point{until}; --point selects any other by its ID")
+        return list({each.summary.name: each for each in reversed(earlier)}.values())[::-1]
     exact = [each for each in points if wanted in (each.summary.point, each.summary.kind)]
     if found := exact or [each for each in points if wanted in each.summary.point]:
         return found
@@ -151,6 +220,7 @@ def select_points(points: Sequence[Point], wanted: str | None) -> Sequence[Point
 
 def choose_point(points: Sequence[Point], wanted: str | None) -> Point:
     """Return the one point that the user means, by default the newest. Raises ExportError."""
+    wanted = None if wanted == "latest" else wanted
     points = select_points(points, wanted)
     if len(names := sorted({each.summary.name for each in points})) > 1:
         raise ExportError(f"NAME: expected one of {', '.join(names[:_SHOWN_NAMES])}")
@@ -159,4 +229,4 @@ def choose_point(points: Sequence[Point], wanted: str | None) -> Point:
     if wanted is not None and len(points) > 1:
         shown = ", ".join(each.summary.point for each in points[:_SHOWN_NAMES])
         raise ExportError(f"--point: {wanted!r} matches {len(points)} recovery points: {shown}")
-    return points[0]
+    return (select_points(points, "latest") if wanted is None else points)[0]

@@ -5,8 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
+from api.formats.text_files import decode_file
 from hivemind.recovery.export.point import ExportError
+from runtime.backups.repository.errors import NoRepository, WrongPassphrase
+from runtime.backups.repository.key_file import read_key_file
+from runtime.backups.repository.repository import CLUSTERS, Repository
 from runtime.volumes.archive import ArchiveError
+from runtime.volumes.backups.location import Location
 from runtime.volumes.backups.store import BackupStore, StoreError
 from runtime.volumes.backups.stored_pieces import read_stored
 from runtime.volumes.results import ArchiveRefused, VolumeError
@@ -19,11 +24,27 @@ class Passphrase:
     """
 
     def __init__(self, text: bytes | None) -> None:
-        forms = []
+        self._text, forms = text, []
         if text is not None:
             forms = [text.decode(errors="surrogateescape").strip().encode(errors="surrogateescape"), text.strip()]
             forms += [text.removesuffix(b"\n"), text]
         self._forms = list(dict.fromkeys(forms))
+
+    async def unlock(self, location: Location) -> Repository | None:
+        """Return the backup repository at a location; None if it has none. Raises StoreError."""
+        try:
+            await read_key_file(location)
+        except NoRepository:
+            if await location.open(CLUSTERS).list_folders():
+                raise
+            return None
+        if self._text is None:
+            raise WrongPassphrase(f"the backup repository at {location} is encrypted; --passphrase-file is required")
+        try:
+            text = decode_file(self._text)
+        except ValueError as error:
+            raise WrongPassphrase(f"--passphrase-file: {error}") from error
+        return await Repository.unlock(location, text)
 
     async def match(self, store: BackupStore, name: str) -> bytes:
         """Return the form that opens the start of an encrypted object. Raises ExportError, StoreError, VolumeError."""

@@ -19,7 +19,7 @@ class Summary(Struct, frozen=True, kw_only=True):
     """What the names in a location say of a recovery point.
 
     Attributes:
-        name: of what was backed up; so far that of a schedule.
+        name: of what was backed up; a stack or a schedule.
         point: tells it from the others of that name.
         at_s: the Unix time of its data. With `first_s`, it restores each second from that one on.
         size_bytes: how much an export reads.
@@ -38,11 +38,12 @@ class Point(ABC):
     """A recovery point. Methods raise ExportError, and OSError for their output.
 
     Each one reads to the checksum, so what it has passed on is good only once it has returned. `doubt` says why it
-    should not be chosen by default.
+    should not be chosen by default. Unless it `is_automatic`, it is chosen only by its id or kind.
     """
 
     summary: Summary
     doubt = ""
+    is_automatic = True
 
     @abstractmethod
     async def verify(self) -> None: ...

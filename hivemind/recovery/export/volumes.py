@@ -5,7 +5,8 @@ from __future__ import annotations
 import posixpath
 import stat
 import tarfile
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
 from pathlib import Path
 from typing import IO, TypeVar, cast
@@ -37,23 +38,31 @@ DUMP_FILE = "dump"
 _PRIVILEGED_ATTRIBUTES = (f"{ATTRIBUTE}security.", f"{ATTRIBUTE}trusted.")
 
 
-class _StoredPoint(Point):
-    """The backup `summary.point` in a folder of a location."""
+@asynccontextmanager
+async def read_scheduled(
+    summary: Summary, location: Location, folder: str, passphrase: Passphrase
+) -> AsyncIterator[AsyncIterator[bytes]]:
+    """Yield the decrypted backup `summary.point` in a folder. An incremental one is rebuilt as an archive."""
+    text, store = summary.point, location.open(folder)
+    secret = await passphrase.match(store, text) if summary.encrypted else None
+    if (name := parse_name(text)) is not None and name.base:
+        opened = Increments(store, location.open(folder, DATA_FOLDER)).read(name, secret)
+    else:
+        opened = read_stored(store, text, secret)
+    async with opened as pieces:
+        yield pieces
 
-    def __init__(self, summary: Summary, location: Location, folder: str, passphrase: Passphrase) -> None:
-        self.summary = summary
-        self._location, self._folder, self._passphrase = location, folder, passphrase
+
+class _StoredPoint(Point):
+    """`read` yields its compressed contents."""
+
+    def __init__(self, summary: Summary, read: Callable[[], AbstractAsyncContextManager[AsyncIterator[bytes]]]) -> None:
+        self.summary, self._open = summary, read
 
     async def _read(self, use: Callable[[IO[bytes]], T]) -> T:
-        """Call `use` in a thread with the decrypted backup. An incremental one is rebuilt as an archive."""
-        text, store = self.summary.point, self._location.open(self._folder)
-        with reading(text):
-            passphrase = await self._passphrase.match(store, text) if self.summary.encrypted else None
-            if (name := parse_name(text)) is not None and name.base:
-                opened = Increments(store, self._location.open(self._folder, DATA_FOLDER)).read(name, passphrase)
-            else:
-                opened = read_stored(store, text, passphrase)
-            async with opened as pieces:
+        """Call `use` in a thread with the contents."""
+        with reading(self.summary.point):
+            async with self._open() as pieces:
                 return await trio.to_thread.run_sync(use, cast(IO[bytes], ThreadReader(pieces)))
 
 
@@ -93,16 +102,16 @@ class FilesPoint(_StoredPoint):
         def walk(packed: IO[bytes]) -> None:
             with translate_archive_errors():
                 for _, member in walk_archive(open_decompressor(Peekable(packed))):
-                    if path := _normalize(member.name):
+                    if path := normalize_path(member.name):
                         show(f"{path}/" if member.isdir() else path)
 
         await self._read(walk)
 
     async def copy_file(self, path: str, write: Write) -> None:
-        member = await self._read(partial(_copy_member, path=_normalize(path), write=write))
+        member = await self._read(partial(_copy_member, path=normalize_path(path), write=write))
         if member is not None and member.islnk():
             # The contents are with the file's first name, which the stream has passed.
-            member = await self._read(partial(_copy_member, path=_normalize(member.linkname), write=write))
+            member = await self._read(partial(_copy_member, path=normalize_path(member.linkname), write=write))
         if member is None:
             raise ExportError(f"--file: {self.summary.point} has no file {path!r}; --list shows its files")
         if not member.isreg():
@@ -144,7 +153,7 @@ class FilesPoint(_StoredPoint):
         return [remark] if disarmed else []
 
 
-def _normalize(path: str) -> str:
+def normalize_path(path: str) -> str:
     return posixpath.normpath(f"/{path}").lstrip("/")
 
 
@@ -153,7 +162,7 @@ def _copy_member(packed: IO[bytes], path: str, write: Write) -> tarfile.TarInfo 
     found = None
     with translate_archive_errors():
         for tar, member in walk_archive(open_decompressor(Peekable(packed))):
-            if found is None and _normalize(member.name) == path:
+            if found is None and normalize_path(member.name) == path:
                 found, file = member, tar.extractfile(member) if member.isreg() else None
                 while file is not None and (piece := file.read(PIECE_BYTES)):
                     write(piece)

@@ -36,6 +36,8 @@ _PARALLEL_READS = 4
 class WalPoint(Point):
     """`store` has the objects of `chain`, and `forks` lead to its last timeline."""
 
+    is_automatic = False
+
     def __init__(
         self,
         summary: Summary,

@@ -7,5 +7,6 @@ key_file       the repository's random key, encrypted with the passphrase
 sealed_store   a folder whose objects are encrypted, and bound to their paths
 manifests      lists, reads and writes the manifests of recovery points
 files          incremental backups of a directory
+names          the names of image blobs and base backups
 errors         what can be wrong with a repository
 """

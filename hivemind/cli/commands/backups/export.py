@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.commands.backups.options import S3_SCHEME, SECRET_FILE, location_options, parse_location
+from hivemind.cli.commands.backups.options import S3_SCHEME, SECRET_FILE, location_options, parse_location, point_option
 from hivemind.terminal.printing import show
 from hivemind.terminal.remarks import Exit, print_remark, warn
 from hivemind.terminal.terminal_text import ByteOutput
@@ -24,7 +24,7 @@ _COLUMNS = {"NAME": "name", "KIND": "kind", "TIME": "time", "BYTES": "bytes", "E
 @click.command()
 @click.argument("location")
 @click.argument("name", required=False)
-@click.option("--point", help="Recovery point: its ID, a unique part of that, or `wal` (default: the newest backup).")
+@point_option
 @click.option(
     "--to", "destination", metavar="PATH", help="Extract to this new directory or file; - is standard output."
 )
@@ -48,8 +48,10 @@ def export(
 ) -> None:
     """List, verify or extract the backups in LOCATION, with no daemon running.
 
-    LOCATION is a directory, s3://BUCKET/PREFIX, or the file of one backup. NAME is what was backed up, such as the
-    schedule shop/nightly. Without --to, --list or --verify, the command lists the recovery points.
+    LOCATION is a directory, s3://BUCKET/PREFIX, or the file of one backup. NAME is a stack, or a schedule such as
+    shop/nightly. A stack is extracted as a compose project with its data.
+
+    Without --to, --list or --verify, the command lists the recovery points.
     """
     from hivemind.cli.commands.admin.files import report_problems
     from hivemind.interruptible import run_interruptible

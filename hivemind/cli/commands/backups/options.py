@@ -22,15 +22,18 @@ S3_SCHEME = "s3://"
 SECRET_FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 _MOST_SECRET_BYTES = 64 << 10
 
+S3_SERVICE_OPTIONS = (
+    click.option("--s3-endpoint", help="URL of the S3 service (default: AWS)."),
+    click.option("--s3-region", help="Region of the bucket."),
+    click.option(
+        "--s3-addressing-style",
+        type=click.Choice(["auto", "path", "virtual"]),
+        help="Whether the bucket is in the path or in the host name of URLs (default: auto).",
+    ),
+)
 location_options = combine_options(
     (
-        click.option("--s3-endpoint", help="URL of the S3 service (default: AWS)."),
-        click.option("--s3-region", help="Region of the bucket."),
-        click.option(
-            "--s3-addressing-style",
-            type=click.Choice(["auto", "path", "virtual"]),
-            help="Whether the bucket is in the path or in the host name of URLs (default: auto).",
-        ),
+        *S3_SERVICE_OPTIONS,
         click.option("--s3-access-key-id", help="Access key ID (default: from the machine's environment or role)."),
         click.option("--s3-secret-key-file", type=SECRET_FILE, help="File with the secret access key."),
     )

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from hivemind.cli.commands.backups.options import S3_SERVICE_OPTIONS
 from hivemind.cli.commands.volumes.losses import add_yes_option, announce_loss, may_ask
 from hivemind.cli.commands.volumes.requests import copy_data
 from hivemind.cli.connection.own_namespace import change_own
@@ -46,13 +47,7 @@ def backup_schedule() -> None:
 
 _FILE = BODY_FILE
 _TARGET_OPTIONS = (
-    click.option("--s3-endpoint", help="URL of the S3 service (default: AWS)."),
-    click.option("--s3-region", help="Region of the bucket."),
-    click.option(
-        "--s3-addressing-style",
-        type=click.Choice(["auto", "path", "virtual"]),
-        help="Whether the bucket is in the path or in the host name of URLs (default: auto).",
-    ),
+    *S3_SERVICE_OPTIONS,
     click.option("--s3-access-key-id", help="Access key ID (default: from the node's environment or role)."),
     click.option("--s3-secret-key-file", type=_FILE, help="File with the secret access key."),
     click.option("--passphrase-file", type=_FILE, help="Encrypt backups with the passphrase in this file."),

@@ -1,0 +1,227 @@
+"""The recovery point of a stack as the files of a compose project."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+from collections.abc import Callable, Iterator
+from functools import partial
+from pathlib import Path
+
+import yaml
+from msgspec import Struct
+
+from consensus.model.image_pin import images_of
+from consensus.model.namespace import name_from, short
+from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
+from consensus.model.stack_contents import StackContents, decode_contents
+from hivemind.recovery.export.compose import VOLUMES, ComposeProject, ProjectFile
+from hivemind.recovery.export.images import StoredImages
+from hivemind.recovery.export.location import reading
+from hivemind.recovery.export.outputs import create_directory, create_file
+from hivemind.recovery.export.point import ExportError, Point, Summary, Write
+from hivemind.recovery.export.volumes import DumpPoint, FilesPoint, normalize_path
+from runtime.backups.repository.errors import RepositoryDamaged
+from runtime.backups.repository.repository import Repository
+from runtime.registry.manifests import Manifest
+from runtime.volumes.backups.commands import build_environment, build_preset_command
+
+_DUMPS, _IMAGES, _LOAD = "dumps", "images", "load.sh"
+_SUFFIXES = {"postgres": "sql", "mysql": "sql", "redis": "rdb"}
+_LOAD_START = """#!/bin/sh
+# Loads the images and database dumps. Run it once, before the first `docker compose up`.
+set -eu
+cd "$(dirname "$0")"
+if [ -e .loaded ]; then
+  echo "Already loaded. To replace the databases with the dumps again, delete the file .loaded first." >&2
+  exit 1
+fi
+# Variables in the shell must not direct a dump to another project.
+unset COMPOSE_FILE COMPOSE_PROJECT_NAME"""
+
+
+class _Plan(Struct):
+    """What an export consists of. `parts` and `files` are by relative path, and `images` by tag."""
+
+    parts: dict[str, FilesPoint | DumpPoint]
+    notes: list[str]
+    files: dict[str, ProjectFile] = {}
+    images: dict[str, Manifest] = {}
+    sub_paths: list[tuple[str, str]] = []
+
+
+class _Dumper(yaml.SafeDumper):
+    """Also quotes the texts that only YAML 1.2 takes for numbers, such as ``1e3`` and ``089``."""
+
+    def represent_text(self, text: str) -> yaml.ScalarNode:
+        is_ambiguous = re.match(r"[-+]?[._]*[0-9]", text) or not text.isprintable()
+        return self.represent_scalar("tag:yaml.org,2002:str", text, '"' if is_ambiguous else None)
+
+
+_Dumper.add_representer(str, _Dumper.represent_text)
+
+
+class StackPoint(Point):
+    def __init__(self, repository: Repository, point: RecoveryPoint) -> None:
+        self._repository, self._point, self._images = repository, point, StoredImages(repository, point)
+        self.is_automatic = point.complete
+        self.summary = Summary(
+            name=point.name,
+            kind="stack" if point.complete else "incomplete stack",
+            point=point.id,
+            at_s=int(point.at_s),
+            encrypted=True,
+            size_bytes=sum(point.objects.values()),
+        )
+
+    def open_volume(self, entry: VolumeEntry) -> FilesPoint | DumpPoint:
+        kind = DumpPoint if entry.dump else FilesPoint
+        return kind(self.summary, partial(self._repository.read_volume, self._point, entry))
+
+    async def verify(self) -> None:
+        for part in (await self._plan()).parts.values():
+            await part.verify()
+        with reading(self._point.id):
+            for digest in self._point.images:
+                await self._images.copy(digest, lambda _: None)
+
+    async def list_files(self, show: Callable[[str], object]) -> None:
+        plan = await self._plan()
+        for path in sorted(plan.files):
+            show(path)
+        for path, part in plan.parts.items():
+            if isinstance(part, DumpPoint):
+                show(path)
+            else:
+                await part.list_files(partial(lambda folder, name: show(f"{folder}/{name}"), path))
+
+    async def copy_file(self, path: str, write: Write) -> None:
+        path, parts = normalize_path(path), self._open_volumes()
+        top = "/".join(path.split("/")[:2])
+        # The data stays readable even if the specs are not.
+        plan = _Plan(parts, []) if top in parts else await self._plan()
+        if path in plan.files:
+            write(plan.files[path].content)
+        elif path in plan.parts:
+            await plan.parts[path].copy_all(write)
+        elif isinstance(part := plan.parts.get(top), FilesPoint):
+            await part.copy_file(path.removeprefix(f"{top}/"), write)
+        else:
+            raise ExportError(f"--file: {self._point.id} has no file {path!r}; --list shows its files")
+
+    async def copy_all(self, write: Write) -> None:
+        raise ExportError(f"--to: expected a directory for a stack; `--file {VOLUMES}/NAME` prints a volume as a tar")
+
+    async def extract(self, destination: Path) -> list[str]:
+        with create_directory(destination) as directory:
+            plan = await self._plan()
+            for path, file in plan.files.items():
+                _write_file(directory / path, file)
+            for path, part in plan.parts.items():
+                (directory / path).parent.mkdir(exist_ok=True)
+                plan.notes += [f"{path}: {remark}" for remark in await part.extract(directory / path)]
+            for volume, path in plan.sub_paths:
+                _prepare_sub_path(directory / VOLUMES / volume, path)
+            if plan.images:
+                (directory / _IMAGES).mkdir()
+                with reading(self._point.id):
+                    await self._images.save(plan.images, directory / _IMAGES)
+        if os.geteuid() != 0:
+            plan.notes.append("All files belong to you. Export as root to keep their owners, which most images need.")
+        steps = [f"cd {shlex.quote(str(destination))}", *[f"./{_LOAD}"] * (_LOAD in plan.files), "docker compose up -d"]
+        return [*plan.notes, f"The project contains secrets in plain text. To start it: {' && '.join(steps)}"]
+
+    def _map_entries(self) -> dict[str, VolumeEntry]:
+        """Return the volumes by path. If each node had its own data, the first one's has the plain name."""
+        entries: dict[str, VolumeEntry] = {}
+        for entry in self._point.volumes:
+            name = short(entry.name)
+            path = f"{_DUMPS}/{name}.{_SUFFIXES.get(entry.dump, 'dump')}" if entry.dump else f"{VOLUMES}/{name}"
+            entries[f"{path}@{name_from(entry.node)}" if path in entries else path] = entry
+        return entries
+
+    def _open_volumes(self) -> dict[str, FilesPoint | DumpPoint]:
+        return {path: self.open_volume(entry) for path, entry in self._map_entries().items()}
+
+    async def _plan(self) -> _Plan:
+        point = self._point
+        # With the stack's own name, it could take over the containers and volumes of the original compose project.
+        name = f"{re.sub('[^a-z0-9]+', '-', point.name)}-{point.id.partition('-')[2]}"
+        notes = [f"Not in the backup: {what} ({why})." for what, why in point.uncovered.items()]
+        notes += [
+            f"Volume {each.name} was copied while in use." for each in point.volumes if each.consistency == "live"
+        ]
+        plan = _Plan(self._open_volumes(), notes)
+        with reading(point.id):
+            data = await self._repository.read_contents(point)
+            contents = decode_contents(data)
+            tags = await self._add_images(plan, contents, name)
+            filled = [path.removeprefix(f"{VOLUMES}/") for path in plan.parts if path.startswith(f"{VOLUMES}/")]
+            project = ComposeProject(name, contents, filled, tags)
+        plan.notes = [each if each.isprintable() else ascii(each) for each in (*plan.notes, *project.notes)]
+        text = "".join(f"# {line}\n" for line in (f"Stack {point.name}, recovery point {point.id}.", *plan.notes))
+        text += yaml.dump(project.document, Dumper=_Dumper, sort_keys=False, allow_unicode=True, width=1 << 30)
+        plan.files = {"compose.yaml": ProjectFile(text.encode()), "stack.json": ProjectFile(data), **project.files}
+        plan.sub_paths = project.sub_paths
+        if steps := list(self._add_load_steps(plan, contents)):
+            plan.files[_LOAD] = ProjectFile("\n".join([_LOAD_START, *steps, "touch .loaded\n"]).encode(), 0o700)
+        return plan
+
+    async def _add_images(self, plan: _Plan, contents: StackContents, project: str) -> dict[str, str]:
+        """Add the cluster's own images and the project's folders, and return the new tag of each image."""
+
+        async def find(image: str) -> Manifest | None:
+            try:
+                return await self._images.find(contents, image)
+            except RepositoryDamaged as error:
+                if self._point.complete:
+                    raise
+                plan.notes.append(f"Not in the backup: image {image} ({error}).")
+                return None
+
+        tags: dict[str, str] = {}
+        for image in sorted({image for spec in contents.workloads for image in images_of(spec)}):
+            if (manifest := await find(image)) is not None:
+                tags[image] = f"{project}:{name_from(short(image.partition('@')[0]).partition(':')[0])}-{len(tags) + 1}"
+                plan.images[tags[image]] = manifest
+        for name, volume in contents.volumes.items():
+            if volume.type == "folder" and (manifest := await find(volume.image)) is not None:
+                archive = partial(self._images.read, manifest.layers[0].digest)
+                plan.parts[f"{VOLUMES}/{name}"] = FilesPoint(self.summary, archive)
+        return tags
+
+    def _add_load_steps(self, plan: _Plan, contents: StackContents) -> Iterator[str]:
+        """Yield the commands of the script, and add the files that they read."""
+        if plan.images:
+            yield f"tar -C {_IMAGES} -cf - . | docker load"
+        loaded = set()
+        for path, entry in sorted(self._map_entries().items()):
+            if entry.dump not in _SUFFIXES or entry.app not in contents.apps or entry.app in loaded:
+                plan.notes += [f"{path} must be loaded manually."] if entry.dump else []
+                continue
+            loaded.add(entry.app)
+            script, app = f"{_DUMPS}/load-{entry.dump}.sh", shlex.quote(entry.app)
+            plan.files[script] = ProjectFile(build_preset_command(entry.dump, "restore")[-1].encode())
+            variables = build_environment(entry.dump, contents.apps[entry.app])
+            flags = shlex.join(["-T", *(f"--env={key}={value}" for key, value in variables.items())])
+            yield f"docker compose up -d {app}"
+            yield f'docker compose exec {flags} {app} sh -c "$(cat {script})" <{shlex.quote(path)}'
+
+
+def _write_file(path: Path, file: ProjectFile) -> None:
+    path.parent.mkdir(parents=True, exist_ok=True)
+    with create_file(path) as write:
+        write(file.content)
+    if os.geteuid() == 0:
+        os.chown(path, file.uid, file.gid)
+    path.chmod(file.mode)
+
+
+def _prepare_sub_path(volume: Path, path: str) -> None:
+    """Docker follows links in the source of a bind mount, and a container may have created one."""
+    place = Path(os.path.realpath(f"{volume}/{path}"))
+    if not place.is_relative_to(volume.resolve()):
+        raise ExportError(f"the mounted path {path!r} leads out of its volume; use `--file {VOLUMES}/{volume.name}`")
+    if not place.exists():
+        place.mkdir(parents=True)

@@ -1,0 +1,40 @@
+"""The names of image blobs and base backups in a repository, which the daemon and the offline export share."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+
+from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
+from runtime.volumes.backups.names import BackupName
+from runtime.volumes.backups.store import StoreError
+
+IMAGES = "images"
+"""The folder of image blobs."""
+
+
+def name_blob(digest: str) -> str:
+    """Colons are not valid in file names on SMB shares and Windows. Raises StoreError."""
+    if not re.fullmatch(r"sha256:[0-9a-f]{64}", digest):
+        raise StoreError(f"image blob: expected a digest such as sha256:…, got {digest[:80]!r}")
+    return digest.replace(":", "-")
+
+
+def mark_owner(incarnation: str) -> str:
+    """Return the beginning of the names of an incarnation's WAL."""
+    return hashlib.sha256(incarnation.encode()).hexdigest()[:6]
+
+
+def name_base(point: RecoveryPoint, entry: VolumeEntry) -> BackupName:
+    """Return a volume of a recovery point as a base backup in a catalog of WAL."""
+    return BackupName(
+        text=point.id,
+        volume=entry.name,
+        began_s=point.at_s,
+        number=point.number,
+        owner=mark_owner(point.incarnation),
+        line=entry.line,
+        dump="",
+        compression="zstd",
+        sealed=True,
+    )

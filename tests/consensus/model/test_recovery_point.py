@@ -1,0 +1,66 @@
+"""Retention and selection of recovery points."""
+
+import random
+from datetime import UTC, datetime
+
+import pytest
+
+from consensus.model.recovery_point import (
+    NoSuchPoint,
+    PointRetention,
+    RecoveryPoint,
+    list_expired,
+    make_point_id,
+    select_point,
+)
+
+DAY_S = 86_400
+START_S = datetime(2026, 1, 1, 3, tzinfo=UTC).timestamp()
+
+
+def make_point(day, *, complete=True):
+    at_s = START_S + day * DAY_S + 0.5
+    return RecoveryPoint(id=make_point_id(at_s, str(day)), incarnation="i", name="shop", at_s=at_s, complete=complete)
+
+
+def retain(oldest_first, **keep):
+    """Prune after each backup, as the leader does."""
+    kept = []
+    for point in oldest_first:
+        expired = list_expired([point, *kept], PointRetention(**keep))
+        kept = [each for each in (point, *kept) if each not in expired]
+    return kept
+
+
+def test_nightly_backups_thin_out_to_days_sundays_and_ends_of_months():
+    kept = retain(map(make_point, range(105)), daily=3, weekly=3, monthly=3)
+    assert [each.id[4:8] for each in kept] == ["0415", "0414", "0413", "0412", "0405", "0331", "0228"]
+
+
+def test_incomplete_points_displace_no_complete_one():
+    rng = random.Random(1)
+    points = [make_point(day / 2, complete=day < 40 and rng.random() < 0.5) for day in range(80)]
+    kept = retain(points)
+    assert all(each in kept for each in retain(each for each in points if each.complete))
+    assert points[-1] in kept
+    assert len(kept) < 25
+
+
+def test_selection():
+    points = broken, second, first = [make_point(2, complete=False), make_point(1), make_point(0)]
+    for wanted, point in {
+        None: second,
+        "latest": second,
+        broken.id: broken,
+        first.id[-6:]: first,
+        "20260101": first,
+        "2026-01-02": second,
+        "2026-01-02T03:00:00Z": second,
+        "2026-01-02 03:59+01:00": first,
+    }.items():
+        assert select_point(points, wanted) == point
+    for wanted, error in {"2026": "matches 3", "": "no recovery", "2025-12-31": "oldest", "2026-13-01": "time"}.items():
+        with pytest.raises(NoSuchPoint, match=error):
+            select_point(points, wanted)
+    with pytest.raises(NoSuchPoint, match=broken.id):
+        select_point([broken], None)

@@ -1,0 +1,210 @@
+"""`backup export` turns the recovery points of a repository into compose projects."""
+
+import hashlib
+import io
+import json
+import os
+import re
+import subprocess
+import sys
+import tarfile
+from functools import partial
+from pathlib import Path
+
+import msgspec
+import pytest
+import trio
+import yaml
+import zstandard
+from click.testing import CliRunner
+
+from consensus.model.stack_contents import StackContents, encode_contents
+from hivemind.cli.main import cli
+from runtime.backups.repository.names import IMAGES, mark_owner, name_blob
+from runtime.backups.repository.repository import Repository
+from runtime.databases.catalog import Base, BaseFacts, Chunk, History
+from runtime.volumes import sealing
+from runtime.volumes.archive import write_archive
+from runtime.volumes.backups.dump_format import DumpPacker
+from tests.support.repositories import PASSPHRASE, back_up, make_repository
+
+pytestmark = pytest.mark.slow
+COMPOSE = os.environ.get("HIVEMIND_TEST_COMPOSE", "")
+TEXTS = ["$HOME ${X:?}", "1e3", "089", "0o17", "no", "", "a\nb: c", "ü\x85'\"", "2026-01-01", "~"]
+WEB = {
+    "name": "web",
+    "image": "web:1",
+    "replicas": 2,
+    "entrypoint": [],
+    "command": ["serve", "$(HIVEMIND_SECRET_KEY)"],
+    "env": {f"V{number}": text for number, text in enumerate(TEXTS)},
+    "secrets": [{"name": "key", "env": "HIVEMIND_SECRET_KEY", "pinned": 1}, {"name": "key", "mode": "0400"}],
+    "volumes": [{"name": "data", "mount_path": "/data"}, {"name": "cache", "mount_path": "/cache"}],
+    "binds": [{"host_path": "/srv/media", "mount_path": "/media"}],
+    "scratch": [{"mount_path": "/tmp", "memory": True, "size": "1Mi"}, {"mount_path": "/shared", "name": "s"}],
+    "ports": [{"container_port": 80, "host_port": 8080}],
+    "routes": [{"domain": "shop.example.com"}],
+    "ulimits": {"nofile": {"soft": 1, "hard": 2}},
+    "resources": {"cpu_limit": 0.5, "memory_limit": "64Mi"},
+    "depends_on": [{"app": "db"}],
+    "init_containers": [{"name": "prepare", "image": "tools"}],
+    "sidecars": [{"name": "log", "image": "tools"}],
+    "post_start": {"command": "true"},
+}
+DB = {"name": "db", "image": "db", "networks": ["back"], "internal": True, "health_check": {"command": "ready"}}
+SHOP = {
+    "namespace": "shop",
+    "apps": {"web": WEB, "db": DB},
+    "jobs": {"report": {"name": "report", "image": "tools", "schedule": "@daily"}},
+    "secrets": {"key": {"versions": [{"number": 1, "value": b"$old"}, {"number": 2, "value": b"new"}]}},
+}
+
+
+@pytest.fixture
+def repository(tmp_path, monkeypatch):
+    monkeypatch.setattr(sealing, "MEMORY_BYTES", 8192)
+    monkeypatch.chdir(tmp_path)
+    Path("passphrase.txt").write_text(f"{PASSPHRASE}\r\n", "utf-16")
+    Path("data").mkdir()
+    return trio.run(make_repository, tmp_path / "backups")
+
+
+def store(repository, day, contents=SHOP, **fields):
+    Path("data/day").write_text(str(day))
+    encoded = encode_contents(msgspec.convert(contents, StackContents))
+    volumes, at_s = {"data": Path("data")}, (day - 1) * 86_400
+    return trio.run(partial(back_up, repository, "shop", volumes, at_s=at_s, contents=encoded, **fields))
+
+
+def export(*arguments, status=0):
+    before = sorted(os.listdir())
+    command = ["backup", "export", "backups", "--passphrase-file", "passphrase.txt", *arguments]
+    done = CliRunner().invoke(cli, command, catch_exceptions=False)
+    assert done.exit_code == status, done.output
+    assert not status or sorted(os.listdir()) == before
+    return done
+
+
+def test_a_project(repository):
+    store(repository, 1, uncovered={"cache": "excluded\nservices: {}"})
+    said = export("shop", "--to", "out").stderr
+    project = yaml.safe_load(Path("out/compose.yaml").read_text())
+    web = project["services"]["web"]
+    assert project["name"] != "shop"
+    assert (web["entrypoint"], web["command"]) == ([], ["serve", "$$old"])
+    sources = {each["target"]: Path("out", each["source"]) for each in web["volumes"]}
+    assert ((sources["/data"] / "day").read_text(), sources["/run/secrets/key"].read_text()) == ("1", "new")
+    assert [path.stat().st_mode & 0o777 for path in (Path("out"), sources["/run/secrets/key"])] == [0o700, 0o400]
+    assert project["services"]["web-INIT-prepare"]["depends_on"] == {"db": {"condition": "service_healthy"}}
+    assert project["networks"] == {"default": {}, "back": {"internal": True}}
+    assert web["networks"].keys() == {"default", "back"}
+    assert project["services"]["report"]["profiles"]
+    for note in ("127.0.0.1:8081", "not exported: post_start.", "/srv/media", "@daily", "one replica", "cache"):
+        assert note in said
+    listed = export("--list").stdout.split()
+    assert sorted(listed) == sorted(str(each.relative_to("out")) for each in Path("out").rglob("*") if each.is_file())
+    for path in listed:
+        assert export("--file", path, "--to", "-").stdout_bytes == Path("out", path).read_bytes()
+    with tarfile.open(fileobj=io.BytesIO(export("--file", "volumes/data", "--to", "-").stdout_bytes)) as tar:
+        assert tar.getnames() == [".", "./day"]
+
+
+@pytest.mark.soak
+@pytest.mark.skipif(not Path(COMPOSE).is_file(), reason="docker compose is not installed")
+def test_docker_compose_reads_every_text_as_it_was(repository):
+    store(repository, 1)
+    export("--to", "out")
+    output = subprocess.check_output([COMPOSE, "--profile=manual", "config", "--format=json"], cwd="out")
+    environment = json.loads(output)["services"]["web"]["environment"]
+    assert {key: environment[key].replace("$$", "$") for key in WEB["env"]} == WEB["env"]
+
+
+def test_the_choice_of_a_point(repository):
+    read = partial(export, "--file", "volumes/data/day", "--to", "-")
+    store(repository, 1)
+    store(repository, 3)
+    incomplete = store(repository, 5, complete=False)
+    assert [read().stdout, read("--point", "1970-01-02T12:00Z").stdout, read("--point", incomplete.id).stdout] == [
+        *"315"
+    ]
+    assert "at or before" in read("--point", "1969-01-01T00:00Z", status=1).stderr
+    newest = store(Repository(repository.location, repository.key, "second"), 6)
+    assert read().stdout == "6"
+    returned = store(repository, 7)
+    assert "several clusters" in read(status=1).stderr
+    next(Path("backups").rglob(f"shop.{returned.id}")).write_text("x")
+    assert f"to use {newest.id}" in read(status=1).stderr
+    assert read("--point", newest.id).stdout == "6"
+
+
+def test_images_and_folders_are_exported_and_any_damage_is_found(repository):
+    digests = []
+
+    def put(data):
+        digests.append(f"sha256:{hashlib.sha256(data).hexdigest()}")
+        trio.run(repository.open_folder(IMAGES).put, name_blob(digests[-1]), data)
+        return {"digest": digests[-1], "size": len(data)}
+
+    Path("data/index.html").write_text("hello")
+    write_archive(Path("data"), (layer := io.BytesIO()).write, "zstd")
+    put(json.dumps({"schemaVersion": 2, "config": put(b"{}"), "layers": [put(layer.getvalue())]}).encode())
+    contents = SHOP | {"volumes": {"cache": {"name": "cache", "type": "folder", "created_at_s": 0}}}
+    version = {"digest": digests[-1], "size_bytes": 1, "blobs": digests, "holders": []}
+    contents["images"] = [
+        {"id": name, "namespace": "shop", "name": name, "digest": digests[-1], "versions": [version]}
+        for name in ("web:1", msgspec.convert(contents, StackContents).volumes["cache"].image)
+    ]
+    store(repository, 1, contents, images=tuple(digests))
+    export("--verify")
+    assert "./load.sh" in export("--to", "out").stderr
+    (image,) = json.loads(Path("out/images/manifest.json").read_text())
+    assert image["RepoTags"] == [yaml.safe_load(Path("out/compose.yaml").read_text())["services"]["web"]["image"]]
+    assert Path("out/images", image["Layers"][0]).read_bytes() == layer.getvalue()
+    assert Path("out/volumes/cache/index.html").read_text() == "hello"
+    for path in filter(Path.is_file, Path("backups").rglob("*")):
+        path.write_bytes((data := path.read_bytes())[:-3])
+        assert path.name in export("--verify", status=1).stderr
+        assert path.name in export("--to", "second", status=1).stderr
+        path.write_bytes(data)
+    Path("passphrase.txt").write_text("wrong")
+    assert "wrong passphrase" in export(status=1).stderr
+
+
+def test_a_link_in_a_volume_mounts_nothing_outside(repository, tmp_path):
+    Path("data/link").symlink_to(tmp_path)
+    web = WEB | {"volumes": [{"name": "data", "mount_path": "/data", "sub_path": "link/new"}]}
+    store(repository, 1, SHOP | {"apps": {"web": web}})
+    assert "leads out" in export("--to", "out", status=1).stderr
+
+
+def test_the_documented_format_is_enough_to_read_a_point(repository):
+    point, names = store(repository, 1), {}
+    Path("passphrase.txt").write_text(PASSPHRASE)
+    page = (Path(__file__).parents[3] / "hivemind/docs/backup-repository.md").read_text()
+    exec(re.findall(r"```python\n(.*?)```", page, re.DOTALL)[0].replace("256 << 20", "8192"), names)
+    assert names["manifest"]["id"] == point.id
+    blocks = names["decrypt"](Path("backups/clusters/first/data/shop", point.volumes[0].data.sources[0].name))
+    assert zstandard.decompress(b"".join(blocks), 10) == b"1"
+
+
+def test_a_database_is_exported_with_its_wal(repository):
+    store(repository, 1, number=7)
+    history, folder = History(mark_owner("first"), "", "1"), repository.open_folder("wal", "shop", "data")
+    facts = BaseFacts(major=18, image="db", directory="", preloaded="", segment_bytes=1 << 20)
+    objects = {Base(history, 1, 0, 1, 1000, 7): msgspec.json.encode(facts), Chunk(history, 1, 0, 6, 9000): b"commit"}
+    for entry, data in objects.items():
+        trio.run(folder.put, entry.name, DumpPacker("zstd").pack(data, is_last=True))
+    assert "compose.yaml" in export("--list").stdout
+    export("shop", "--point", "wal", "--to", "out")
+    assert Path("out/volume/day").read_text() == "1"
+    assert Path("out/wal/000000010000000000000000").read_bytes().rstrip(b"\0") == b"commit"
+
+
+def test_a_file_is_extracted_on_windows(repository, monkeypatch):
+    store(repository, 1)
+    monkeypatch.setattr(sealing, "MEMORY_BYTES", 256 << 20)
+    trio.run(repository.change_passphrase, PASSPHRASE)
+    command = [sys.executable, "-m", "tests.support.other_systems", "win32", "backup", "export", "backups"]
+    options = ["--passphrase-file", "passphrase.txt", "--file", "volumes/data/day", "--to", "-"]
+    environment = os.environ | {"PYTHONPATH": str(Path(__file__).parents[3])}
+    assert subprocess.check_output([*command, *options], env=environment) == b"1"
