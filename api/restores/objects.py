@@ -68,6 +68,8 @@ def collect_objects(state: State, namespace: str, objects: ReplacedObjects | Non
         stopped={name: row.replicas for name, row in _select(state.stopped_apps, keys).items()},
         finished=tuple(name for name in keys if is_finished(state, apps[name].spec)),
         paused=tuple(name for name, job in jobs.items() if job.is_paused),
+        confined=tuple(name for name, row in (apps | jobs).items() if row.confined),
+        guarded=tuple(name for name, row in volumes.items() if row.is_guarded),
         pages={name: apps[name].pages for name in keys if apps[name].pages},
         backup_settings=get_stack_backup(state, namespace).settings,
         omitted=list_omitted(state, namespace),

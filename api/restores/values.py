@@ -35,6 +35,14 @@ class ValuePlan:
         self._keys, self._state, self._stack, self._rights = keys, state, contents.namespace, rights
         self._numbers: dict[tuple[str, str, int], int] = {}
         self._newest: dict[tuple[str, str], int] = {}
+        self._mounted = {
+            name
+            for spec in contents.workloads
+            for name in (
+                *data_uses.list_route_logins(spec),
+                *(each.name for each in data_uses.list_data_mounts(spec, "secrets")),
+            )
+        }
         self.warnings: list[str] = []
         self.changes = [
             change
@@ -79,12 +87,11 @@ class ValuePlan:
 
     def _explain_keeping(self, table: str, name: str, saved: SavedData) -> str:
         """Credentials for other systems have nothing to do with the stack's data, and old ones may have expired."""
-        if saved.type == "registry":
-            return "it is a registry login"
         readers = [reader for reader, _ in data_uses.list_cluster_readers(self._state, table, self._stack, name)]
-        key = find_row(self._state, table, self._stack, name).name
-        if table == "secrets" and not data_uses.list_users(self._state, table, key):
-            readers += data_uses.list_further_users(self._state, key)
+        if table == "secrets" and name not in self._mounted:
+            if saved.type == "registry":
+                return "it is a registry login"
+            readers += data_uses.list_further_users(self._state, find_row(self._state, table, self._stack, name).name)
         return f"{readers[0]} uses it" if readers else ""
 
     def _read(self, row: Versioned, number: int) -> bytes | None:

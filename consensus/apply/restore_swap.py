@@ -19,6 +19,7 @@ from consensus.model.namespace import short
 from consensus.model.restore import Restore, RestoreStatus, VolumeRestore
 from consensus.model.stack_checkpoint import StackCheckpoint
 from consensus.model.stack_contents import StackContents
+from consensus.model.volume import ServerAccess
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict
 from consensus.queries import restores
 from consensus.queries.copy_records import find_live_copy, is_away
@@ -73,6 +74,7 @@ def finish(draft: Draft, command: FinishSwap) -> AnyOutcome:
     volumes = tuple(_swap_volume(draft, row, each) for each in row.volumes)
     if row.contents is not None:
         _restore_records(draft, row.contents.objects)
+        _restore_restrictions(draft, row.contents.objects)
     for key in list_keys(draft.state, "apps", row.stack):
         _move_global_slots(draft, key)
     for old in restores.list_restores(draft.state, row.stack):
@@ -141,6 +143,18 @@ def _restore_records(draft: Draft, wanted: StackContents) -> None:
     for name in wanted.paused:
         if (job := find_row(draft.state, "jobs", wanted.namespace, name)) is not None and job.spec.suspended:
             draft.put_job(replace(job, is_paused=True))
+
+
+def _restore_restrictions(draft: Draft, wanted: StackContents) -> None:
+    for name in wanted.confined:
+        if (app := find_row(draft.state, "apps", wanted.namespace, name)) is not None:
+            draft.put_app(replace(app, confined=True))
+        if (job := find_row(draft.state, "jobs", wanted.namespace, name)) is not None:
+            draft.put_job(replace(job, confined=True))
+    for name in wanted.guarded:
+        volume = restores.find_volume(draft.state, wanted.namespace, name)
+        if volume is not None and volume.is_remote and volume.name not in draft.before.volumes:
+            draft.put(replace(volume, access=ServerAccess(options_sealed=volume.mount_options_sealed, guarded=True)))
 
 
 def _restore_slots(draft: Draft, app: App, wanted: StackContents) -> None:

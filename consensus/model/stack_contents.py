@@ -71,6 +71,7 @@ class StackContents(Struct, frozen=True, kw_only=True, omit_defaults=True):
         stopped: by stopped app, the number of replicas that a start brings back.
         finished: the apps outside of stacks that had run to their end.
         paused: the jobs that starting the stack resumes.
+        confined, guarded: the apps and jobs, and the volumes, with these restrictions. An admin's restore keeps them.
         pages: by app and domain.
         omitted: what the namespace had besides, as text for a warning.
     """
@@ -93,6 +94,8 @@ class StackContents(Struct, frozen=True, kw_only=True, omit_defaults=True):
     stopped: dict[Name, int] = {}
     finished: tuple[str, ...] = ()
     paused: tuple[str, ...] = ()
+    confined: tuple[str, ...] = ()
+    guarded: tuple[str, ...] = ()
     pages: dict[Name, dict[str, DomainPage]] = {}
     backup_settings: StackBackupSettings = StackBackupSettings()
     omitted: tuple[str, ...] = ()

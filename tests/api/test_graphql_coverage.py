@@ -104,6 +104,8 @@ WITHOUT = {
         (f"GET /catalog/{path}" for path in ("templates", "templates/{template_name}", "installed", "sources")),
         "the catalogue is loaded only by its own routes",
     ),
+    "GET /stacks/{stack_name}/restores": "its stack need not exist",
+    "GET /stacks/{stack_name}/restores/{number}": "its stack need not exist",
     "GET /stacks/{stack_name}/deploys/{number}": "its logs need a further permission; stack.deploys has its result",
     "GET /helm/charts": "each call asks the repositories",
     "GET /containers/{container_id}/logs": BYTES,

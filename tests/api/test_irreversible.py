@@ -46,6 +46,11 @@ TABLE = (
         "the converted data, for 7 days",
         "volume kept restore",
     ),
+    Row(
+        (f"POST {STACK}/restores", f"POST {STACK}/restores/undo", "FinishSwap"),
+        "the replaced data, specs and secrets, for 7 days",
+        "backup undo",
+    ),
     Row(("EndDumpLoad",), "what a failed restore has left, while the old data comes back", "volume kept restore"),
     Row((f"PUT {ONE}/sync",), "the volume from before a deploy that overwrites or removes files", "volume undo"),
     Row((f"PUT {ONE}/file",), "the volume from before an upload that replaces a file", "volume undo"),
@@ -102,7 +107,7 @@ def test_every_operation_that_deletes_or_replaces_data_is_in_the_table() -> None
     destroying = [kind for kind in kinds.values() if reaches(apply_function(kind), "consensus.apply", _PRIMITIVES)]
     targets = (*destroying, run_atomically, RESTORE_DUMP)
     routes = {f"{route.method} {route.path}": route.handler for route in all_routes()}
-    packages = ("api.routes", "api.formats", "api.specs")
+    packages = ("api.routes", "api.restores", "api.formats", "api.specs")
     found = {kind.__name__ for kind in destroying}
     found |= {name for name, handler in routes.items() if reaches(handler, packages, targets)}
     listed = [operation for row in TABLE for operation in row.operations]

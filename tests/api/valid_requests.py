@@ -222,6 +222,7 @@ _REBOOT = {"nodes": ["node-3"], "accept_gap": True}
 _POSTGRES = {"image": "postgres:17"}
 _TOTP = Case({"password": "admin-password", "code": "$code"}, before=[_enable_totp])
 _BACKUPS = [PopulatedWorld.add_backups]
+_RESTORING = [*_BACKUPS, ("POST", "/stacks/shop/restores", {})]
 
 
 async def _leave_file_behind(world: PopulatedWorld) -> None:
@@ -267,6 +268,10 @@ _CASES = {
     "PUT /backups/stacks/{stack_name}": Case({"schedule": "@hourly"}),
     "POST /backups/run": Case({"stacks": ["shop"]}, before=_BACKUPS),
     "GET /backups/points": Case(before=_BACKUPS),
+    "POST /stacks/{stack_name}/restores": Case({"point": "$point"}, before=_BACKUPS),
+    "POST /stacks/{stack_name}/restores/undo": Case({"dry_run": False}, before=_RESTORING),
+    "GET /stacks/{stack_name}/restores": Case(before=_RESTORING),
+    "GET /stacks/{stack_name}/restores/{number}": Case(before=_RESTORING),
     "DELETE /backups/stacks/{stack_name}/points/{point_id}": Case(before=_BACKUPS),
     "POST /helm/charts/fetch": Case({"chart": "demo/nginx"}),
     "POST /helm/templates": Case({"chart": "demo/nginx", "name": "new"}),

@@ -36,6 +36,7 @@ from consensus.model.pipeline import Pipeline, PipelineDeployment, PipelineSpec
 from consensus.model.pipeline_run import BuiltImage, Commit, PipelineRunStatus
 from consensus.model.pipeline_stack import PipelineStack
 from consensus.model.preview import PreviewSettings, PullRequest
+from consensus.model.restore import Restore, RestoreSource, RestoreStatus, VolumeRestore
 from consensus.model.run import JobRunStatus
 from consensus.model.secret import DataKey, SealedValue, Secret
 from consensus.model.service import GivenEndpoint, ServiceChange, ServicePort
@@ -55,6 +56,7 @@ from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.model.tenant import Defaults, Quotas, Tenant
 from consensus.model.user import ApiKey, Role, User
 from consensus.model.volume import Volume
+from consensus.queries.restores import find_newest_restore
 from consensus.queries.stack_deploys import find_newest_deploy
 from consensus.store.state import State
 from tests.consensus.making import ADMIN, CLUSTER, facts, spec
@@ -391,6 +393,30 @@ def _advance_deploy(rng: random.Random, state: State) -> c.AdvanceStackDeploy:
     )
 
 
+def _step_restore(rng: random.Random, state: State) -> c.AnyCommand:
+    """Mostly the next step, so that some restores get as far as their swap."""
+    row, nodes = find_newest_restore(state, "default"), sorted(state.nodes)
+    if row is None or row.status.is_final:
+        volumes = tuple(
+            VolumeRestore(name=name, node_id=rng.choice(nodes)) for name in sorted(state.volumes)[:1] if nodes
+        )
+        begin = c.BeginRestore(Restore(stack="default", source=RestoreSource(stack="default"), volumes=volumes))
+        return begin if row is None else rng.choice([begin, c.ReleaseRestore(row.id)])
+    if rng.random() < 0.3:
+        status = rng.choice(list(RestoreStatus))
+        return rng.choice(
+            [c.AdvanceRestore(row.id, row.version, status), c.PlaceRestore(row.id, row.version, row.volumes)]
+        )
+    for each in row.volumes:
+        if not each.engine_name:
+            return c.BeginFetch(row.id, each.name, 1, f"restored-{rng.getrandbits(48)}")
+        if not each.is_fetched:
+            return c.ReportFetch(row.id, each.name, each.engine_name, is_fetched=True)
+    if row.status is RestoreStatus.STOPPING:
+        return c.FinishSwap(row.id) if row.is_swapping else c.BeginSwap(row.id, row.version)
+    return c.AdvanceRestore(row.id, row.version, RestoreStatus.SUCCEEDED if row.is_swapped else RestoreStatus.STOPPING)
+
+
 def _stack_with_previews(rng: random.Random) -> Pipeline:
     settings = PreviewSettings(domain="preview.example", limit=1, lifetime=rng.choice(["20s", "7d"]), isolated=False)
     spec = PipelineSpec(repository_url="https://git.example/web", stack_config=PipelineStack(previews=settings))
@@ -464,6 +490,7 @@ _SELDOM: list[_Maker] = [
     lambda rng, _: c.AdvancePreview(f"site-pr-{rng.randint(1, 2)}"),
     lambda rng, _: c.ReportPoll(rng.choice(_PIPELINES), rng.choice(["", "the login is refused"])),
     lambda rng, _: c.SetStackCheckpoint("default", None),
+    *[_step_restore] * 3,
     _begin_deploy,
     _advance_deploy,
     lambda rng, _: c.SetCatalogSource(CatalogSource(name="team", files=rng.randbytes(2)), rng.random() < 0.5),

@@ -496,6 +496,8 @@ def _backup_policy(scene: Scene) -> dict[str, Any]:
         "DELETE /backups/policy": with_policy(Write()),
         "POST /backups/passphrase": with_policy(Write(passphrase, undo=[("POST", "/backups/passphrase", passphrase)])),
         "POST /backups/run": with_policy(Write({"stacks": ["default"]})),
+        "POST /stacks/{stack_name}/restores": with_policy(Write({"point": "2001-01-01"}, ["default"], status=404)),
+        "POST /stacks/{stack_name}/restores/undo": lambda name: Write({"dry_run": False}, [name], status=404),
         "PUT /backups/stacks/{stack_name}": lambda name: Write(settings, ["default"]),
         "DELETE /backups/stacks/{stack_name}/points/{point_id}": with_policy(Write(None, ["default", "1"], status=404)),
     }

@@ -1,0 +1,60 @@
+"""What a recovery point holds, which one a restore takes, and who may read it."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+
+from api.restores.selection import prefer_own
+from consensus.model.recovery_point import RecoveryPoint
+from consensus.model.stack_contents import StackContents
+from consensus.store.tables import TABLES
+from tests.api.conftest import Client
+from tests.api.populated_world import PopulatedWorld
+
+SAVED = {
+    **{name: name for name in ("apps", "jobs", "volumes", "secrets", "certificates", "services", "databases")},
+    "config_files": "configs",
+    "cluster_images": "images",
+    "pipelines": "omitted",
+    "stack_backups": "backup_settings",
+}
+HISTORY = {"tasks", "runs", "deployments", "pipeline_runs", "kept_copies", "previews", "clones"}
+
+
+def test_each_table_with_a_namespace_is_saved_or_is_only_history():
+    tables = {name for name, table in TABLES.items() if table.namespace is not None}
+    assert tables - HISTORY == SAVED.keys(), "add it to StackContents, or to HISTORY"
+    assert set(SAVED.values()) <= set(StackContents.__struct_fields__)
+
+
+@pytest.mark.parametrize(
+    ("written", "chosen"),
+    [
+        ([("lost", 300), ("stranger", 250), ("own", 200), ("lost", 50)], [200, 50]),
+        ([("stranger", 250), ("stranger", 20)], [250, 20]),
+    ],
+)
+def test_the_points_of_a_returned_server_or_another_cluster_come_last(written, chosen):
+    cluster = SimpleNamespace(id="own", earlier_ids=("lost",), created_at_s=100)
+    points = [RecoveryPoint(id="", name="shop", incarnation=name, at_s=at_s) for name, at_s in written]
+    assert [each.at_s for each in prefer_own(cluster, points)] == chosen
+
+
+@pytest.mark.slow
+async def test_a_tenant_restores_only_its_own_points():
+    world = await PopulatedWorld.create()
+    with world.cleanup:
+        await world.add_backups()
+        await world.send("POST", "/tenants/demo/namespaces", {"namespace": "shop"})
+        await world.send("POST", "/tenants/demo/members", {"username": "vera", "role": "operator"})
+        member, path = Client(world, await world.login("vera")), "/stacks/shop/restores"
+        status, error = await member.send("POST", path, {})
+        assert (status, "another owner" in error["message"]) == (403, True)
+        location = {"target": {"type": "directory", "path": world.values["repository"]}, "passphrase": "any"}
+        status, error = await member.send("POST", path, {"repository": location})
+        assert (status, "nodes:update" in error["message"]) == (403, True)
+        await world.add_backups()
+        assert (await member.send("POST", path, {}))[0] == 200
+        assert (await member.send("POST", f"{path}/undo", {}))[1]["status"] == "cancelled"

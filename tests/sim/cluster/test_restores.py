@@ -1,0 +1,288 @@
+"""Restores of stacks on whole daemons, through the command line."""
+
+from __future__ import annotations
+
+import random
+import time
+
+import msgspec
+import pytest
+import trio
+import yaml
+
+from api.restores.contents import collect_contents
+from consensus.queries.restores import find_newest_restore, is_closed
+from hivemind.node.parts import Parts
+from runtime.backups.repository.repository import Repository
+from runtime.node import disks
+from tests.sim.cluster.test_backup_policy import Owner
+from tests.support.leaders import wait_all_voting
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.slow
+SERVICE = {"image": "busybox:local", "pull_policy": "never", "command": ["serve"]}
+
+
+class Shop(Owner):
+    """The specs, secrets, files and volumes of the stack `shop` each have the name of the last release.
+
+    `starts` has, for each container since then, the versions that it found in its spec, secret and volumes.
+    """
+
+    def __init__(self, simulate, home, patch, nodes):
+        self.starts, self.broken, self._deps, make_parts = [], set(), {}, Parts.__init__
+
+        def note_deps(parts, core, membership):
+            make_parts(parts, core, membership)
+            self._deps[core.node_id] = parts.api.services.deps
+
+        patch.setattr(Parts, "__init__", note_deps)
+        super().__init__(simulate(nodes=nodes, programs={"serve": self._serve}), home)
+        wait_all_voting(self.cluster)
+
+    async def _serve(self, process):
+        self.starts.append(read_versions(process))
+        if process.env.get("VERSION") in self.broken:
+            return 1
+        return await process.execute(["sleep", "99999"])
+
+    @property
+    def deps(self):
+        return self._deps[self.cluster.node(self.at).name]
+
+    @property
+    def state(self):
+        return self.deps.replica.state
+
+    def release(self, version, **more):
+        for name in ("password", "settings"):
+            (self.home / name).write_text(version)
+        service = SERVICE | {"environment": {"VERSION": version}}
+        services = {
+            "web": service | {"volumes": ["uploads:/data", "/cache"], "configs": ["settings"], "depends_on": ["db"]},
+            "db": service | {"volumes": ["rows:/data"], "secrets": ["password"]},
+        }
+        compose = {
+            "services": services | {name: services.get(name, service) | each for name, each in more.items()},
+            "volumes": {"uploads": {}, "rows": {}},
+            "secrets": {"password": {"file": "password"}},
+            "configs": {"settings": {"file": "settings"}},
+        }
+        (self.home / "compose.yaml").write_text(yaml.safe_dump(compose))
+        self.run("stack", "deploy", "-f", self.home / "compose.yaml", "shop")
+        for process in self.cluster.list_running():
+            for folder in process.volumes.values():
+                (folder / "version").write_text(version)
+        self.starts.clear()
+
+    def back_up(self):
+        if self.state.backup_policy is None:
+            self.init("--schedule", "off")
+        return self.read("backup", "run", "shop")[0]["point"]
+
+    def restore(self, *options, fails=False):
+        return self.run("backup", "restore", "shop", *options, fails=fails)
+
+    def describe(self):
+        """Return all that a point would have, apart from version numbers, times and places."""
+        contents = collect_contents(self.deps, self.state, "shop")
+        for key, app in self.state.apps.items():
+            for mount in app.spec.secrets:
+                assert mount.version or mount.pinned == self.state.secrets[mount.name].version, key
+        return omit(msgspec.to_builtins(contents), {"pinned", "number", "created_at_s", "restored_line", "node_id"})
+
+    def check(self, version):
+        running = [read_versions(each) for each in self.cluster.list_running() if "VERSION" in each.env]
+        assert len(running) >= 2
+        assert all(each == {version} for each in running), running
+        assert all(len(each) <= 1 for each in self.starts), self.starts
+
+    def wait_restored(self):
+        wait_until(lambda: find_newest_restore(self.state, "shop").status.is_final, 300, "the restore", poll_s=0.5)
+        return find_newest_restore(self.state, "shop")
+
+    def wait_tidy(self):
+        def is_tidy():
+            kept = [each for each in self.state.kept_copies.values() if each.expires]
+            known = {each.engine_name for each in (*self.state.live_copies.values(), *kept)}
+            return known == {name for node in self.cluster.nodes for name in node.engine.volumes}
+
+        wait_until(is_tidy, 90, "the removal of unfinished copies", poll_s=1)
+
+
+def read_versions(process):
+    files = [folder / "version" for folder in process.volumes.values()]
+    found = {each.read_text() if each.exists() else "empty" for each in files}
+    return found | {process.env[name] for name in ("VERSION", "PASSWORD") if name in process.env}
+
+
+def omit(value, keys):
+    if isinstance(value, dict):
+        return {key: omit(each, keys) for key, each in value.items() if key not in keys}
+    return [omit(each, keys) for each in value] if isinstance(value, list | tuple) else value
+
+
+@pytest.fixture
+def open_shop(simulate, tmp_path, monkeypatch):
+    return lambda nodes=1: Shop(simulate, tmp_path, monkeypatch, nodes)
+
+
+def slow_down_fetches(patch, seconds):
+    restore_files = Repository.restore_files
+
+    async def restore_slowly(*arguments):
+        await trio.sleep(seconds)
+        return await restore_files(*arguments)
+
+    patch.setattr(Repository, "restore_files", restore_slowly)
+
+
+def test_everything_returns_together_and_an_undo_reverses_it(open_shop):
+    shop = open_shop()
+    cron = {"x-hivemind": {"schedule": "0 0 1 1 *"}}
+    shop.release("old", web={"ports": ["18080:80/udp"]}, agent={"deploy": {"mode": "global"}}, report=cron, idle={})
+    shop.run("stop", "idle", "-n", "shop")
+    with shop.cluster.client(1) as client:
+        client.put("/api/services/web?namespace=shop", json={"load_balancing_strategy": "random"}).raise_for_status()
+        for name, fields in (
+            ("reader", {"secrets": [{"name": "password", "env": "PASSWORD"}]}),
+            ("once", {"command": ["echo", "done"], "restart": {"policy": "no"}}),
+        ):
+            client.post("/api/deploy?namespace=shop", json={"name": name, **SERVICE, **fields}).raise_for_status()
+        wait_until(lambda: shop.state.list_app_tasks("shop/once")[0].has_completed, 30, "the command")
+        point, old = shop.back_up(), shop.describe()
+        # The port moves, a global app and a job become replicated apps, and one service comes and one goes.
+        shop.release("new", worker={"ports": ["18080:80/udp"]}, agent={}, report={})
+        wait_until(lambda: not shop.state.changing_apps, 60, "the new secret")
+        new = shop.describe()
+        client.post("/api/deploy?namespace=shop", json={"name": "later", **SERVICE}).raise_for_status()
+    spared = {task.id for name in ("once", "later") for task in shop.state.list_app_tasks(f"shop/{name}")}
+
+    assert "app worker" in shop.restore("--dry-run")
+    assert not shop.state.restores
+    assert point in shop.restore()
+    shop.check("old")
+    assert all(shop.state.tasks[each].wanted for each in spared)
+    shop.run("rm", "later", "-n", "shop")
+    assert shop.describe() == old
+
+    shop.run("backup", "undo", "shop")
+    shop.check("new")
+    assert shop.describe() == new
+
+    shop.run("rm", "reader", "once", "-n", "shop")
+    shop.run("stack", "rm", "shop", "--volumes")
+    assert not shop.state.restores
+    shop.restore()
+    shop.check("old")
+    assert not shop.state.list_app_tasks("shop/once")
+    assert omit(shop.describe(), {"once", "finished"}) == omit(old, {"once", "finished"})
+
+    # The backup of a new deploy must not pass for that of the lost data.
+    shop.run("rm", "reader", "-n", "shop")
+    shop.run("stack", "rm", "shop", "--volumes")
+    shop.release("blank")
+    shop.back_up()
+    assert f"--point {point}" in shop.restore(fails=True)
+    shop.restore("--point", point)
+    shop.check("old")
+    shop.back_up()
+    shop.restore("--dry-run")
+
+
+def test_a_restore_that_cannot_finish_leaves_the_stack_running(open_shop, tmp_path, monkeypatch):
+    shop = open_shop()
+    shop.release("old", web={"ports": ["18080:80/udp"]})
+    shop.back_up()
+    shop.release("new")
+    before = shop.describe()
+
+    (tmp_path / "wrong").write_text("battery staple")
+    assert "passphrase" in shop.restore("--from", shop.target, "--passphrase-file", tmp_path / "wrong", fails=True)
+    assert "oldest is from" in shop.restore("--point", "2001-01-01", fails=True)
+    assert "no restore" in shop.run("backup", "undo", "shop", fails=True)
+
+    objects = [each for each in shop.target.glob("*/*/data/shop/*") if each.is_file()]
+    assert len(objects) > 3
+    for path in objects:
+        intact = path.read_bytes()
+        path.write_bytes(intact[:-1] + bytes([intact[-1] ^ 1]))
+        assert path.name in shop.restore(fails=True)
+        path.unlink()
+        assert path.name in shop.restore(fails=True)
+        path.write_bytes(intact)
+
+    with monkeypatch.context() as patch:
+        patch.setattr("runtime.backups.restore.fetch.disks", FullDisks)
+        assert "MiB free; nothing was changed" in shop.restore(fails=True)
+
+    slow_down_fetches(monkeypatch, 5)
+    shop.restore("--detach")
+    assert "already being restored" in shop.restore(fails=True)
+    assert "cancelled by admin" in shop.run("backup", "undo", "shop")
+
+    # What was admitted at first is no longer possible when the data has arrived.
+    shop.restore("--detach")
+    other = {"command": ["sleep", "9999"], "ports": [{"container_port": 80, "host_port": 18080, "protocol": "udp"}]}
+    with shop.cluster.client(1) as client:
+        client.post("/api/deploy", json={"name": "other", **SERVICE, **other}).raise_for_status()
+    assert "18080" in shop.wait_restored().message
+
+    assert (shop.describe(), shop.starts) == (before, [])
+    shop.wait_tidy()
+
+
+class FullDisks:
+    Disk = disks.Disk
+
+    @staticmethod
+    def measure(_path):
+        return disks.Disk(total=1 << 30, free=1 << 20)
+
+
+def test_services_that_do_not_start_keep_the_restored_data_until_an_undo(open_shop):
+    shop = open_shop()
+    shop.release("old")
+    shop.back_up()
+    shop.release("new")
+    shop.broken.add("old")
+    assert "the data was restored, but" in shop.restore(fails=True)
+    assert not is_closed(shop.state, shop.state.apps["shop/web"].spec)
+    shop.run("backup", "undo", "shop")
+    shop.check("new")
+
+    # Half of the data must not come back.
+    shop.run("volume", "kept", "rm", min(shop.state.kept_copies))
+    assert "cannot be undone" in shop.run("backup", "undo", "shop", fails=True)
+    shop.run("admin", "config", "set", "volumes.undo_s", "1")
+    wait_until(lambda: not any(row.previous for row in shop.state.restores.values()), 60, "the end of the undo")
+
+
+@pytest.mark.parametrize("seed", [0, *(pytest.param(each, marks=pytest.mark.soak) for each in range(1, 6))])
+def test_no_container_sees_a_mixture_whichever_daemon_dies(open_shop, monkeypatch, seed):
+    shop, rng, points = open_shop(3), random.Random(seed), {}
+    for version in ("old", "new"):
+        shop.release(version)
+        points[version] = shop.back_up()
+    slow_down_fetches(monkeypatch, 1)
+    for version in ("old", "new") * (4 if seed else 1):
+        shop.restore("--point", points[version], "--detach")
+        time.sleep(rng.uniform(0, 2.5))
+        victims = rng.sample(shop.cluster.nodes, rng.randint(1, 3))
+        for node in victims:
+            node.kill9()
+        time.sleep(rng.choice([0, 8]))
+        for node in victims:
+            node.start()
+        shop.cluster.wait_ready([1, 2, 3])
+        assert (row := shop.wait_restored()).status == "succeeded", row.message
+        shop.check(version)
+    shop.wait_tidy()
+
+    lost = next(each for each in shop.cluster.nodes if each.name == shop.state.volumes["shop/uploads"].node_id)
+    shop.at = lost.number % 3 + 1
+    lost.kill9()
+    shop.cluster.loop.call(lost.engine.kill_all)
+    wait_until(lambda: shop.state.nodes[lost.name].status == "lost", 60, "the loss")
+    shop.restore("--point", points["old"])
+    shop.check("old")

@@ -1,0 +1,199 @@
+"""The leader's part of restores, with the API and the orchestrator. The tests report for the nodes."""
+
+from __future__ import annotations
+
+import pytest
+import trio
+from msgspec.structs import replace
+
+from api.http.errors import translate
+from api.restores.calls import make_author_call
+from api.restores.contents import collect_contents
+from api.restores.submission import submit_restore
+from consensus import commands
+from consensus.model.copy_record import CopyName
+from consensus.model.ownership import Person
+from consensus.model.restore import Restore, RestoreSource, VolumeRestore
+from consensus.model.stack_deploy import DeployAuthor
+from consensus.model.user import Role
+from consensus.queries.authors import find_author_rights
+from consensus.queries.restores import find_newest_restore
+from hivemind.api_server.restore_driver import RestoreDriver
+from hivemind.orchestrator.restores import CLOSED_LIMIT_S
+from runtime.proxy.plan import app_targets
+from tests.sim.deploys.world import STACK, route, service
+
+pytestmark = pytest.mark.slow
+SOURCE = RestoreSource(stack=STACK)
+ROWS = {"volumes": {"rows": {}}}
+MOUNT = {"type": "volume", "source": "rows", "target": "/data"}
+DUMP = VolumeRestore(name="rows", source="dump", app="db")
+
+
+class Restores:
+    def __init__(self, world):
+        self.world, self.services = world, world.api.app.dispatcher.services
+        world.nursery.start_soon(RestoreDriver("", self.services, world.api.proposer, world.raft, None).run)
+
+    @property
+    def row(self):
+        return find_newest_restore(self.world.fsm.state, STACK)
+
+    def save(self):
+        return collect_contents(self.services.deps, self.world.fsm.state, STACK)
+
+    async def begin(self, contents, *volumes, user="ada"):
+        """Return the error, or None."""
+        author = DeployAuthor(person=Person(user_id=user), username=user, rights="nodes")
+        call = make_author_call(self.services, Restore(stack=STACK, source=SOURCE, author=author))
+        try:
+            await submit_restore(call, kind="restore", source=SOURCE, contents=contents, volumes=volumes)
+        except Exception as error:
+            return translate(error)
+        return None
+
+    async def wait(self, condition):
+        with trio.move_on_after(3600):
+            await self.world.fsm.watch.wait_until(condition)
+        assert condition(), (self.row.status, self.row.message)
+
+    async def reach(self, status):
+        await self.wait(lambda: self.row.status == status)
+
+    async def fetch(self):
+        await self.wait(lambda: all(each.node_id for each in self.row.volumes))
+        for each in self.row.volumes:
+            await self.world.propose(commands.BeginFetch(self.row.id, each.name, 1, f"{each.name}{self.row.number}"))
+            await self.report(each.name, is_fetched=True)
+
+    async def report(self, volume, **fields):
+        await self.world.propose(commands.ReportFetch(self.row.id, volume, f"{volume}{self.row.number}", **fields))
+
+
+def with_database(version):
+    return {"web": service(version), "db": service(version, volumes=[MOUNT])}
+
+
+async def test_a_restore_is_admitted_like_a_deploy(clock, world):
+    restores, operator = Restores(world), await world.add_user("olga", Role.OPERATOR)
+    await world.add_user("vera", Role.VIEWER)
+    await operator.send("POST", "/security/secrets/create", {"name": "hers", "namespace": STACK, "value": "1"})
+    await world.deploy({"web": service(1), "agent": service(1, privileged=True)})
+    privileged = restores.save()
+    await world.deploy(with_database(2), compose=ROWS)
+    await operator.send("DELETE", "/security/secrets/hers?namespace=shop")
+    assert (await restores.begin(restores.save(), user="vera")).status == 403
+    error = await restores.begin(privileged, user="olga")
+    assert (error.status, "privileged" in error.message) == (403, True)
+    elsewhere = replace(privileged, apps={"web": replace(privileged.apps["web"], namespace="other")})
+    assert "not an object of namespace" in (await restores.begin(elsewhere)).message
+    assert restores.row is None
+
+    tasks = world.fsm.state.tasks
+    assert await restores.begin(restores.save(), VolumeRestore(name="rows"), user="olga") is None
+    await world.propose(commands.DeleteUser("olga"))
+    await restores.fetch()
+    await restores.reach("failed")
+    assert "no longer valid" in restores.row.message
+    assert world.fsm.state.tasks == tasks
+
+    assert await restores.begin(privileged) is None
+    await restores.reach("succeeded")
+    assert find_author_rights(world.fsm.state, world.fsm.state.secrets["shop/hers"]) == "cluster"
+
+
+@pytest.mark.parametrize("start_s", [30, 400])
+async def test_the_domain_opens_last_unless_a_service_takes_long(clock, world, start_s):
+    restores = Restores(world)
+    await world.deploy({"web": service(1, **route()), "search": service(1, f"slow-{start_s}")})
+    await restores.begin(restores.save())
+    await restores.reach("starting")
+    began_s = trio.current_time()
+    await restores.wait(lambda: not app_targets(world.fsm.state, world.app("web"))[0].page.maintenance)
+    assert trio.current_time() - began_s == pytest.approx(min(start_s, CLOSED_LIMIT_S), abs=10)
+    await restores.reach("succeeded")
+
+
+async def test_a_deploy_in_progress_does_not_continue_on_the_restored_data(clock, world):
+    restores = Restores(world)
+    await world.deploy({"web": service(1)})
+    saved = restores.save()
+    await world.deploy({"web": service(2)})
+    await world.submit({"web": service(3, "slow-100")})
+    await trio.sleep(2)
+    assert await restores.begin(saved) is None
+    await restores.reach("succeeded")
+    await trio.sleep(1000)
+    assert (world.serving(), world.history[-1].message) == ({"web": {"1"}}, "superseded by restore 1")
+    assert (await world.deploy({"web": service(4)}))["status"] == "succeeded"
+
+
+@pytest.mark.parametrize("later_versions", [0, 1, 12])
+async def test_each_mount_gets_the_value_that_it_had(clock, world, later_versions):
+    async def send(method, path, body=None):
+        status, response = await world.admin.send(method, f"{path}?namespace={STACK}", body)
+        assert status < 300, response
+
+    restores = Restores(world)
+    await send("POST", "/security/secrets/create", {"name": "key", "value": "first"})
+    await send("PUT", "/security/secrets/key", {"value": "second"})
+    mounts = [{"name": "key", "env": "OLD", "version": 1}, {"name": "key", "env": "NEW"}]
+    await send("POST", "/deploy", {"name": "web", "image": "good", "secrets": mounts})
+    saved = restores.save()
+    await send("DELETE", "/apps/web")
+    await trio.sleep(30)
+    for number in range(later_versions):
+        await send("PUT", "/security/secrets/key", {"value": f"later {number}"})
+    assert await restores.begin(saved) is None
+    await restores.reach("succeeded")
+    old, new = world.app("web").spec.secrets
+    key = restores.save().secrets["key"]
+    assert (key.get_value(old.version), key.get_value(new.pinned), new.version) == (b"first", b"second", None)
+
+
+@pytest.mark.parametrize("had_data", [True, False])
+async def test_no_service_runs_on_a_dump_that_did_not_load(clock, world, had_data):
+    restores = Restores(world)
+    await world.deploy(with_database(1), compose=ROWS)
+    saved = restores.save()
+    await world.deploy(with_database(2), compose=ROWS)
+    (live,) = world.fsm.state.live_copies.values()
+    if had_data:
+        await world.propose(commands.ReportCopies(live.node_id, present=(CopyName(live.volume, live.engine_name),)))
+    await restores.begin(saved, DUMP)
+    await restores.fetch()
+    await restores.reach("loading")
+    await trio.sleep(60)
+    assert world.serving() == {"db": {"1"}}
+    deploy = {"compose": {"services": with_database(3), **ROWS}, "atomic": True}
+    assert (await world.admin.send("PUT", f"/stacks/{STACK}", deploy))[0] == 409
+
+    await restores.report("rows", problem="syntax error")
+    await trio.sleep(60)
+    if had_data:
+        assert (restores.row.kind, world.serving()) == ("undo", {"web": {"2"}, "db": {"2"}})
+        assert world.fsm.state.live_copies[live.id].engine_name == live.engine_name
+        return
+    assert (restores.row.status, world.serving()) == ("failed", {})
+    await restores.begin(saved, DUMP)
+    await trio.sleep(60)
+    assert not world.serving()
+    await restores.fetch()
+    await restores.reach("loading")
+    await restores.report("rows", is_loaded=True)
+    await restores.reach("succeeded")
+    assert world.serving() == {"web": {"1"}, "db": {"1"}}
+
+
+async def test_a_late_report_does_not_touch_restored_data(clock, world):
+    """A node that restarts with an outdated state repeats its work."""
+    restores = Restores(world)
+    await world.deploy({"db": service(1, "slow-60", volumes=[MOUNT])}, compose=ROWS)
+    await restores.begin(restores.save(), VolumeRestore(name="rows"))
+    await restores.fetch()
+    await restores.reach("starting")
+    await world.api.proposer.propose(commands.BeginFetch(restores.row.id, "rows", 2, "again"))
+    await restores.report("rows", problem="too late")
+    await restores.reach("succeeded")
+    assert [each.engine_name for each in world.fsm.state.live_copies.values()] == ["rows1"]
+    assert not world.fsm.state.discarded_copies
