@@ -136,7 +136,11 @@ def is_finished(state: State, spec: WorkloadSpec) -> bool:
 
 def list_held_tasks(state: State, row: Restore) -> list[Task]:
     """Return the tasks that must end before the swap."""
-    owners = (spec.name for spec in list_workloads(state, row.stack) if short(spec.name) not in row.spared)
+    owners = {spec.name for spec in list_workloads(state, row.stack) if short(spec.name) not in row.spared}
+    if row.contents is not None:
+        # An app that was just deleted, and that the restore creates again, may still have containers.
+        wanted = {spec.name for spec in row.contents.objects.workloads}.difference(row.spared)
+        owners.update(key for key, _ in state.find(lookups.IN_NAMESPACE["specs"], row.stack) if short(key) in wanted)
     tasks = {task.id: task for owner in owners for task in state.list_app_tasks(owner)}
     for each in row.volumes:
         users = state.list_volume_users(find_volume_key(state, row.stack, each.name))

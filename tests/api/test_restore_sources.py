@@ -45,7 +45,7 @@ def test_the_points_of_a_returned_server_or_another_cluster_come_last(written, c
 @pytest.mark.slow
 async def test_a_tenant_restores_only_its_own_points():
     world = await PopulatedWorld.create()
-    with world.cleanup:
+    async with world.cleanup:
         await world.add_backups()
         await world.send("POST", "/tenants/demo/namespaces", {"namespace": "shop"})
         await world.send("POST", "/tenants/demo/members", {"username": "vera", "role": "operator"})

@@ -152,6 +152,7 @@ def test_everything_returns_together_and_an_undo_reverses_it(open_shop):
         wait_until(lambda: shop.state.list_app_tasks("shop/once")[0].has_completed, 30, "the command")
         point, old = shop.back_up(), shop.describe()
         # The port moves, a global app and a job become replicated apps, and one service comes and one goes.
+        shop.run("rm", "agent", "-n", "shop")
         shop.release("new", worker={"ports": ["18080:80/udp"]}, agent={}, report={})
         wait_until(lambda: not shop.state.changing_apps, 60, "the new secret")
         new = shop.describe()
