@@ -35,5 +35,6 @@ findings.py        the findings about a container
 slow_start.py      how long a replica's closed port is awaited, and what to do meanwhile
 guard_warnings.py  warnings about workloads whose guards a node without the overlay cannot enforce
 survival.py        what stops if a machine dies
+restore.py         the restores of stacks
 restore_test.py    the restore tests of stacks
 """

@@ -38,6 +38,7 @@ secrets.py           secrets
 services.py          services
 stacks.py            stacks; git_stacks.py: their repositories
 stack_deploys.py     the deploys of a stack; stack_runs.py: its one-off containers
+restores.py          the restores of a stack
 tenants.py           tenants
 volumes.py           volumes
 survival.py          what stops if a machine dies

@@ -89,7 +89,7 @@ class Shop(Owner):
         for key, app in self.state.apps.items():
             for mount in app.spec.secrets:
                 assert mount.version or mount.pinned == self.state.secrets[mount.name].version, key
-        return omit(msgspec.to_builtins(contents), {"pinned", "number", "created_at_s", "restored_line", "node_id"})
+        return omit(contents, {"pinned", "number", "created_at_s", "restored_line", "node_id"})
 
     def check(self, version):
         running = [read_versions(each) for each in self.cluster.list_running() if "VERSION" in each.env]
@@ -117,6 +117,8 @@ def read_versions(process):
 
 
 def omit(value, keys):
+    if isinstance(value, msgspec.Struct):
+        value = msgspec.structs.asdict(value)
     if isinstance(value, dict):
         return {key: omit(each, keys) for key, each in value.items() if key not in keys}
     return [omit(each, keys) for each in value] if isinstance(value, list | tuple) else value
