@@ -2,6 +2,7 @@
 
 import { Alerts } from "./pages/alerts.js";
 import { Apps } from "./pages/apps.js";
+import { Backups } from "./pages/backups.js";
 import { Catalog } from "./pages/catalog.js";
 import { Certificates } from "./pages/certificates.js";
 import { Deploy } from "./pages/deploy.js";
@@ -20,7 +21,7 @@ import { Settings } from "./pages/settings.js";
 import { Stacks } from "./pages/stacks.js";
 import { Tenants } from "./pages/tenants.js";
 import { Users } from "./pages/users.js";
-import { Backups, Databases, Kept, Volumes } from "./pages/volumes.js";
+import { Databases, Kept, Volumes } from "./pages/volumes.js";
 
 /**
  * @typedef {object} Entry
@@ -44,7 +45,7 @@ export const SECTIONS = [
       { path: "certificates", name: "Certificates", icon: "", needs: "GET /certificates", page: Certificates, under: "domains" },
       { path: "volumes", name: "Volumes", icon: "volumes", needs: "GET /volumes", page: Volumes },
       { path: "databases", name: "Databases", icon: "", needs: "GET /databases", page: Databases, under: "volumes" },
-      { path: "backups", name: "Backups", icon: "", needs: "GET /backup-schedules", page: Backups, under: "volumes" },
+      { path: "backups", name: "Backups", icon: "backups", needs: "GET /backup-schedules", page: Backups },
       { path: "kept-copies", name: "Kept copies", icon: "", needs: "GET /kept-copies", page: Kept, under: "volumes" },
       { path: "nodes", name: "Nodes", icon: "nodes", needs: "GET /nodes", page: Nodes },
       { path: "alerts", name: "Alerts", icon: "alerts", needs: "GET /alerts", page: Alerts },

@@ -201,3 +201,21 @@ export function useRows(path, { every = WAIT_S, fields } = {}) {
   }, [pages]);
   return { rows: pages.rows(), error: pages.sources.find((source) => source.live.error)?.live.error ?? null };
 }
+
+/**
+ * The result of a request that is too expensive to repeat at each change of the cluster. It is sent again when `inputs` change.
+ * @param {() => Promise<any>} load @param {unknown[]} inputs
+ * @returns {Live}
+ */
+export function useResponse(load, inputs) {
+  const [result, setResult] = useState(/** @type {Live} */ ({ data: undefined, error: null }));
+  useEffect(() => {
+    let isCurrent = true;
+    load().then(
+      (data) => isCurrent && setResult({ data, error: null }),
+      (error) => isCurrent && setResult({ data: undefined, error }),
+    );
+    return () => (isCurrent = false);
+  }, inputs);
+  return result;
+}

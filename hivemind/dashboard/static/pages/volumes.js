@@ -16,7 +16,6 @@ import { Table } from "../parts/table.js";
 import { COPIES, FOLLOW_LAGS, NO_POLICY, noteWarnings, policyFields, readChanges } from "./volumes/copies.js";
 import { DatabaseList } from "./volumes/databases.js";
 import { KeptCopies } from "./volumes/kept.js";
-import { Schedules } from "./volumes/schedules.js";
 import { DataStatus, Volume, sizeOf } from "./volumes/volume.js";
 
 /** @type {import("../parts/table.js").Column[]} */
@@ -40,14 +39,11 @@ const tabs = (/** @type {string} */ here) =>
   [
     { name: "Volumes", href: "volumes" },
     ...(may("GET /databases") ? [{ name: "Databases", href: "databases" }] : []),
-    ...(may("GET /backup-schedules") ? [{ name: "Scheduled backups", href: "backups" }] : []),
     { name: "Kept copies", href: "kept-copies" },
   ].map((tab) => ({ ...tab, here: tab.href === here }));
 
 /** @param {{path: string[]}} props */
 export const Volumes = ({ path: [name, tab = ""] }) => (name ? html`<${Volume} key=${name} name=${name} tab=${tab} />` : html`<${List} />`);
-
-export const Backups = () => html`<${Page} title="Volumes" tabs=${tabs("backups")} command=${["volume", "backup-schedule", "ls"]}><${Schedules} /><//>`;
 
 export const Databases = () => html`<${Page} title="Volumes" tabs=${tabs("databases")} command=${["database", "ls"]}><${DatabaseList} /><//>`;
 

@@ -17,6 +17,7 @@ import { columnsOf } from "../volumes.js";
 import { FOLLOW_LAGS } from "../volumes/copies.js";
 import { Schedules } from "../volumes/schedules.js";
 import { StackDurability } from "./durability.js";
+import { BackupPanel } from "../backups/stack.js";
 import { LastDeploy } from "./last-deploy.js";
 import { Protection } from "./protection.js";
 import { Source } from "./source.js";
@@ -42,7 +43,8 @@ export function Contents({ stack }) {
     <${Panel} title="Services">${table("services", "apps", APPS, { rows: stack.services })}<//>
     ${stack.urls.length > 0 && may("GET /history", namespace) && html`<${Usage} parameters=${{ by: "app", namespace }} title="Visitors" only=${OF_REQUESTS} />`}
     ${locate("/volumes") && html`<${Panel} title="Volumes" actions=${html`<${Protection} of=${stack.protection} />`}>${table("volumes", "volumes", columnsOf(volumes.rows), { ...volumes, rows: volumes.rows?.filter((one) => !one.snapshot) })}<//>`}
-    ${locate("/backup-schedules") && Boolean(volumes.rows?.length) && html`<${Panel} title="Backups"><${Schedules} namespace=${namespace} /><//>`}
+    ${locate("/backups/stacks") && html`<${BackupPanel} stack=${namespace} />`}
+    ${locate("/backup-schedules") && html`<${Schedules} namespace=${namespace} />`}
     <${StackDurability} stack=${stack} volumes=${volumes.rows ?? []} />
     ${locate("/jobs") && html`<${Panel} title="Jobs">${table("jobs", "jobs", JOBS, jobs)}<//>`}
   `;

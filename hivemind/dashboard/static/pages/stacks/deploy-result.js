@@ -7,6 +7,7 @@ import { to } from "../../core/router.js";
 import { Action } from "../../parts/dialog.js";
 import { Status, prose } from "../../parts/state.js";
 import { StepAfterRollout } from "../app/next-step.js";
+import { RollBackData } from "../backups/restores.js";
 import { FailedReplicas } from "../app/rollout.js";
 
 /** The most services with details. */
@@ -61,6 +62,7 @@ export function DeployResult({ stack, deploy, children }) {
     ${services.length > 0 && html`<progress max=${services.length} value=${done} aria-label="Services that are done"></progress>`}
     ${deploy.message && !deploy.failures.some((/** @type {any} */ one) => one.message === deploy.message) && html`<p class="summary">${prose(deploy.message)}</p>`}
     ${deploy.warnings.map((/** @type {string} */ text) => html`<p key=${text} class="warning">${prose(text)}</p>`)}
+    ${deploy.status === "failed" && deploy.number > 1 && deploy.number === stack.last_deploy?.number && html`<div class="actions"><${RollBackData} stack=${stack.name} /></div>`}
     <ul class="outcome">
       ${deploy.failures.slice(0, SHOWN).map((/** @type {any} */ one) => html`<${Failure} key=${one.name} stack=${stack} deploy=${deploy} failure=${one} />`)}
       ${open.slice(0, SHOWN).map((one) => html`<${Progress} key=${`${one.kind}/${one.name}`} stack=${stack.name} service=${one} />`)}

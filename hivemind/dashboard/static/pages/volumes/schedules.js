@@ -11,10 +11,12 @@ import { actions, since } from "../../parts/columns.js";
 import { inNamespace } from "../../parts/command.js";
 import { Action, Delete } from "../../parts/dialog.js";
 import { Field, useFields } from "../../parts/form.js";
+import { Panel } from "../../parts/page.js";
 import { replace } from "../../parts/spec.js";
-import { Empty, Loading, Problem, Status, prose } from "../../parts/state.js";
+import { Loading, Problem, Status, prose } from "../../parts/state.js";
 import { Table } from "../../parts/table.js";
 import { Loss } from "./losses.js";
+import { NO_TARGET, readTarget, targetFields } from "../backups/target.js";
 
 /** @type {import("../../parts/table.js").Column[]} */
 const COLUMNS = [
@@ -36,12 +38,9 @@ export function Schedules({ volume, namespace }) {
   const shown = volume ? rows?.filter((one) => one.volume === volume.name && one.namespace === volume.namespace) : rows;
   const of = { title: "Volume", value: (/** @type {any} */ one) => one.volume, show: (/** @type {any} */ one) => html`<a href=${to("volumes", one.volume, "", one.namespace)}>${one.volume}</a>` };
   const columns = [...COLUMNS.slice(0, 2), ...(volume ? [] : [of]), ...COLUMNS.slice(2), actions((one) => html`<${RowActions} schedule=${one} />`)];
-  const empty = volume
-    ? html`<p class="nothing">No scheduled backups.</p>`
-    : namespace
-      ? html`<p class="nothing">No scheduled backups. Open a volume to schedule one.</p>`
-      : html`<${Empty} title="No scheduled backups yet."><p>Open a volume to back it up to a directory or to S3 at fixed times.</p><a class="button" href="volumes">Go to volumes</a><//>`;
-  return html`<${Table} plain=${Boolean(volume || namespace)} label="schedules" rows=${shown} error=${error} columns=${columns} id=${(/** @type {any} */ one) => `${one.namespace}/${one.name}`} empty=${empty} note=${describe} />`;
+  const table = html`<${Table} plain label="schedules" rows=${shown} error=${error} columns=${columns} id=${(/** @type {any} */ one) => `${one.namespace}/${one.name}`}
+    empty=${html`<p class="nothing">No scheduled backups.</p>`} note=${describe} />`;
+  return volume ? table : Boolean(error || shown?.length) && html`<${Panel} title="Schedules of single volumes">${table}<//>`;
 }
 
 /** What happens to the data on a node that is away, after a space; "" if the node is not. @param {any} volume */
@@ -123,7 +122,7 @@ function Stored({ path, value, set }) {
   return html`<${Field} label="Backup" type="choice" options=${options} value=${value} set=${set} />`;
 }
 
-const FIRST = { name: "", schedule: "0 3 * * *", keep: "7", target: "s3", directory: "", bucket: "", endpoint: "", region: "", key: "", secret: "", passphrase: "", contents: "files", app: "", dump: "", load: "" };
+const FIRST = { name: "", schedule: "0 3 * * *", keep: "7", ...NO_TARGET, passphrase: "", contents: "files", app: "", dump: "", load: "" };
 const CONTENTS = [["files", "The volume's files"], ["incremental", "The volume's files, incrementally"], ["postgres", "A dump of PostgreSQL"], ["mysql", "A dump of MySQL or MariaDB"], ["redis", "A dump of Redis or Valkey"], ["custom", "The output of a command"]];
 
 /** By the names of images. @type {[string, RegExp][]} */
@@ -135,9 +134,8 @@ export function NewSchedule({ volume }) {
   const apps = useRows(users.length && may("GET /apps", volume.namespace) ? withQuery("/apps", { namespace: volume.namespace }) : null, { fields: "name,image" }).rows ?? [];
   const [database] = DATABASES.find(([, image]) => apps.some((app) => users.includes(app.name) && image.test(app.image))) ?? [];
   const { values: form, field, reset } = useFields(FIRST);
-  const s3 = form.target === "s3";
   const incremental = form.contents === "incremental";
-  const target = s3 ? { type: "s3", bucket: form.bucket, endpoint: form.endpoint, region: form.region, access_key_id: form.key, secret_access_key: form.secret } : { type: "directory", path: form.directory };
+  const { target, location, prefix, flags } = readTarget(form);
   const [dumps, custom, app] = [form.contents !== "files" && !incremental, form.contents === "custom", form.app.trim()];
   const dump = { ...(app && { app }), ...(custom ? { command: form.dump, restore_command: form.load } : { preset: form.contents }) };
   const dumpFlags = [...(custom ? ["--dump-command", form.dump || "COMMAND", "--restore-command", form.load || "COMMAND"] : ["--dump", form.contents]), ...(app ? ["--app", app] : [])];
@@ -147,21 +145,17 @@ export function NewSchedule({ volume }) {
       volume: volume.name,
       schedule: form.schedule.trim(),
       keep: form.keep ? { count: Number(form.keep) } : {},
-      target: Object.fromEntries(Object.entries(target).filter(([, value]) => value)),
+      target,
       ...(form.passphrase && { passphrase: form.passphrase }),
       ...(dumps && { dump }),
       ...(incremental && { incremental }),
     });
-  const options = /** @type {[string, string][]} */ (
-    s3
-      ? [["--s3-bucket", form.bucket || "BUCKET"], ["--s3-endpoint", form.endpoint], ["--s3-region", form.region], ["--s3-access-key-id", form.key], ["--s3-secret-key-file", form.secret && "key.txt"]]
-      : [["--directory", form.directory || "DIR"]]
-  ).filter(([, value]) => value);
+  const options = form.target === "s3" ? ["--s3-bucket", form.bucket || "BUCKET", ...(prefix ? ["--s3-prefix", prefix] : []), ...flags] : ["--directory", location];
   const command = [
     ...["volume", "backup-schedule", "create", form.name || "NAME", "--volume", volume.name, "--schedule", form.schedule],
     ...(form.keep ? ["--keep-count", form.keep] : []),
     ...(dumps ? dumpFlags : incremental ? ["--incremental"] : []),
-    ...options.flat(),
+    ...options,
     ...(form.passphrase ? ["--passphrase-file", "passphrase.txt"] : []),
     ...inNamespace(volume.namespace),
   ];
@@ -173,11 +167,7 @@ export function NewSchedule({ volume }) {
       ${dumps && field("app", "App", { hint: "The dump is made in its container. Leave empty if only one app mounts the volume." })}
       ${custom && html`${field("dump", "Dump command", { required: true, hint: "A shell command that prints the dump." })} ${field("load", "Restore command", { required: true, hint: "It reads the dump from its input." })}`}
       ${field("keep", "Backups to keep", { type: "number", more: { min: 1 }, hint: "Leave empty to keep all." })}
-      ${field("target", "Destination", { type: "choice", options: [["s3", "S3 or S3-compatible storage"], ["directory", "A directory on the node"]] })}
-      ${s3
-        ? html`${field("bucket", "Bucket", { required: true })} ${field("endpoint", "Endpoint", { hint: "Leave empty for AWS." })} ${field("region", "Region")} ${field("key", "Access key ID", { hint: "Leave empty to use the node's IAM role." })}
-            ${field("secret", "Secret access key", { type: "password", more: { autocomplete: "new-password" } })}`
-        : field("directory", "Directory", { required: true, hint: `It must exist on ${volume.node_id ?? "the volume's node"}. These backups are lost if that machine is.` })}
+      ${targetFields(form, field, `It must exist on ${volume.node_id ?? "the volume's node"}. These backups are lost if that machine is.`)}
       ${field("passphrase", "Passphrase", { type: "password", hint: "Encrypts the backups. They cannot be restored without it.", more: { autocomplete: "new-password" } })}
     </div>
   <//>`;

@@ -1,0 +1,73 @@
+"""A stack is backed up, restored and brought back after its deletion, all in the dashboard."""
+
+import pytest
+from playwright.sync_api import expect
+
+from tests.dashboard.test_stack_deploys import deploy, read_versions, service
+from tests.support.browser import faults
+from tests.support.cluster import Cluster
+
+pytestmark = pytest.mark.browser
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    """A policy would also back up the stacks of other tests."""
+    with Cluster(nodes=1, data_dir=tmp_path_factory.mktemp("backups")) as made:
+        yield made
+
+
+def click(scope, name):
+    scope.get_by_role("button", name=name, exact=True).first.click()
+
+
+def confirm(page, name, shown=""):
+    click(page, name)
+    dialog = page.get_by_role("dialog")
+    expect(dialog).to_contain_text(shown)
+    click(dialog, name)
+    expect(dialog).to_have_count(0)
+
+
+def test_backup_restore_and_undo(open_page, cluster, tmp_path):
+    editor = open_page("deploy/compose")
+    editor.get_by_role("textbox", name="Stack").fill("store")
+    deploy(editor, web=service(1))
+    expect(editor.locator(".rollout")).to_contain_text("Deploy succeeded")
+
+    page = open_page("backups")
+    dialog, main = page.get_by_role("dialog"), page.get_by_role("main")
+    click(page, "Set up backups")
+    dialog.get_by_label("Destination").select_option("directory")
+    dialog.get_by_label("Directory", exact=True).fill(str(tmp_path))
+    dialog.get_by_label("Passphrase", exact=True).fill("correct horse")
+    dialog.get_by_label("Repeat").fill("correct house")
+    click(dialog, "Set up backups")
+    expect(dialog).to_contain_text("passphrases differ")
+    dialog.get_by_label("Repeat").fill("correct horse")
+    click(dialog, "Set up backups")
+    expect(dialog).to_have_count(0)
+    click(page, "Edit")
+    dialog.get_by_label("Keep daily").fill("14")
+    click(dialog, "Save")
+    expect(main).to_contain_text("daily 14")
+    click(page, "Back up now")
+    expect(page.locator("tr.opens", has_text="store")).to_contain_text("succeeded")
+    assert faults(page) == []
+
+    with cluster.client(1) as client:
+        client.delete("/api/stacks/store").raise_for_status()
+    expect(page.locator("tr.opens", has_text="store")).to_have_count(0)
+    click(page, "Find deleted stacks")
+    main.get_by_role("link", name="store").click()
+    confirm(page, "Restore", "create app web")
+    expect(main).to_contain_text("succeeded restore 1")
+    assert read_versions(cluster, "store") == {"web": "1"}
+
+    confirm(page, "Restore latest", "replaced together")
+    expect(main).to_contain_text("succeeded restore 2")
+    confirm(page, "Undo restore", "replaced together")
+    expect(main).to_contain_text("succeeded undo 3")
+    confirm(page, "Verify")
+    expect(main.locator(".facts")).to_contain_text("data verified")
+    assert faults(page) == []
