@@ -91,7 +91,7 @@ async def init_backups(call: Call) -> Response:
     """Create or open a repository, test it from all nodes, and back up everything to it from now on."""
     _authorise_key(call)
     body, known = await call.decode_body(BackupPolicyBody), call.state.backup_policy
-    target, secret_key = _read_target(call, body.target)
+    target, secret_key = read_target(call, body.target)
     command = SetBackupPolicy(RepositoryAccess(target=target, key_sealed=b""), "", _merge_settings(call, body))
     await call.rehearse(command)
     try:
@@ -111,7 +111,8 @@ async def init_backups(call: Call) -> Response:
     return Response(view_policy(_require_policy(call), warnings))
 
 
-def _read_target(call: Call, given: DirectoryTarget | S3Body) -> tuple[Target, str | None]:
+def read_target(call: Call, given: DirectoryTarget | S3Body, field: str = "target") -> tuple[Target, str | None]:
+    """Return the target to store, and its secret key. Raises InvalidRequest about `field`."""
     target: Target
     if isinstance(given, DirectoryTarget):
         target, secret_key = given, None
@@ -119,7 +120,7 @@ def _read_target(call: Call, given: DirectoryTarget | S3Body) -> tuple[Target, s
         secret_key = given.secret_access_key
         sealed = None if secret_key is None else call.deps.seal(secret_key.encode())
         target = S3Target(**same_fields(S3Place, given), secret_key_sealed=sealed)
-    refuse_problems((f"target.{name}", text) for name, text in target.problems())
+    refuse_problems((f"{field}.{name}", text) for name, text in target.problems())
     return target, secret_key
 
 

@@ -8,7 +8,7 @@ from typing import Annotated, Literal
 from msgspec import Meta, Struct
 from msgspec.structs import asdict
 
-from api.dispatch.call import Call, refuse_problems
+from api.dispatch.call import Call
 from api.formats.apply.execution import DeployedObject, describe_object
 from api.http.errors import Conflict, InvalidRequest, NotFound
 from api.http.responses import Response
@@ -17,11 +17,11 @@ from api.resources.names import get_read_need
 from api.resources.route import Route
 from api.restores import submission
 from api.restores.swap import SwapPlan
+from api.routes.backup_policy import read_target
 from api.views.backup import S3Body
-from api.views.fields import same_fields
 from api.views.restore import RestoreDetail, view_restore
 from consensus.commands import AdvanceRestore, ReleaseRestore
-from consensus.model.backup import DirectoryTarget, S3Place, S3Target, Target
+from consensus.model.backup import DirectoryTarget
 from consensus.model.namespace import NAME_PATTERN
 from consensus.model.recovery_point import NoSuchPoint, RepositoryAccess, find_time_limit
 from consensus.model.restore import Restore, RestoreStatus, make_restore_id
@@ -163,14 +163,7 @@ def _read_visible_stack(call: Call) -> str:
 async def _unlock(call: Call, given: RestoreRepository) -> RepositoryAccess:
     """Nodes read the location with their own access to files, networks and cloud credentials."""
     call.identity.authorise_in(CHANGE_NODES, None)
-    target: Target
-    if isinstance(given.target, DirectoryTarget):
-        target, secret = given.target, None
-    else:
-        secret = given.target.secret_access_key
-        sealed = None if secret is None else call.deps.seal(secret.encode())
-        target = S3Target(**same_fields(S3Place, given.target), secret_key_sealed=sealed)
-    refuse_problems((f"repository.target.{field}", problem) for field, problem in target.problems())
+    target, secret = read_target(call, given.target, "repository.target")
     try:
         repository = await Repository.unlock(open_location(target, secret), given.passphrase)
     except WrongPassphrase as error:

@@ -2,6 +2,7 @@
 
 Only `discard` lets a node remove data. Its callers are a user's deletion of a volume or a kept copy, a move, and the
 limits of automatic snapshots, of the copies for an undo, and of those that a failover has replicated in full.
+`discard_staged` only removes the downloads of restores that did not finish.
 """
 
 from __future__ import annotations

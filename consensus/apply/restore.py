@@ -84,7 +84,21 @@ def update(draft: Draft, row: Restore, **changes: Any) -> Restore:
     draft.put(changed)
     if (changed.status, changed.closes_domains) != (row.status, row.closes_domains):
         _wake(draft, row.stack)
+    if row.lacks_data and changed.status.is_final:
+        _update_alert(draft, changed)
     return changed
+
+
+def _update_alert(draft: Draft, row: Restore) -> None:
+    """No other alert reports a stack that stays stopped, because its services count as suspended."""
+    first = min(row.volumes, key=lambda each: each.is_fetched and not each.awaits_load, default=None)
+    if first is None or (volume := restores.find_volume(draft.state, row.stack, first.name)) is None:
+        return
+    if row.lacks_data:
+        advice = restores.explain_restoring(draft.state, row.stack)
+        copy_record.raise_restore_alert(draft, volume.name, f"restore {row.number}: {row.message}; {advice}")
+    else:
+        copy_record.resolve_restore_alert(draft, volume.name)
 
 
 def _wake(draft: Draft, stack: str) -> None:

@@ -107,7 +107,8 @@ def _schedule(state: State, wanted: StackContents, specs: list[AppSpec], nodes: 
             draft.put(replace(volume, name=find_volume_key(state, stack, name), node_id=None))
     for group, node_id in nodes.items():
         _bind(draft, stack, group, node_id)
-    for spec in specs:
+    # An app that runs anywhere must not choose the node for one that does not.
+    for spec in sorted(specs, key=lambda spec: not (spec.node_affinity or spec.device_needs or spec.host_paths)):
         slots = [names for _, names in _list_slots(wanted, spec) if names]
         chosen = place_replicas(draft, _strip(spec, len(slots))) if slots else []
         for names, node_id in zip(slots, chosen, strict=False):

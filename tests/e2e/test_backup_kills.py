@@ -58,7 +58,7 @@ class Site(Owner):
     def write(self):
         """Replace half of the files, so that points share some objects, and a prune has others to delete."""
         self.round += 1
-        fill = f"head -c 8000000 /dev/urandom | split -b 40000 - f{self.round % 2}"
+        fill = f"for i in $(seq 100); do head -c 80000 /dev/urandom > f{self.round % 2}-$i; done"
         self.shell(f"for v in {' '.join(VOLUMES)}; do cd /$v; {fill}; echo $VERSION > v; md5sum f* v > sums; done")
 
     def kill(self, moment, most_s):

@@ -11,6 +11,7 @@ from api.restores.calls import make_author_call
 from api.restores.contents import collect_contents
 from api.restores.submission import submit_restore
 from consensus import commands
+from consensus.model.alert import AlertKind
 from consensus.model.copy_record import CopyName
 from consensus.model.ownership import Person
 from consensus.model.restore import Restore, RestoreSource, VolumeRestore
@@ -21,7 +22,7 @@ from consensus.queries.restores import find_newest_restore
 from hivemind.api_server.restore_driver import RestoreDriver
 from hivemind.orchestrator.restores import CLOSED_LIMIT_S
 from runtime.proxy.plan import app_targets
-from tests.sim.deploys.world import STACK, route, service
+from tests.sim.deploys.world import STACK, open_world, route, service
 
 pytestmark = pytest.mark.slow
 SOURCE = RestoreSource(stack=STACK)
@@ -175,6 +176,8 @@ async def test_no_service_runs_on_a_dump_that_did_not_load(clock, world, had_dat
         assert world.fsm.state.live_copies[live.id].engine_name == live.engine_name
         return
     assert (restores.row.status, world.serving()) == ("failed", {})
+    (alert,) = world.fsm.state.list_alerts(AlertKind.RESTORE_FAILED)
+    assert "syntax error" in alert.message
     await restores.begin(saved, DUMP)
     await trio.sleep(60)
     assert not world.serving()
@@ -183,6 +186,7 @@ async def test_no_service_runs_on_a_dump_that_did_not_load(clock, world, had_dat
     await restores.report("rows", is_loaded=True)
     await restores.reach("succeeded")
     assert world.serving() == {"web": {"1"}, "db": {"1"}}
+    assert not world.fsm.state.list_alerts(AlertKind.RESTORE_FAILED)
 
 
 async def test_a_late_report_does_not_touch_restored_data(clock, world):
@@ -197,3 +201,30 @@ async def test_a_late_report_does_not_touch_restored_data(clock, world):
     await restores.reach("succeeded")
     assert [each.engine_name for each in world.fsm.state.live_copies.values()] == ["rows1"]
     assert not world.fsm.state.discarded_copies
+
+
+async def test_the_volumes_of_a_deleted_stack_go_where_its_apps_can_run(clock):
+    async with open_world(nodes=3) as world:
+        restores, last = Restores(world), max(world.nodes)
+        files = MOUNT | {"source": "files", "target": "/files"}
+        pinned = {"placement": {"constraints": [f"node.id=={last}"]}}
+        services = {"writer": service(1, volumes=[MOUNT, files], deploy=pinned)}
+        compose = {"volumes": {"rows": {}, "files": {}}}
+        await world.deploy(services, compose=compose)
+        await world.deploy(services | {"reader": service(1, volumes=[files])}, compose=compose)
+        own = [{"name": "shard", "mount_path": "/data", "per_replica": True}]
+        shards = {"name": "shop/shards", "image": "good", "replicas": 3, "volumes": own}
+        assert (await world.admin.send("POST", "/deploy", shards))[0] == 201
+        await restores.wait(lambda: len(world.fsm.state.volumes) == 5)
+        saved = restores.save()
+        for name in list(world.fsm.state.apps):
+            await world.propose(commands.DeleteApp(name))
+        await restores.wait(lambda: not world.fsm.state.tasks)
+        for name in list(world.fsm.state.volumes):
+            await world.propose(commands.DeleteVolume(name))
+
+        assert await restores.begin(saved, *(VolumeRestore(name=name) for name in saved.volumes)) is None
+        await restores.fetch()
+        await restores.reach("succeeded")
+        files_at, rows_at, *shards_at = (each.node_id for each in restores.row.volumes)
+        assert (files_at, rows_at, len(set(shards_at))) == (last, last, 3)
