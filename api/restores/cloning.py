@@ -89,6 +89,7 @@ def isolate_contents(contents: StackContents, target: str) -> tuple[StackContent
         databases=contents.databases,
         stopped=contents.stopped,
         finished=contents.finished,
+        confined=contents.confined,
     )
     notes = [
         note for pair in zip(contents.workloads, isolated.workloads, strict=True) for note in clones.note_changes(*pair)

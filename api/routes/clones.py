@@ -79,9 +79,9 @@ async def roll_back_stack_data(call: Call) -> Response:
     """Undo a deploy together with its migration. Later writes are discarded, and kept for an undo."""
     stack = read_stack(call)
     authorise_restore(call, stack)
-    require_visible_apps(call)
     body = await call.decode_body(DataRollbackBody) if await call.has_body() else DataRollbackBody()
     check_point(body.point)
+    require_visible_apps(call)
     if body.point is None:
         row = await prepare_data_rollback(call, stack, body.to, is_partial=body.partial)
     elif body.to is not None or body.partial:

@@ -8,12 +8,14 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus.model.namespace import short
+from consensus.model.recovery_point import RecoveryPoint
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import POINT_FREEZE_S, StackDeploy, StackDeployStatus
 from consensus.model.task import Task
 from consensus.model.update_snapshot import UpdateSnapshot
 from consensus.queries.restores import has_data
 from consensus.queries.stack_deploys import find_newest_deploy, list_deploys
+from consensus.queries.undo import get_undo_s
 from consensus.queries.update_snapshots import list_update_snapshots
 from consensus.store.state import State
 
@@ -143,6 +145,14 @@ def find_local_point(state: State, undone: Sequence[StackDeploy]) -> LocalPoint 
         missing={short(volume): reason for volume, reason in sorted(missing.items())},
         is_complete=bool(snapshots) and not any(each.may_mean(short(name)) for each in mounts for name in missing),
     )
+
+
+def list_fallback_points(state: State, stack: str, newest_first: Sequence[RecoveryPoint], now_s: float) -> list[str]:
+    """Return the id of the backup from before a recent deploy. The backups of its damage must not displace it."""
+    undone = list_undone_deploys(state, stack)
+    if not undone or now_s > undone[-1].created_at_s + get_undo_s(state):
+        return []
+    return [each.id for each in newest_first if each.complete and each.at_s <= undone[0].created_at_s][:1]
 
 
 def advise_data_rollback(state: State, stack: str) -> str:

@@ -19,6 +19,7 @@ from consensus.model.secret import SecretUnavailable
 from consensus.model.stack_contents import StackContents, encode_contents
 from consensus.queries import stack_backups
 from consensus.queries.copy_records import find_live_copy
+from consensus.queries.deploy_points import list_fallback_points
 from consensus.queries.restores import may_prune
 from consensus.queries.stack_deploys import find_newest_deploy
 from consensus.queries.volume_groups import is_in_pool
@@ -77,6 +78,7 @@ class StackRun:
             repository = self._deps.repositories.open()
             points = (await repository.list_points(stack, repository.incarnation)).points
             protect = {*list_last_of_replaced(points, began_s), *stack_backups.list_points_in_use(fsm.state)}
+            protect.update(list_fallback_points(fsm.state, stack, points, began_s))
             await repository.prune(stack, policy.settings.keep, before_s=began_s, protect=protect)
         except StoreError as error:
             return f"expired recovery points were not deleted: {error}"

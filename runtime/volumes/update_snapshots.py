@@ -104,7 +104,7 @@ class SnapshotTaker:
         is_done = True
         async with self._lock:
             rows = list_pending_deploys(self._provider.state())
-            for step in (*(partial(self._take_point, row) for row in rows), self._remove_late):
+            for step in [*(partial(self._take_point, row) for row in rows), partial(self._remove_late)]:
                 try:
                     await step()
                 except (VolumeError, EngineError, OSError) as error:

@@ -222,6 +222,7 @@ _REBOOT = {"nodes": ["node-3"], "accept_gap": True}
 _POSTGRES = {"image": "postgres:17"}
 _TOTP = Case({"password": "admin-password", "code": "$code"}, before=[_enable_totp])
 _BACKUPS = [PopulatedWorld.add_backups]
+_UNGUARDED = ("PATCH", "/nodes/node-1/labels", {"labels": {"hivemind.unguarded": "*"}})
 _RESTORING = [*_BACKUPS, ("POST", "/stacks/shop/restores", {})]
 
 
@@ -269,6 +270,9 @@ _CASES = {
     "POST /backups/run": Case({"stacks": ["shop"]}, before=_BACKUPS),
     "GET /backups/points": Case(before=_BACKUPS),
     "POST /stacks/{stack_name}/restores": Case({"point": "$point"}, before=_BACKUPS),
+    "POST /stacks/{stack_name}/rollback-data": Case({"point": "$point"}, before=_BACKUPS),
+    "POST /stacks/{stack_name}/clone": Case({"name": "staging", "point": "$point"}, before=[*_BACKUPS, _UNGUARDED]),
+    "POST /backups/verify": Case({"stacks": ["shop"], "point": "$point"}, before=_BACKUPS),
     "POST /stacks/{stack_name}/restores/undo": Case({"dry_run": False}, before=_RESTORING),
     "GET /stacks/{stack_name}/restores": Case(before=_RESTORING),
     "GET /stacks/{stack_name}/restores/{number}": Case(before=_RESTORING),
