@@ -22,6 +22,7 @@ OTHERS = (
     "/backups/points",
     "/backups/run",
     "/backups/stacks",
+    "/backups/verify",
     "/catalog/install",
     "/catalog/installed",
     "/catalog/sources",

@@ -47,7 +47,13 @@ TABLE = (
         "volume kept restore",
     ),
     Row(
-        (f"POST {STACK}/restores", f"POST {STACK}/rollback-data", f"POST {STACK}/restores/undo", "FinishSwap"),
+        (
+            f"POST {STACK}/restores",
+            f"POST {STACK}/rollback-data",
+            f"POST {STACK}/clone",
+            f"POST {STACK}/restores/undo",
+            "FinishSwap",
+        ),
         "the replaced data, specs and secrets, for 7 days",
         "backup undo",
     ),

@@ -11,6 +11,7 @@ from hivemind.client._async.backup_policy import AsyncBackupPolicyMethods
 from hivemind.client._async.backups import AsyncBackupMethods
 from hivemind.client._async.catalog import AsyncCatalogMethods
 from hivemind.client._async.certificates import AsyncCertificateMethods
+from hivemind.client._async.clones import AsyncCloneMethods
 from hivemind.client._async.cloud import AsyncCloudMethods
 from hivemind.client._async.cluster import AsyncClusterMethods
 from hivemind.client._async.cluster_images import AsyncClusterImageMethods
@@ -50,6 +51,7 @@ class AsyncNounMethods(
     AsyncJobMethods,
     AsyncStackMethods,
     AsyncRestoreMethods,
+    AsyncCloneMethods,
     AsyncStackDeployMethods,
     AsyncManifestMethods,
     AsyncHelmMethods,

@@ -26,18 +26,31 @@ class SyncBackupPolicyMethods(SyncOperations):
         schedule: str | None = None,
         time_zone: str | None = None,
         keep: Mapping[str, Any] | None = None,
+        verify_schedule: str | None = None,
     ) -> models.BackupPolicyDetail:
         """Create or open a repository, test it from all nodes, and back up everything to it from now on."""
         body = given(
-            {"target": target, "passphrase": passphrase, "schedule": schedule, "time_zone": time_zone, "keep": keep}
+            {
+                "target": target,
+                "passphrase": passphrase,
+                "schedule": schedule,
+                "time_zone": time_zone,
+                "keep": keep,
+                "verify_schedule": verify_schedule,
+            }
         )
         return typed(self.put("/backups/policy", body), models.BackupPolicyDetail)
 
     def update_backup_policy(
-        self, *, schedule: str | None = None, time_zone: str | None = None, keep: Mapping[str, Any] | None = None
+        self,
+        *,
+        schedule: str | None = None,
+        time_zone: str | None = None,
+        keep: Mapping[str, Any] | None = None,
+        verify_schedule: str | None = None,
     ) -> models.BackupPolicyDetail:
         """Change the schedule or the retention of all backups."""
-        body = given({"schedule": schedule, "time_zone": time_zone, "keep": keep})
+        body = given({"schedule": schedule, "time_zone": time_zone, "keep": keep, "verify_schedule": verify_schedule})
         return typed(self.patch("/backups/policy", body), models.BackupPolicyDetail)
 
     def delete_backup_policy(self) -> models.Done:

@@ -11,6 +11,7 @@ from hivemind.client._sync.backup_policy import SyncBackupPolicyMethods
 from hivemind.client._sync.backups import SyncBackupMethods
 from hivemind.client._sync.catalog import SyncCatalogMethods
 from hivemind.client._sync.certificates import SyncCertificateMethods
+from hivemind.client._sync.clones import SyncCloneMethods
 from hivemind.client._sync.cloud import SyncCloudMethods
 from hivemind.client._sync.cluster import SyncClusterMethods
 from hivemind.client._sync.cluster_images import SyncClusterImageMethods
@@ -50,6 +51,7 @@ class SyncNounMethods(
     SyncJobMethods,
     SyncStackMethods,
     SyncRestoreMethods,
+    SyncCloneMethods,
     SyncStackDeployMethods,
     SyncManifestMethods,
     SyncHelmMethods,

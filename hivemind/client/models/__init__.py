@@ -14,6 +14,7 @@ backups        scheduled backups of volumes
 batch          several operations in one request
 catalog        the catalogue of templates
 certificates   certificates
+clones         clones
 cloud          cloud providers, and machines there
 cluster        cluster
 cluster_images cluster images
@@ -127,6 +128,7 @@ from hivemind.client.models.backups import (
     PointVolume,
     RecoveryPoint,
     RequestedBackups,
+    RestoreTest,
     StackBackup,
     StackBackupResult,
     StoredBackup,
@@ -154,6 +156,9 @@ from hivemind.client.models.catalog import (
 from hivemind.client.models.certificates import (
     Certificate,
     CertificateDetail,
+)
+from hivemind.client.models.clones import (
+    RequestedRestoreTests,
 )
 from hivemind.client.models.cloud import (
     CloudInstance,
@@ -547,11 +552,13 @@ __all__ = [
     "Replication",
     "ReplicationProgress",
     "RequestedBackups",
+    "RequestedRestoreTests",
     "Resources",
     "RestoreDetail",
     "RestoreRange",
     "RestoreRanges",
     "RestoreStarted",
+    "RestoreTest",
     "RestoreVolume",
     "Revision",
     "Role",

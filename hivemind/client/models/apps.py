@@ -136,7 +136,7 @@ class App(Struct, frozen=True, kw_only=True):
         image_digest: the digest of `image` in its registry; null if each node resolves the tag itself.
         status: ``running`` with all wanted replicas, ``scaled_down`` with none wanted, ``completed`` when all have
             ended well and are not restarted. If some fail or their node is lost, ``degraded`` while others run, else
-            ``failed``. ``suspended`` if its tenant is. Otherwise ``deploying``.
+            ``failed``. ``suspended`` if its tenant is, or a restore has stopped it. Otherwise ``deploying``.
         domains: those that every node answers for the app.
     """
 

@@ -98,6 +98,24 @@ class StoredBackup(Struct, frozen=True, kw_only=True):
     warning: str | None = None
 
 
+class RestoreTest(Struct, frozen=True, kw_only=True):
+    """The current or last restore test of a stack.
+
+    Attributes:
+        status: ``data_verified`` if all data was restored, but the stack could not be started or checked in isolation.
+        message: the progress, or the reason for the result.
+        point: the recovery point of the last test that has ended, at `finished_at`.
+        last_passed_at: when a restored copy of the stack last started and passed all checks.
+    """
+
+    status: str
+    message: str
+    point: str | None
+    finished_at: datetime | None
+    last_passed_at: datetime | None
+    next_test_at: datetime | None
+
+
 class StackBackupResult(Struct, frozen=True, kw_only=True):
     """A backup that has ended. `point` is null if nothing was stored. `message` is its error or its warning."""
 
@@ -143,6 +161,7 @@ class StackBackup(Struct, frozen=True, kw_only=True):
     unprotected: list[UnprotectedData]
     settings: dict[str, Any]
     last: StackBackupResult | None
+    restore_test: RestoreTest
     done_bytes: int | None = None
     total_bytes: int | None = None
 

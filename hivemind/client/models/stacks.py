@@ -137,6 +137,7 @@ class Stack(Struct, frozen=True, kw_only=True):
             ``copies_and_backups``; ``stateless`` if it has no data on nodes.
         deployed_at: when the last deploy began that changed its files, or created or updated an app.
         last_deploy: the newest deploy; null if the stack has none on record.
+        clone_of: the stack of which it is an isolated clone; null for other stacks.
         warnings: what the stack does otherwise than its author may expect.
         deferred: the changes that the first stage has left for the last.
         checkpoint: names this deploy for `POST /stacks/NAME/revert`; null if there is nothing to roll back.
@@ -156,6 +157,7 @@ class Stack(Struct, frozen=True, kw_only=True):
     protection: str = ""
     deployed_at: datetime | None = None
     last_deploy: StackDeploySummary | None = None
+    clone_of: str | None = None
     objects: list[DeployedObject] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
     deferred: list[DeployedObject] = field(default_factory=list)
@@ -186,6 +188,7 @@ class StackDetail(Struct, frozen=True, kw_only=True):
     protection: str = ""
     deployed_at: datetime | None = None
     last_deploy: StackDeploySummary | None = None
+    clone_of: str | None = None
     services: list[App]
     can_revert: bool = False
     deployment_ids: list[str] = field(default_factory=list)

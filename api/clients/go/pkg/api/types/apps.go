@@ -819,7 +819,7 @@ type App struct {
 	RunningReplicas int    `json:"running_replicas"`
 	// Status: running with all wanted replicas, scaled_down with none wanted, completed when all have ended well and
 	// are not restarted. If some fail or their node is lost, degraded while others run, else failed. suspended if its
-	// tenant is. Otherwise deploying.
+	// tenant is, or a restore has stopped it. Otherwise deploying.
 	Status    string    `json:"status"`
 	Service   string    `json:"service"`
 	CreatedAt time.Time `json:"created_at"`

@@ -6,12 +6,13 @@ import "time"
 
 // BackupPolicyDetail is the cluster's backup policy, without its secrets.
 type BackupPolicyDetail struct {
-	Location  string         `json:"location"`
-	Target    BackupTarget   `json:"target"`
-	Schedule  string         `json:"schedule"`
-	TimeZone  string         `json:"time_zone"`
-	Keep      PointRetention `json:"keep"`
-	CreatedAt time.Time      `json:"created_at"`
+	Location       string         `json:"location"`
+	Target         BackupTarget   `json:"target"`
+	Schedule       string         `json:"schedule"`
+	TimeZone       string         `json:"time_zone"`
+	Keep           PointRetention `json:"keep"`
+	VerifySchedule string         `json:"verify_schedule"`
+	CreatedAt      time.Time      `json:"created_at"`
 	// StateStoredAt: when the cluster state was last uploaded.
 	StateStoredAt *time.Time `json:"state_stored_at"`
 	// StatePending: whether an upload of the state that a user has requested is still to come.
@@ -39,11 +40,12 @@ type PointRetention struct {
 // BackupPolicy is the repository for all backups. Passphrase protects a new one, or opens an existing one; it is not
 // stored.
 type BackupPolicy struct {
-	Schedule   string          `json:"schedule,omitempty"`
-	TimeZone   string          `json:"time_zone,omitempty"`
-	Keep       *PointRetention `json:"keep,omitempty"`
-	Target     BackupTarget    `json:"target"`
-	Passphrase string          `json:"passphrase"`
+	Schedule       string          `json:"schedule,omitempty"`
+	TimeZone       string          `json:"time_zone,omitempty"`
+	Keep           *PointRetention `json:"keep,omitempty"`
+	VerifySchedule string          `json:"verify_schedule,omitempty"`
+	Target         BackupTarget    `json:"target"`
+	Passphrase     string          `json:"passphrase"`
 }
 
 // BackupPolicyChange is the body of PATCH /backups/policy. Settings of the backup policy. Those that are left out stay
@@ -54,4 +56,6 @@ type BackupPolicyChange struct {
 	// TimeZone: the IANA time zone of all schedules; at first UTC.
 	TimeZone string          `json:"time_zone,omitempty"`
 	Keep     *PointRetention `json:"keep,omitempty"`
+	// VerifySchedule: when restores are tested: a cron expression, or off; at first 0 5 * * 0.
+	VerifySchedule string `json:"verify_schedule,omitempty"`
 }

@@ -144,6 +144,7 @@ type StackBackup struct {
 	Unprotected  []UnprotectedData   `json:"unprotected"`
 	Settings     StackBackupSettings `json:"settings"`
 	Last         *StackBackupResult  `json:"last"`
+	RestoreTest  RestoreTest         `json:"restore_test"`
 	// DoneBytes: how much of TotalBytes the running backup has read.
 	DoneBytes  *int `json:"done_bytes"`
 	TotalBytes *int `json:"total_bytes"`
@@ -182,6 +183,20 @@ type StackBackupResult struct {
 	Bytes       int       `json:"bytes"`
 	AddedBytes  int       `json:"added_bytes"`
 	Message     string    `json:"message"`
+}
+
+// RestoreTest is the current or last restore test of a stack.
+type RestoreTest struct {
+	// Status: data_verified if all data was restored, but the stack could not be started or checked in isolation.
+	Status string `json:"status"`
+	// Message: the progress, or the reason for the result.
+	Message string `json:"message"`
+	// Point: the recovery point of the last test that has ended, at FinishedAt.
+	Point      string     `json:"point"`
+	FinishedAt *time.Time `json:"finished_at"`
+	// LastPassedAt: when a restored copy of the stack last started and passed all checks.
+	LastPassedAt *time.Time `json:"last_passed_at"`
+	NextTestAt   *time.Time `json:"next_test_at"`
 }
 
 // RequestedBackups is answered by POST /backups/run. Backups that will begin as soon as possible.

@@ -30,6 +30,8 @@ type Stack struct {
 	DeployedAt *time.Time `json:"deployed_at,omitempty"`
 	// LastDeploy: the newest deploy; null if the stack has none on record.
 	LastDeploy *StackDeploySummary `json:"last_deploy,omitempty"`
+	// CloneOf: the stack of which it is an isolated clone; null for other stacks.
+	CloneOf string `json:"clone_of,omitempty"`
 	// Compose: the project in the form that docker compose config --format json prints.
 	Compose map[string]any `json:"compose"`
 	// Decrypted: the values in Compose that came from encrypted files.
@@ -164,6 +166,7 @@ type StackDetail struct {
 	Protection    string              `json:"protection"`
 	DeployedAt    *time.Time          `json:"deployed_at"`
 	LastDeploy    *StackDeploySummary `json:"last_deploy"`
+	CloneOf       string              `json:"clone_of"`
 	Services      []App               `json:"services"`
 	// CanRevert: whether its last deploy can be taken back.
 	CanRevert bool `json:"can_revert"`
