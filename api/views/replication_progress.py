@@ -8,14 +8,14 @@ from typing import Literal
 from msgspec import Struct
 
 from consensus.model.alert import AlertKind
-from consensus.model.copy_record import is_pooled, live_id
+from consensus.model.copy_record import live_id
 from consensus.model.namespace import short
 from consensus.model.task import Task
 from consensus.model.volume import Volume
 from consensus.model.volume_group import VolumeGroup
 from consensus.queries.copy_records import find_live_copy, is_away
 from consensus.queries.databases import map_confirmers
-from consensus.queries.volume_groups import awaits_pool_move, find_group, merge_policies
+from consensus.queries.volume_groups import awaits_pool_move, find_group, is_in_pool, merge_policies
 from consensus.store.state import State
 
 
@@ -34,17 +34,18 @@ class ReplicationProgress(Struct, frozen=True):
 def make_progress(state: State, volume: Volume, users: Iterable[Task]) -> ReplicationProgress | None:
     """Return None if nothing is left to do, or the volume has no data."""
     group, copy = find_group(state, volume.name), find_live_copy(state, volume.name, volume.node_id)
-    policy = merge_policies(state, [volume.name] if group is None else group.volumes)
+    together = [volume.name] if group is None else group.volumes
+    policy = merge_policies(state, together)
     if copy is None or copy.status == "new" or not policy.needs_pool:
         return None
     if copy.status == "missing" or is_away(state, copy.node_id):
         return ReplicationProgress("blocked", f"its data on node {copy.node_id} is not available")
-    if awaits_pool_move(state, volume.name):
+    if any(awaits_pool_move(state, name) for name in together):
         has_begun = group is not None and group.handover is not None
         return ReplicationProgress("moving" if has_begun else "preparing", "moving into the storage pool")
     if blocked := _find_alert(state, AlertKind.COPY_MISSING, policy.volume):
         return blocked
-    if not is_pooled(copy.engine_name):
+    if not all(is_in_pool(state, name) for name in (together if policy.copies > 1 else [volume.name])):
         return ReplicationProgress("blocked", f"node {copy.node_id} cannot move it into the storage pool now")
     if policy.copies > 1:
         if group is None or len(group.mirrors) < policy.copies - 1:

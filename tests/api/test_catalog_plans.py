@@ -243,7 +243,7 @@ async def test_an_install_on_one_node_is_ready_to_grow_unless_that_is_declined(p
     text, grows = tell(await shop.install(protect=protect, backups=BACKUPS)), protect is None
     assert shop.world.fsm.state.volume_policies["book/v0"].awaits_replica == grows
     assert ("replicas are added automatically" in text, get_app(shop).database == "postgres") == (grows, grows)
-    assert [each.run_now for each in shop.world.fsm.state.backup_schedules.values()] == [True]
+    assert [each.run_now for each in shop.world.fsm.state.backup_schedules.values()] == [not grows]
 
 
 async def test_declining_protection_later_deletes_no_replica() -> None:

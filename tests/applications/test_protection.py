@@ -77,6 +77,7 @@ def test_gitea_grows_from_one_node_and_recovers_its_files_after_a_power_cut(tmp_
         writer.sigstop()
         late = git.attach("late")
         writer.host.exec("sync", "-f", str(writer.data_dir / "pool/root"))
+        writer.kill9()
         writer.host.pause("host")
         writer.host.cut_power(writer.data_dir)
         git.visitor.address = platform.lab.host(2).address

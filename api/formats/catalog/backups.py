@@ -57,7 +57,8 @@ def plan_backups(
                 passphrase=backups.passphrase,
                 keep=backups.keep or DEFAULT_KEEP,
                 dump=_choose_dump(name, volume, storage),
-                run_now=state.feature_level >= ADAPTED_TEMPLATES,
+                # A WAL archive requests its own first backup.
+                run_now=state.feature_level >= ADAPTED_TEMPLATES and not (volume.database and volume.is_pooled),
             )
             operation = Operation("POST", "/backup-schedules", msgspec.to_builtins(body))
             plan.operations[f"backups of volume {name}"], schedules = operation, [body]

@@ -26,8 +26,8 @@ from runtime.supervision.containment import contained
 from runtime.volumes.gateway import POOL_ROOM, USAGE
 from runtime.volumes.results import VolumeError
 
-RETRY_S = 300.0
-"""The pause after a problem, unless a node joins. Each attempt may walk all files of the volumes."""
+RETRY_S, _RETRY_FACTOR = 60.0, 50
+"""The least pause after a problem, and its ratio to the attempt's duration, since an attempt walks all files."""
 SPARE_FACTOR, SPARE_BYTES = 1.25, 512 << 20
 """A replica that nobody asked for must leave room for its snapshots, and for the node's own volumes."""
 _FILE_OVERHEAD_BYTES = 4096
@@ -96,8 +96,9 @@ class ReplicaGrowth:
         attempt = name, frozenset(node.id for node in idle)
         if not idle or attempt in self._retry_at_s:
             return None
-        problem = await self._add(volumes, writer, idle)
-        self._retry_at_s[attempt] = trio.current_time() + RETRY_S
+        began_s = trio.current_time()
+        if problem := await self._add(volumes, writer, idle):
+            self._retry_at_s[attempt] = began_s + max(RETRY_S, _RETRY_FACTOR * (trio.current_time() - began_s))
         return problem if len(idle) == len(targets) else None
 
     async def _add(self, volumes: tuple[str, ...], writer: Node, targets: Sequence[Node]) -> str:

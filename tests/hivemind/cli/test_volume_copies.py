@@ -14,13 +14,16 @@ from consensus.commands import (
     ArrangeGroups,
     BeginHandover,
     CancelHandover,
+    CreateBackupSchedule,
     DelayHandover,
+    EndBackup,
     EndDumpLoad,
     RemoveTasks,
     RenewCopy,
     ReportMirror,
     ReportTasks,
     StopForHandover,
+    TriggerBackup,
 )
 from consensus.commands.volume_group import GroupPlan
 from consensus.model.alert import AlertKind, Severity
@@ -29,8 +32,9 @@ from consensus.queries.alerts import raise_alert
 from hivemind.cli.main import cli
 from hivemind.cli.output.replication import describe_failover, list_copy_notes
 from hivemind.terminal.remarks import Exit
-from hivemind.watching import replication
+from hivemind.watching import polling, replication
 from tests.api.copied_volumes import CopyWorld
+from tests.consensus.apply import test_backup
 from tests.hivemind.cli import test_namespaces
 
 bridge, hivemind = test_namespaces.bridge, test_namespaces.hivemind
@@ -237,3 +241,18 @@ async def test_an_update_waits_for_its_replica(world: Any, hivemind: Any, monkey
     done = await hivemind("volume", "update", "data", "--copies", "2")
     last = "volume data: replicated" if succeeds else "warning: volume data is not fully protected: no room"
     assert (done.exit_code, done.stderr.splitlines()[-2:]) == (0, ["volume data: replicating to node node-2", last])
+
+
+async def test_a_manual_backup_follows_the_automatic_first_one(world: Any, hivemind: Any, monkeypatch: Any) -> None:
+    await world.fill("data")
+    await world.do(CreateBackupSchedule(test_backup.spec(volume="data"), run_now=True))
+    await world.do(TriggerBackup("nightly"))
+
+    async def end_first(look: Any) -> None:
+        assert not await look()
+        await world.do(EndBackup("nightly", 1, stored="x"))
+        assert await look()
+
+    monkeypatch.setattr(polling, "look_until", end_first)
+    assert (await hivemind("volume", "backup-schedule", "run", "nightly")).exit_code == 0
+    assert world.fsm.state.backup_schedules["nightly"].running.number == 2

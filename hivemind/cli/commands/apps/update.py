@@ -131,7 +131,7 @@ def roll_out(session: Session, body: dict[str, Any], detach: bool, timeout_s: fl
         from hivemind.watching.replication import wait_for_replication
 
         message = wait_for_deployment(session, answer["deployment_id"], timeout_s)
-        if body.get("database"):
+        if body.get("database") and not before[0]["spec"].get("database"):
             names = [each["name"] for each in body.get("volumes", ()) if not each.get("per_replica")]
             wait_for_replication(session, names)
         is_unchanged = _fetch_present(session, body["name"]) == before

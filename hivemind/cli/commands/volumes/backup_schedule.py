@@ -199,10 +199,28 @@ def run(session: Session, name: str, wait: bool) -> None:
     path = f"/backup-schedules/{path_part(name)}"
 
     async def work(client: AsyncRequests) -> Any:
-        started = await client.post(f"{path}/run")
+        started = await _start_backup(client, path)
         return await _wait_for_result(client, path, "last", started["number"], "backup") if wait else started
 
-    show(session.output, session.run(work) if wait else session.ask(work))
+    show(session.output, session.run(work))
+
+
+async def _start_backup(client: AsyncRequests, path: str) -> Any:
+    """Start a backup, after the schedule's first one. That starts automatically, and must not fail a user's script."""
+    from hivemind.client import ApiError
+    from hivemind.watching.polling import look_until
+
+    async def is_past_first() -> bool:
+        schedule = await client.get(path)
+        return schedule["status"] != "running" or schedule["last"] is not None
+
+    try:
+        return await client.post(f"{path}/run")
+    except ApiError as error:
+        if error.status != 409:
+            raise
+    await look_until(is_past_first)
+    return await client.post(f"{path}/run")
 
 
 @backup_schedule.command()

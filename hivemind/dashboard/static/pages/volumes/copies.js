@@ -44,10 +44,10 @@ export const COPIES = {
 
 const goalOf = (/** @type {any} */ move) => (move.reason === "pool" ? "the storage pool" : move.to ? `node ${move.to}` : "another node");
 
-/** The panel of a volume's page; nothing if the volume has no copies. @param {{volume: any}} props */
+/** The panel of a volume's page; nothing if the volume has no copies and awaits none. @param {{volume: any}} props */
 export function Copies({ volume }) {
   const { replication } = volume;
-  if (!replication) return null;
+  if (!replication) return volume.awaits_replica && html`<${Panel} title="Copies"><p>${prose(volume.progress?.stage === "blocked" ? volume.progress.message : "A replica is added automatically once the cluster has three nodes, if another node can run its apps and has room.")}</p><//>`;
   const { move, failed_move: failed, pending_failover: pending, last_failover: last } = replication;
   const lossless = last?.lossless_databases?.join(", ");
   return html`<${Panel} title="Copies">
@@ -56,6 +56,7 @@ export function Copies({ volume }) {
     <${Facts} rows=${[
       ["Ready", `${replication.ready} of ${replication.wanted}`],
       ["Failover", !pending && (replication.auto_failover ? `automatic, if the lag is below ${exactDuration(replication.max_loss)}` : prose(`not automatic: ${replication.manual_because}`))],
+      ["Progress", volume.progress && prose(volume.progress.message)],
       ["Copied with", replication.copied_with.join(", ")],
       ["Move", move && html`to ${goalOf(move)} (${move.stage}), started <${Ago} at=${move.since} />`],
       ["Last failover", last && html`<${Ago} at=${last.at} />, from ${last.former_node_id} to ${last.node_id}, with ${lossless ? "other files than the database's" : "the data"} up to ${exactly(last.data_at)}`],
