@@ -45,13 +45,13 @@ class StackCloneBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     """A new clone.
 
     Attributes:
-        name: an unused namespace.
+        target: an unused namespace.
         point: the ID or time of a recovery point; by default the newest, or the live data if the stack has no backup.
         allow_outbound: whether its containers may reach the internet, the nodes and published ports.
         dry_run: whether to only check the clone, and report what it would create.
     """
 
-    name: Name
+    target: Name
     point: PointChoice | None = None
     allow_outbound: bool = False
     dry_run: bool = False
@@ -100,10 +100,10 @@ async def clone_stack(call: Call) -> Response:
     authorise_restore(call, stack)
     body = await call.decode_body(StackCloneBody)
     check_point(body.point)
-    if body.name in (stack, DEFAULT):
-        raise InvalidRequest(f"name: expected a new namespace, got {body.name!r}")
-    authorise_restore(call, body.name)
-    clone = Clone(namespace=body.name, source=stack, outbound=body.allow_outbound)
+    if body.target in (stack, DEFAULT):
+        raise InvalidRequest(f"target: expected a new namespace, got {body.target!r}")
+    authorise_restore(call, body.target)
+    clone = Clone(namespace=body.target, source=stack, outbound=body.allow_outbound)
     row = await prepare_clone(call, clone, body.point)
     return describe_restore(call, *await begin_restore(call, row, [CreateClone(clone)], dry_run=body.dry_run))
 

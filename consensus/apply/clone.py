@@ -28,7 +28,7 @@ def create(draft: Draft, command: CreateClone) -> AnyOutcome:
     has_more = has_objects(state, name) if command.row.is_test else list_keys(state, "pipelines", name)
     if is_in_use(state, name) or has_more or name in state.previews or state.is_restore_test(name):
         advice = f"; to replace that clone, first run `hivemind stack rm {name} --volumes`" * (name in state.clones)
-        return conflict(f"name: namespace {name!r} is in use{advice}")
+        return conflict(f"target: namespace {name!r} is in use{advice}")
     draft.put(command.row)
     return Done()
 

@@ -106,6 +106,6 @@ async def test_a_tenant_clones_only_between_its_own_namespaces():
         await world.add_backups()
         member = Client(world, await world.login("vera"))
         for source, name, expected in (("shop", "other", 403), ("default", "staging", 403), ("shop", "staging", 200)):
-            status, body = await member.send("POST", f"/stacks/{source}/clone", {"name": name, "point": "latest"})
+            status, body = await member.send("POST", f"/stacks/{source}/clone", {"target": name, "point": "latest"})
             assert status == expected, body
         assert (await member.send("POST", "/backups/verify", {"stacks": ["default"]}))[0] == 403

@@ -28,12 +28,18 @@ class AsyncCloneMethods(AsyncOperations):
         return typed(await self.post(f"/stacks/{path_part(name)}/rollback-data", body), models.RestoreStarted)
 
     async def clone_stack(
-        self, name: str, *, point: str | None = None, allow_outbound: bool | None = None, dry_run: bool | None = None
+        self,
+        name: str,
+        target: str,
+        *,
+        point: str | None = None,
+        allow_outbound: bool | None = None,
+        dry_run: bool | None = None,
     ) -> models.RestoreStarted:
         """Copy a stack with its secrets and data into an isolated namespace. The response is a restore of the new
         stack.
         """
-        body = given({"point": point, "allow_outbound": allow_outbound, "dry_run": dry_run, "name": name})
+        body = given({"target": target, "point": point, "allow_outbound": allow_outbound, "dry_run": dry_run})
         return typed(await self.post(f"/stacks/{path_part(name)}/clone", body), models.RestoreStarted)
 
     async def verify_backups(

@@ -28,12 +28,18 @@ class SyncCloneMethods(SyncOperations):
         return typed(self.post(f"/stacks/{path_part(name)}/rollback-data", body), models.RestoreStarted)
 
     def clone_stack(
-        self, name: str, *, point: str | None = None, allow_outbound: bool | None = None, dry_run: bool | None = None
+        self,
+        name: str,
+        target: str,
+        *,
+        point: str | None = None,
+        allow_outbound: bool | None = None,
+        dry_run: bool | None = None,
     ) -> models.RestoreStarted:
         """Copy a stack with its secrets and data into an isolated namespace. The response is a restore of the new
         stack.
         """
-        body = given({"point": point, "allow_outbound": allow_outbound, "dry_run": dry_run, "name": name})
+        body = given({"target": target, "point": point, "allow_outbound": allow_outbound, "dry_run": dry_run})
         return typed(self.post(f"/stacks/{path_part(name)}/clone", body), models.RestoreStarted)
 
     def verify_backups(

@@ -61,7 +61,7 @@ def clone(
     The data comes from the newest backup, or from the live volumes if there is none. The clone has no domains,
     published ports, host paths or outbound traffic, and its scheduled jobs are suspended.
     """
-    body = {"name": name, "point": point, "allow_outbound": allow_outbound, "dry_run": dry_run}
+    body = {"target": name, "point": point, "allow_outbound": allow_outbound, "dry_run": dry_run}
     row = session.ask(lambda client: copy_data(client, f"/stacks/{path_part(stack)}/clone", body))
     what = f"stack {stack} as {name}, from {restore.describe_source(row)}."
     if dry_run:

@@ -17,8 +17,8 @@ func (c *Client) RollBackStackData(
 
 // CloneStack copies a stack with its secrets and data into an isolated namespace. The response is a restore of the new
 // stack.
-func (c *Client) CloneStack(ctx context.Context, clone *types.StackClone) (*types.RestoreStarted, error) {
-	return one[types.RestoreStarted](ctx, c, post, "/stacks/"+part(clone.Name)+"/clone", clone)
+func (c *Client) CloneStack(ctx context.Context, name string, clone *types.StackClone) (*types.RestoreStarted, error) {
+	return one[types.RestoreStarted](ctx, c, post, "/stacks/"+part(name)+"/clone", clone)
 }
 
 // VerifyBackups tests backups now: each stack is restored as an isolated clone, started, checked and deleted.

@@ -60,7 +60,7 @@ export function Clone({ stack, point }) {
   return html`<${Action} needs=${NEEDS} namespace=${stack} label="Clone" title=${`Clone ${stack}`} opened=${() => reset()}
     about="The copy has the stack's data and secrets, but not its domains, published ports or git tracking. Its scheduled jobs are suspended."
     command=${["stack", "clone", stack, name, ...pointFlags(point), ...(form.outbound ? ["--allow-outbound"] : [])]}
-    run=${() => goAfter(post(locate(stack, "clone"), { name, point, allow_outbound: form.outbound }), to("backups", name))}>
+    run=${() => goAfter(post(locate(stack, "clone"), { target: name, point, allow_outbound: form.outbound }), to("backups", name))}>
     ${field("name", "Name", { required: true })} ${field("outbound", "Allow outbound traffic", { hint: "The copy can then send mail and call other services with production credentials." })}
   <//>`;
 }

@@ -17,8 +17,8 @@ type DataRollback struct {
 
 // StackClone is a new clone.
 type StackClone struct {
-	// Name: an unused namespace.
-	Name string `json:"name"`
+	// Target: an unused namespace.
+	Target string `json:"target"`
 	// Point: the ID or time of a recovery point; by default the newest, or the live data if the stack has no backup.
 	Point string `json:"point,omitempty"`
 	// AllowOutbound: whether its containers may reach the internet, the nodes and published ports.
