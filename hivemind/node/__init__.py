@@ -5,7 +5,7 @@ assembly.py           makes the core (core.py), which all parts are built on, an
 parts.py              makes the groups of parts and connects them. The groups:
                       cluster_parts.py, key_parts.py, host_parts.py, network_parts.py, container_parts.py,
                       certificate_parts.py, image_parts.py, pipeline_parts.py, proxy_parts.py, export_parts.py,
-                      address_parts.py, cloud_parts.py, installation_parts.py
+                      address_parts.py, cloud_parts.py, installation_parts.py, recovery_parts.py
 api_deps.py           what the API gets of them; node_metrics.py: their metrics
 stack_deploys.py      deploys stacks from git, in a child process
 daemon.py             starts and stops the parts in order

@@ -13,7 +13,7 @@ saved_states.py       the format and retention of states; portable_settings.py: 
 state_backups.py      uploads states and images; declared.py, pure: which changes need an upload
 incarnations.py       pure: which cluster to restore, and whether two copies of it run
 cluster_plan.py       chooses the state and the recovery points; first_state.py, pure: turns them into restores
-cluster_restore.py    creates the node; unused_node.py: replaces the empty cluster of a plain install
+unused_node.py        replaces the empty cluster of a plain install
 lost_images.py        reloads the images that no node holds
 progress.py           reports how far the restore has come
 """

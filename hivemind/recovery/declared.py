@@ -25,6 +25,10 @@ DECLARED_FIELDS: Mapping[str, Callable[[Any], object]] = {
 """For tables whose rows also record routine work, the part that users declare."""
 
 
+def _select_all(row: object) -> object:
+    return row
+
+
 def select_declared(state: State) -> dict[str, Any]:
     """Return the fields of the state that can have declarations, by name."""
     return {name: getattr(state, name) for name in ("cluster", *TABLES) if name not in OBSERVED}
@@ -35,7 +39,7 @@ def has_changed(before: Mapping[str, Any], after: Mapping[str, Any]) -> bool:
     if before["cluster"] != after["cluster"]:
         return True
     for name in TABLES.keys() - OBSERVED:
-        old, new, select = before[name], after[name], DECLARED_FIELDS.get(name, lambda row: row)
+        old, new, select = before[name], after[name], DECLARED_FIELDS.get(name, _select_all)
         if any(key not in old or key not in new or select(old[key]) != select(new[key]) for key in new.diff(old)):
             return True
     return False

@@ -17,13 +17,15 @@ from consensus.model.backup import Target
 from consensus.model.backup_policy import StateUploads
 from consensus.model.cloud_machine import MACHINE_LABEL, POOL_LABEL, ZONE_LABEL
 from consensus.model.cluster import REHEARSAL
+from consensus.model.namespace import short
 from consensus.model.pipeline_run import PipelineRunStatus
-from consensus.model.restore import Restore, RestoreSource
+from consensus.model.restore import Restore, RestoreSource, RestoreStatus
 from consensus.model.run import JobRunStatus
 from consensus.model.stack_contents import seal_contents
 from consensus.outcomes import Refusal
 from consensus.queries.restores import find_volume
-from consensus.queries.stack_backups import list_captured_volumes, list_stacks
+from consensus.queries.stack_backups import list_captured_volumes, list_stacks, list_workloads
+from consensus.store import lookups
 from consensus.store.state import State
 from hivemind.recovery.cluster_plan import ClusterPlan
 
@@ -50,6 +52,29 @@ def prepare(plan: ClusterPlan, target: Target, seal: Callable[[bytes], bytes], d
         )
         if isinstance(outcome := restore.begin(draft, BeginRestore(row)), Refusal):
             raise ValueError(f"stack {point.name} cannot be restored: {outcome.message}")
+    for name in sorted(set(list_stacks(draft.state)) - {stack.point.name for stack in plan.stacks}):
+        _hold_anonymous_users(draft, name)
+
+
+def _hold_anonymous_users(draft: Draft, stack: str) -> None:
+    """Record a failed restore for apps whose anonymous volumes are lost. Unlike named ones, these would start empty."""
+    state = draft.state
+    lost = (each.name for each in list_captured_volumes(state, stack))
+    if not (held := state.find(lookups.APP_VOLUMES_BY_VOLUME, *lost)):
+        return
+    row = Restore(
+        stack=stack,
+        number=1,
+        kind="cluster",
+        status=RestoreStatus.FAILED,
+        message="there is no complete and readable recovery point",
+        lacks_data=True,
+        spared=tuple(short(each.name) for each in list_workloads(state, stack) if each.name not in held),
+        source=RestoreSource(stack=stack),
+        created_at_s=draft.time_s,
+        finished_at_s=draft.time_s,
+    )
+    draft.put(row)
 
 
 def list_restored_volumes(plan: ClusterPlan) -> set[str]:
@@ -69,7 +94,7 @@ def _end_runs(draft: Draft) -> None:
         draft.put(replace(pipeline, scheduled_until_s=draft.time_s))
     for _, build in sorted(state.pipeline_runs.items()):
         if not build.status.ended:
-            pipeline_run.end_as(draft, build, PipelineRunStatus.CANCELLED, _INTERRUPTED)
+            pipeline_run.end_as(draft, build, PipelineRunStatus.CANCELED, _INTERRUPTED)
     for _, schedule in sorted(state.backup_schedules.items()):
         draft.put(replace(schedule, running=None, scheduled_until_s=draft.time_s))
 

@@ -11,7 +11,7 @@ from consensus.model.app import App
 from consensus.model.namespace import short
 from consensus.model.node import NodeStatus
 from consensus.model.restore import Restore
-from consensus.queries.restores import find_newest_restore
+from consensus.queries.restores import explain_restoring, find_newest_restore
 from consensus.store.state import State
 from hivemind.cluster.own_daemon import call_own_daemon
 from hivemind.recovery.incarnations import format_time
@@ -52,7 +52,7 @@ def _measure_stack(state: State, name: str, apps: list[App], is_loading_images: 
     if row is not None and not row.status.is_final:
         return StackProgress(name, ": ".join(filter(None, (row.status, row.message))), is_busy=True)
     if row is not None and row.lacks_data:
-        return StackProgress(name, f"not restored: {row.message}")
+        return StackProgress(name, f"not restored: {row.message}; {explain_restoring(state, name)}")
     if problems := [f"{short(app.name)}: {problem}" for app in apps if (problem := _explain_down(state, app))]:
         return StackProgress(name, f"waiting for {'; '.join(problems)}", is_busy=is_loading_images)
     return StackProgress(name, f"restored{'' if row is None else _describe_data(row)}", is_running=True)
@@ -63,7 +63,7 @@ def _explain_down(state: State, app: App) -> str:
     tasks = [task for task in state.list_app_tasks(app.name) if task.wanted and not task.run]
     if not tasks or any(task.has_completed or state.serves(task) for task in tasks):
         return ""
-    return tasks[0].status.message or "starting"
+    return tasks[0].placement_message or tasks[0].message or "starting"
 
 
 def _describe_data(row: Restore) -> str:

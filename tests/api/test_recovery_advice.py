@@ -13,7 +13,9 @@ from api.views.volume import volume_item
 from consensus import commands
 from consensus.encoding.timestamp import format_utc
 from consensus.model.backup import BackupResult, BackupSpec, DirectoryTarget, Dump, S3Target
+from consensus.model.backup_policy import POLICY_ARCHIVE, PointReport
 from consensus.model.database import DataFacts
+from consensus.model.recovery_point import RepositoryAccess
 from consensus.queries.recovery import describe_missing
 from consensus.queries.stranded import describe_stranded
 from hivemind.recovery.lacks import list_lost_with_nodes
@@ -162,3 +164,18 @@ async def test_a_new_schedule_on_the_target_of_a_lost_cluster_names_the_archive_
     body = {"name": "nightly", "volume": "data", "schedule": "@daily", "target": {"type": "directory", "path": "/b"}}
     _, answer = await admin.send("POST", "/backup-schedules", {**body, "keep": {"count": 7}})
     assert re.findall("`(.*?)`", " ".join(answer["warnings"]))[0] == LATEST
+
+
+@pytest.mark.parametrize(("late", "best"), [({}, LATEST), ({POLICY_ARCHIVE: 0}, "hivemind backup restore default")])
+async def test_all_advice_knows_the_backup_repository(world: CopyWorld, late: dict[str, float], best: str) -> None:
+    await schedule(world, "dumps", is_dump=True)
+    await world.do(commands.SetBackupPolicy(RepositoryAccess(target=BUCKET, key_sealed=b""), "repository"))
+    await world.do(commands.BeginStackBackup("default", 1))
+    point = world.fsm.state.stack_backups["default"].running.point
+    await world.do(commands.EndStackBackup("default", point, PointReport(is_stored=True, volumes={"data": "snapshot"})))
+    await world.do(commands.ReportArchives("db", late))
+    await world.lose("node-1")
+    state = with_backups(world.fsm.state, dumps=50)
+    for advice in list_advice(state):
+        assert (best in advice, "backup-schedule" in advice) == (True, False), advice
+    assert ("since its last backup" if late else "WAL archive in the backup repository") in describe_fate(state)

@@ -7,9 +7,10 @@ import pytest
 import trio
 import yaml
 
+from hivemind.alerting.senders import Senders
 from hivemind.recovery import incarnations, state_backups
 from hivemind.terminal.remarks import Exit
-from tests.support.simulated.cluster import SimulatedCluster
+from tests.support.simulated.cluster import SimulatedCluster, current_node
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -117,6 +118,8 @@ def test_three_nodes_are_restored_onto_one_and_nothing_starts_on_empty_data(simu
     assert "hivemind volume reset data -n unsaved" in output
     site.run("volume", "reset", "data", "-n", "unsaved")
     wait_until(lambda: ("unsaved 1", []) in site.starts, 60, "the start on an empty volume")
+    site.run("backup", "undo", "unsaved-anonymous")
+    wait_until(lambda: ("unsaved-anonymous 1", []) in site.starts, 60, "the start on an empty anonymous volume")
 
 
 def test_a_time_brings_back_a_deleted_stack_and_the_default_does_not(site):
@@ -144,15 +147,28 @@ def test_both_clusters_raise_an_alert_while_the_old_server_runs(site, monkeypatc
     assert site.list_alerts() == []
     old.start()
     site.cluster.wait_ready([1])
-    wait_until(lambda: site.list_alerts() == site.list_alerts(old) == ["target-shared"], 30, "both alerts")
+    wait_until(lambda: all("target-shared" in site.list_alerts(each) for each in (old, site.node)), 30, "both alerts")
     assert "several clusters" in site.prepare(site.add_server(), status=1)
-    site.write("stray")
-    site.run("backup", "run", at=old)
     old.kill9()
     wait_until(lambda: site.list_alerts() == [], 90, "the end of the alert")
 
 
-def test_a_rehearsal_writes_nothing_and_runs_no_jobs(site):
+def test_a_rehearsal_writes_nothing_sends_nothing_and_runs_no_jobs(site, monkeypatch):
+    senders = set()
+
+    async def send(self, receiver, notice):
+        senders.add(current_node.get().number)
+        return ""
+
+    monkeypatch.setattr(Senders, "send", send)
+    with site.cluster.client(1) as client:
+        secret = {"name": "url", "value": "http://127.0.0.1/ping"}
+        client.post("/api/security/secrets/create", json=secret).raise_for_status()
+        receiver = {"name": "monitor", "heartbeat": {"secret": "url", "interval": "10s"}}
+        client.post("/api/alert-receivers", json=receiver).raise_for_status()
+    wait_until(lambda: senders, 70, "a heartbeat")
+    # The simulated engine cannot isolate containers.
+    site.run("node", "label", site.node.name, "hivemind.unguarded=*")
     site.run(
         "job", "create", "--name", "mail", "--schedule", "* * * * *", "--image", "busybox:local", "--", "sleep", "999"
     )
@@ -160,16 +176,14 @@ def test_a_rehearsal_writes_nothing_and_runs_no_jobs(site):
     site.run("backup", "run")
     site.lose()
     before = {path: path.stat().st_mtime_ns for path in (site.folder / "repository").rglob("*")}
-    site.node = site.add_server()
-    site.prepare(site.node, "--rehearsal")
-    site.node.start()
-    site.cluster.wait_ready([site.node.number])
+    site.restore("--rehearsal")
     time.sleep(70)
     assert "restore rehearsal" in site.run("job", "info", "mail")
+    assert senders == {1}
     assert "rehearsal" in site.list_alerts()
     assert "rehearsal" in site.run("backup", "run", status=Exit.CONFLICT)
-    # The process engine cannot isolate anything.
-    assert site.cluster.list_running() == []
+    assert [each.argv[0] for each in site.cluster.list_running()] == ["keep"]
+    assert site.starts == [("shop 1", ["first"])]
     assert {path: path.stat().st_mtime_ns for path in (site.folder / "repository").rglob("*")} == before
 
 

@@ -143,10 +143,10 @@ def _restore_repository(
     **s3: Any,
 ) -> Restoration:
     from hivemind.lifecycle.errors import StartupError
+    from hivemind.machine.cluster_restore import restore_cluster
     from hivemind.machine.service import ServiceError
     from hivemind.node.lockfile import AlreadyRunning
     from hivemind.recovery import cluster_plan, portable_settings, unused_node
-    from hivemind.recovery.cluster_restore import restore_cluster
     from runtime.backups.repository.repository import Repository
     from runtime.volumes.backups.store import StoreError
 

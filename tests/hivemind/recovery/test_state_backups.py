@@ -1,0 +1,47 @@
+"""The leader's work on the cluster's images in the repository."""
+
+import pytest
+import trio
+
+from consensus import commands
+from consensus.model.backup import DirectoryTarget
+from consensus.model.recovery_point import RepositoryAccess
+from hivemind.credentials.sealing import MemberKeys
+from hivemind.recovery.lost_images import LostImages
+from hivemind.recovery.state_backups import StateBackups
+from runtime.backups.images import list_blobs
+from runtime.volumes.backups.store import StoreError
+from tests.runtime.registry.registries import Registries
+from tests.support.repositories import back_up, make_repository
+
+
+@pytest.mark.slow
+async def test_images_are_kept_while_a_point_or_the_cluster_has_them_and_lost_ones_come_back(tmp_path, nursery):
+    world, repository = Registries(tmp_path, nursery), await make_repository(tmp_path / "repository")
+    propose, first, second = world.proposer.propose, world.nodes["n1"], world.nodes["n2"]
+    await propose(commands.SetBackupPolicy(RepositoryAccess(target=DirectoryTarget(path="/b"), key_sealed=b""), "id"))
+    await world.join("n1")
+    digests = {name: await first.push(name, name.encode()) for name in ("current", "in-point", "unused")}
+    blobs = {name: set(world.image(f"{name}:1").current.blobs) for name in digests}
+    backups = StateBackups(world.fsm, world.proposer, lambda: repository, first.content, MemberKeys(list), {})
+    await backups._save_images()
+    point = await back_up(repository, "shop", {}, images=tuple(blobs["in-point"]))
+    for name in ("in-point", "unused"):
+        await propose(commands.RemoveImageName("shop", f"{name}:1"))
+        await propose(commands.ForgetImages({f"shop/{name}:1": [digests[name]]}))
+
+    (manifest,) = tmp_path.glob(f"repository/**/shop.{point.id}")
+    (damaged := manifest.with_name(f"blog.{point.id}")).write_bytes(b"damaged")
+    with pytest.raises(StoreError, match="unreadable recovery point"):
+        await backups._prune()
+    assert blobs["unused"] <= await list_blobs(repository)
+    damaged.unlink()
+    await backups._prune()
+    assert await list_blobs(repository) == blobs["current"] | blobs["in-point"]
+
+    await world.join("n2")
+    await propose(commands.RemoveNode("n1", force=True))
+    nursery.start_soon(LostImages("n2", world.fsm, world.proposer, lambda: repository, second.content).lead, 1)
+    with trio.fail_after(30):
+        await world.fsm.watch.wait_until(lambda: world.holders("current:1") == ["n2"])
+    assert second.blobs == blobs["current"]
