@@ -6,28 +6,20 @@ import hashlib
 from collections.abc import AsyncIterator, Callable, Iterable
 
 import trio
-from runtime.backups.repository.errors import RepositoryDamaged
-from runtime.backups.repository.repository import Repository
 
 from consensus.model.cluster_image import ImageVersion
+from runtime.backups.repository.errors import RepositoryDamaged
+from runtime.backups.repository.names import IMAGES, name_blob
+from runtime.backups.repository.repository import Repository
 from runtime.registry.blobs import DIGEST, BlobError, WrongDigest
 from runtime.registry.content import Content
 from runtime.registry.reading import BlobUnavailable
 from runtime.volumes.backups.store import StoreError
 
-_FOLDER = "images"
-
-
-def _name_blob(digest: str) -> str:
-    """Colons are not valid in file names on SMB shares and Windows."""
-    if not DIGEST.fullmatch(digest):
-        raise StoreError(f"image blob: expected a digest such as sha256:…, got {digest[:80]!r}")
-    return digest.replace(":", "-")
-
 
 async def list_blobs(repository: Repository, incarnation: str | None = None) -> set[str]:
     """Return the digests that an incarnation has stored, by default the repository's own. Raises StoreError."""
-    stored = await repository.open_folder(_FOLDER, incarnation=incarnation).stored()
+    stored = await repository.open_folder(IMAGES, incarnation=incarnation).stored()
     return set(filter(DIGEST.fullmatch, (each.name.replace("-", ":") for each in stored)))
 
 
@@ -50,8 +42,8 @@ async def store_images(repository: Repository, content: Content, versions: Itera
             try:
                 for digest in [each for each in version.blobs if each not in stored]:
                     async with content.open_from(digest, 0, version.holders) as blob:
-                        folder = repository.open_folder(_FOLDER, expected_bytes=blob.size)
-                        await folder.write(_name_blob(digest), _verify(blob.pieces, digest))
+                        folder = repository.open_folder(IMAGES, expected_bytes=blob.size)
+                        await folder.write(name_blob(digest), _verify(blob.pieces, digest))
                     stored.add(digest)
             except (BlobError, BlobUnavailable, OSError) as error:
                 problems.append(f"image {version.digest[:19]} cannot be read: {error}")
@@ -85,7 +77,7 @@ async def _load_blob(repository: Repository, content: Content, digest: str, inca
     problem = "it is missing"
     for incarnation in incarnations:
         try:
-            async with repository.open_folder(_FOLDER, incarnation=incarnation).read(_name_blob(digest)) as pieces:
+            async with repository.open_folder(IMAGES, incarnation=incarnation).read(name_blob(digest)) as pieces:
                 await content.receive(pieces, digest)
         except (RepositoryDamaged, WrongDigest) as error:
             problem = str(error)
@@ -96,7 +88,7 @@ async def _load_blob(repository: Repository, content: Content, digest: str, inca
 
 async def prune_images(repository: Repository, content: Content, is_needed: Callable[[str], bool]) -> None:
     """Delete this incarnation's unneeded blobs, and the remains of interrupted uploads. Raises StoreError."""
-    folder = repository.open_folder(_FOLDER)
+    folder = repository.open_folder(IMAGES)
     async with content.backup_lock:
-        await folder.remove_many([_name_blob(each) for each in await list_blobs(repository) if not is_needed(each)])
+        await folder.remove_many([name_blob(each) for each in await list_blobs(repository) if not is_needed(each)])
         await folder.clear((), lambda _name: True)

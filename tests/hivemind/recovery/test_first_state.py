@@ -3,6 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
+from consensus.apply.draft import Draft
+from consensus.log.entry import CommandId
 from consensus.model.backup import S3Target
 from consensus.model.pipeline_run import PipelineRunStatus
 from hivemind.machine.cluster_restore import restore_cluster
@@ -17,7 +19,9 @@ from tests import stored
 def test_no_work_of_the_lost_cluster_is_resumed(rehearsal, tmp_path):
     image = stored.read_backup(stored.NEWEST)
     run = replace(next(iter(image.state.pipeline_runs.values())), status=PipelineRunStatus.RUNNING)
-    image = replace(image, state=replace(image.state, pipeline_runs=image.state.pipeline_runs.set(run.id, run)))
+    draft = Draft(image.state, index=image.index, time_s=0, command_id=CommandId("test", 1))
+    draft.put(run)
+    image = replace(image, state=draft.state)
     saved = SavedState(compressed=b"", member_keys=(bytes(32),), settings={})
     plan = ClusterPlan(saved=saved, image=image, saved_at_s=0, stacks=[], blobs=frozenset(), warnings=[])
     restore_cluster(plan, tmp_path, S3Target(bucket="b"), None, node_id="new", rehearsal=rehearsal, reset_admin=False)

@@ -71,9 +71,13 @@ EMPTIED = {
     "mirror_discards",
     "storage_pools",
     "reboots",
+    "restores",
     "domain_health",
 }
-CHANGED = {"addresses", "tasks", "certificates", "cluster_images", "live_copies", "alerts", "update_snapshots"}
+CHANGED = {
+    *("addresses", "tasks", "certificates", "cluster_images", "live_copies", "alerts", "update_snapshots"),
+    *("backup_policies", "stack_backups"),
+}
 
 
 def restore_stored(folder: Path, *, with_key: bool = True) -> tuple[Restoration, State]:
