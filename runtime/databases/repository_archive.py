@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 from collections import defaultdict
 from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import asynccontextmanager
@@ -13,6 +12,7 @@ from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
 from consensus.store.state import State
 from runtime.backups.opening import Repositories
 from runtime.backups.repository.errors import ObjectLost, RepositoryDamaged
+from runtime.backups.repository.names import mark_owner, name_base
 from runtime.backups.repository.repository import Repository
 from runtime.databases.archive import ObjectDamaged, WalArchive
 from runtime.databases.catalog import Damage, Entry
@@ -36,7 +36,7 @@ class RepositoryArchive(WalArchive):
     def __init__(
         self, repository: Repository, stack: str, volume: str, incarnations: Sequence[str] | None = None
     ) -> None:
-        self.owner, self.is_encrypted, self._passphrase = _mark_owner(repository.incarnation), True, None
+        self.owner, self.is_encrypted, self._passphrase = mark_owner(repository.incarnation), True, None
         self._repository = repository
         self._stack = stack
         self._volume = short(volume)
@@ -48,11 +48,11 @@ class RepositoryArchive(WalArchive):
         return self._incarnations
 
     def _open_store(self, owner: str) -> BackupStore:
-        incarnation = next((each for each in self._incarnations or () if _mark_owner(each) == owner), None)
+        incarnation = next((each for each in self._incarnations or () if mark_owner(each) == owner), None)
         return self._repository.open_folder(_FOLDER, self._stack, self._volume, incarnation=incarnation)
 
     async def _list_objects(self) -> list[StoredBackup]:
-        owners = map(_mark_owner, await self._list_incarnations())
+        owners = map(mark_owner, await self._list_incarnations())
         return [each for owner in owners for each in await self._open_store(owner).stored()]
 
     async def _list_snapshots(self) -> list[tuple[RecoveryPoint, VolumeEntry]]:
@@ -70,7 +70,7 @@ class RepositoryArchive(WalArchive):
         for point, entry in await self._list_snapshots():
             newer = lines[point.incarnation, entry.line]
             if len(newer) < _FEWEST_BASES or point.at_s >= newer[0].began_s - WINDOW_S:
-                newer.append(_name_backup(point, entry))
+                newer.append(name_base(point, entry))
         return [name for names in lines.values() for name in names]
 
     async def read(self, entry: Entry) -> bytes:
@@ -98,24 +98,6 @@ class RepositoryArchive(WalArchive):
         if problems := (await self._repository.list_points(self._stack, self._repository.incarnation)).problems:
             raise RepositoryDamaged(problems[0])
         await super().remove(objects)
-
-
-def _mark_owner(incarnation: str) -> str:
-    return hashlib.sha256(incarnation.encode()).hexdigest()[:6]
-
-
-def _name_backup(point: RecoveryPoint, entry: VolumeEntry) -> BackupName:
-    return BackupName(
-        text=point.id,
-        volume=entry.name,
-        began_s=point.at_s,
-        number=point.number,
-        owner=_mark_owner(point.incarnation),
-        line=entry.line,
-        dump="",
-        compression="zstd",
-        sealed=True,
-    )
 
 
 def open_archive(
