@@ -23,7 +23,7 @@ const locate = (stack) => `/backups/stacks/${part(stack)}`;
 export const LastTime = ({ at }) => (at ? html`<${Ago} at=${at} />` : "never");
 
 /** @param {{test: any}} props */
-export const TestStatus = ({ test }) => html`<${Status} of=${test.status} why=${test.message} tone=${TEST_TONES[test.status]} />`;
+export const TestStatus = ({ test }) => html`<${Status} of=${test.status} tone=${TEST_TONES[test.status]} />`;
 
 /** Without `stack`, for all stacks. @param {{stack?: string}} props */
 export const RunBackup = ({ stack }) =>
@@ -36,15 +36,17 @@ const Verify = ({ stack, point }) =>
 
 /** @param {{backup: any}} props */
 const Summary = ({ backup }) => html`<${Facts} rows=${[
-    ["Status", html`<${RunStatus} of=${backup.status} why=${backup.message} />`],
+    ["Status", html`<${RunStatus} of=${backup.status} />`],
     ["Progress", backup.total_bytes > 0 && html`<${Meter} part=${backup.done_bytes} whole=${backup.total_bytes} label="Progress" text=${`${bytes(backup.done_bytes)} of ${bytes(backup.total_bytes)}`} />`],
     ["Last good backup", html`<${LastTime} at=${backup.last_success_at} />`],
     ["Consistency", backup.consistency],
     ["Next backup", exactly(backup.next_backup_at)],
     ["Restore test", backup.last_point && html`<${TestStatus} test=${backup.restore_test} />`],
-    ["Restore last worked", backup.last_point && html`<${LastTime} at=${backup.restore_test.last_passed_at} />`],
+    ["Last passed test", backup.last_point && html`<${LastTime} at=${backup.restore_test.last_passed_at} />`],
     ["Excluded", backup.settings.exclude.join(", ")],
   ]} />
+  ${backup.message && html`<p>${prose(backup.message)}</p>`}
+  ${backup.restore_test.message && html`<p>Restore test: ${prose(backup.restore_test.message)}</p>`}
   ${backup.unprotected.map((/** @type {any} */ data) => html`<p key=${data.name} class="caution" role="note"><b>${data.name}</b> has no backup${data.reason !== backup.message && html`: ${prose(data.reason)}`}</p>`)}`;
 
 /** For a stack's overview. @param {{stack: string}} props */
