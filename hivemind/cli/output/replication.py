@@ -89,11 +89,20 @@ def describe_failover(last: Mapping[str, Any]) -> str:
     loss = f"up to {format_lag(last['lag_s'])} of writes were lost"
     if last["most_lost_s"] > last["lag_s"]:
         loss += f", or up to {format_lag(last['most_lost_s'])} if node {last['former_node_id']} was only cut off"
+    if last.get("kept_responses"):
+        return f"no write that a durable response acknowledged was lost; of other data, {loss}"
     if names := last.get("lossless_databases"):
         lag = f"up to {format_lag(max(last['lag_s'], last['most_lost_s']))}"
         databases = f"database{'s' if len(names) > 1 else ''} {', '.join(names)}"
         return f"{databases} lost no acknowledged commit; any other files are as of {last['data_at']} ({lag} behind)"
     return f"it has the data up to {last['data_at']}; {loss}"
+
+
+def describe_durability(status: Mapping[str, Any]) -> str:
+    """Say whether the guarantee of durable responses holds."""
+    others = ", ".join(status["unreplicated_volumes"])
+    remark = status["reason"] or (others and f"except for volumes without a replica: {others}")
+    return f"Durable responses: {status['state']}" + (remark and f" ({remark})")
 
 
 def _describe_changes(replication: Mapping[str, Any]) -> dict[str, str]:

@@ -33,8 +33,10 @@ from runtime.volumes.results import VolumeUnreachable
 
 log = structlog.get_logger()
 
-CATCH_UP_S = 5.0
-"""How long responses wait for a mirror that is not in sync yet. One with slower rounds does not become so."""
+FIRST_ROUND_S = 5.0
+"""How long responses wait for the first round to a mirror that is not in sync, which may be a full copy."""
+CAUGHT_UP_S = 10.0
+"""The lag below which a mirror becomes in sync. Two such rounds must fit into LONGEST_WAIT_S."""
 SILENT_S = 10.0
 """How long an in-sync mirror may fail or be silent. The restart of its daemon takes less."""
 LONGEST_WAIT_S = 30.0
@@ -165,14 +167,14 @@ class InSyncMirrors:
     # -- the record
 
     def _admit_mirrors(self, group: VolumeGroup) -> None:
-        """Begin to wait for the mirrors that keep up, or for any that works if responses cannot do without."""
+        """Begin to wait for the mirrors that keep up, or for slower ones if responses cannot do without."""
         state, now_s = self._deps.fsm.state, trio.current_time()
         is_stuck = not self._awaited and requires_mirror(state, group.namespace)
         for node_id in group.mirror_ids:
             link = self._find_link(node_id)
             if node_id in self._awaited or link is None or link.problem or is_away(state, node_id):
                 continue
-            if now_s - link.confirmed_s < (LONGEST_WAIT_S if is_stuck else CATCH_UP_S):
+            if now_s - link.confirmed_s < (LONGEST_WAIT_S if is_stuck else CAUGHT_UP_S):
                 self._awaited[node_id] = now_s
                 link.hurry()
 
@@ -211,4 +213,5 @@ class InSyncMirrors:
             return False
         waited_s, link = now_s - max(oldest_s, self._awaited[node_id]), self._find_link(node_id)
         is_silent = link is not None and now_s - link.unanswered_since_s > SILENT_S
-        return is_down or is_silent or waited_s > (LONGEST_WAIT_S if is_recorded else CATCH_UP_S)
+        is_new = not is_recorded and confirmed_s == -math.inf
+        return is_down or is_silent or waited_s > (FIRST_ROUND_S if is_new else LONGEST_WAIT_S)

@@ -15,6 +15,7 @@ from collections import Counter
 
 import pytest
 import trio
+import trio.lowlevel
 from msgspec.structs import replace
 
 from consensus import commands as c
@@ -228,6 +229,38 @@ def test_many_histories(monkeypatch, history):
     seen = run_histories(range(first, first + runs), monkeypatch, history)
     print(f"\n{runs} histories: {dict(sorted(seen.items()))}")
     assert seen["acknowledged"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("pause_s", [0.02, 2.0])
+def test_concurrent_writes_share_transfers(monkeypatch, pause_s):
+    """Clients pause for a random time up to `pause_s`. A message takes up to 20 ms."""
+    transfer_s, receive, waits = 1.0, Machine._receive, {1: [], 16: []}
+
+    async def receive_slowly(*arguments):
+        await trio.sleep(transfer_s)
+        return await receive(*arguments)
+
+    async def write(world, proxy, found):
+        while True:
+            await trio.sleep(world.rng.uniform(0, pause_s))
+            began_s = trio.current_time()
+            await proxy.barrier.wait("default", began_s)
+            found.append(trio.current_time() - began_s)
+
+    async def measure(world):
+        monkeypatch.setattr(Machine, "_receive", receive_slowly)
+        world._respond = lambda *_: world.network.delay()
+        await trio.sleep(35)
+        for count, found in waits.items():
+            with trio.move_on_after(30):
+                async with trio.open_nursery() as clients:
+                    for proxy in world.rng.choices(list(world.machines.values()), k=count):
+                        clients.start_soon(write, world, proxy, found)
+
+    run_histories([0], monkeypatch, measure)
+    assert len(waits[16]) >= 8 * len(waits[1]) > 0
+    assert max(waits[16]) <= 2 * (transfer_s + 0.06) + 0.12
 
 
 def promote_any_mirror(monkeypatch):

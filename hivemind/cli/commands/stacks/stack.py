@@ -17,6 +17,7 @@ from hivemind.cli.commands.stacks.run import compose_run, run
 from hivemind.cli.connection.session import Session, details_options, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.seconds import Seconds
+from hivemind.cli.output.replication import describe_durability
 from hivemind.cli.templates.logs import LogSource, log_options, print_all_logs, print_logs
 from hivemind.cli.templates.rows import list_options
 from hivemind.cli.templates.verbs import run_for_each
@@ -294,6 +295,8 @@ def info(session: Session, name: str | None) -> None:
         git.print_source(answer["source"])
     if session.output == "table" and (deploy := deploys.describe_deploy(answer)):
         print_remark(escape_controls(deploy))
+    if session.output == "table" and (status := answer.get("durable_responses")):
+        print_remark(describe_durability(status))
     show(session.output, answer["services"] if session.output == "table" else answer, _APP_COLUMNS)
     print_stack_jobs(session.output, answer)
 

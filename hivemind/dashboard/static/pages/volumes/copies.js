@@ -60,7 +60,7 @@ export function Copies({ volume }) {
       ["Copied with", replication.copied_with.join(", ")],
       ["Move", move && html`to ${goalOf(move)} (${move.stage}), started <${Ago} at=${move.since} />`],
       ["Last failover", last && html`<${Ago} at=${last.at} />, from ${last.former_node_id} to ${last.node_id}, with ${lossless ? "other files than the database's" : "the data"} up to ${exactly(last.data_at)}`],
-      ["Lost in that failover", last && `${lossless ? `no acknowledged commit of ${lossless}; in other files, ` : ""}up to ${formatLag(last.lag_s)} of writes${last.most_lost_s > last.lag_s ? `, or ${formatLag(last.most_lost_s)} if ${last.former_node_id} was only cut off` : ""}`],
+      ["Lost in that failover", last && `${last.kept_responses ? "no write that a durable response acknowledged; of other data, " : ""}${lossless ? `no acknowledged commit of ${lossless}; in other files, ` : ""}up to ${formatLag(last.lag_s)} of writes${last.most_lost_s > last.lag_s ? `, or ${formatLag(last.most_lost_s)} if ${last.former_node_id} was only cut off` : ""}`],
     ]} />
     <${Table} plain label="copies" rows=${replication.copies} columns=${COLUMNS} id=${(/** @type {any} */ copy) => copy.node_id} empty=${html`<p class="nothing">Copies are made when the volume has data.</p>`} />
   <//>`;
