@@ -32,13 +32,6 @@ pytestmark = [
 ]
 
 
-class Durable(Hivemind):
-    def _deploy(self, kind):
-        with self.find_template(kind.name).open("a") as template:
-            template.write("x-hivemind: {durable_responses: true}\n")
-        return super()._deploy(kind)
-
-
 class Faults:
     def __init__(self, platform):
         self.platform, self.cluster, self.site = platform, platform.cluster, Site(platform.cluster, ExitStack())
@@ -49,6 +42,14 @@ class Faults:
         self.applications[1].run_installer()
         for application in self.applications:
             application.visitor.timeout = 150
+
+    def enable_durable_responses(self):
+        self._wait_protected()
+        for application in self.applications:
+            application.acknowledged.clear()
+            template = self.platform.find_template(application.name)
+            self.platform.run("catalog", "install", str(template), "--durable-responses")
+            assert self.platform.get(f"/stacks/{application.name}")["durable_responses"]
 
     def strike(self, number):
         """Cause one fault and end it. Returns the acknowledged writes that it has lost."""
@@ -159,17 +160,12 @@ def is_refusal(error):
     return "'503 " in str(error) or "error: 503" in str(error)
 
 
-def test_no_acknowledged_write_is_lost(tmp_path):
-    with open_platform(Durable, tmp_path, hosts=3) as platform:
-        faults = Faults(platform)
-        for number in range(FAULTS):
-            assert faults.strike(number) == []
-        assert faults.list_lost() == []
-        print("acknowledged and intact:", {each.name: len(each.acknowledged) for each in faults.applications})
-        assert list(filter(is_refusal, faults.failures)) == []
-
-
-def test_writes_are_lost_without_the_option(tmp_path):
+def test_acknowledged_writes_are_lost_only_without_the_option(tmp_path):
     with open_platform(Hivemind, tmp_path, hosts=3) as platform:
         faults = Faults(platform)
-        assert any(faults.strike(number) for number in range(FAULTS))
+        assert any(faults.strike(number) for number in range(4)), "the control has lost nothing"
+        faults.enable_durable_responses()
+        lost = [key for number in range(FAULTS) for key in faults.strike(number)]
+        print("acknowledged:", {each.name: len(each.acknowledged) for each in faults.applications})
+        assert lost == faults.list_lost() == []
+        assert list(filter(is_refusal, faults.failures)) == []
