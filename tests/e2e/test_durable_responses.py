@@ -3,7 +3,9 @@
 import itertools
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 
+import httpx2
 import pytest
 
 from tests.e2e.copied_databases import WAIT_S
@@ -28,7 +30,9 @@ def test_acknowledged_writes_survive_a_power_cut(tmp_path):
         def write(number):
             with connect(site, number) as client:
                 for path in (f"/{number}-{count}" for count in itertools.count()):
-                    if client.put(path, content=path).is_success:
+                    # A request on an open connection to the lost replica fails.
+                    with suppress(httpx2.HTTPError):
+                        client.put(path, content=path).raise_for_status()
                         acknowledged.append(path)
                     if stop.wait(0.05):
                         return
