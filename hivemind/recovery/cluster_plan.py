@@ -66,18 +66,16 @@ async def read_plan(repository: Repository, *, point: str | None, cluster: str |
         ValueError: `point` or `cluster` selects nothing.
     """
     ids, listing = await repository.list_incarnations(), await repository.list_points()
-    found, points = (
-        [one for each in ids if (one := await saved_states.read_incarnation(repository, each))],
-        listing.points,
-    )
+    found = [one for each in ids if (one := await saved_states.read_incarnation(repository, each))]
     if cluster is None and not listing.damaged:
-        found = drop_empty(found, {each.incarnation for each in points})
+        found = drop_empty(found, {each.incarnation for each in listing.points})
     history = list_history(found, choose_cluster(found, cluster))
-    until_s = _resolve_time(point, points)
-    history = [(each, min(end_s, until_s)) for each, end_s in history if each.lineage.created_at_s <= until_s]
     ends_s = {each.lineage.id: end_s for each, end_s in history}
-    points = [each for each in points if each.at_s <= ends_s.get(each.incarnation, -math.inf)]
-    if not points and not any(each.times_s[-1] <= end_s for each, end_s in history):
+    points = [each for each in listing.points if each.at_s <= ends_s.get(each.incarnation, -math.inf)]
+    until_s, nearest = _resolve_point(point, points)
+    history = [(each, min(end_s, until_s)) for each, end_s in history if each.lineage.created_at_s <= until_s]
+    points = [each for each in points if each.at_s <= until_s]
+    if not any(points or each.times_s[-1] <= end_s for each, end_s in history):
         raise ValueError(f"--point: the cluster has no backup at or before {format_time(until_s)}")
 
     warnings: list[str] = []
@@ -86,7 +84,7 @@ async def read_plan(repository: Repository, *, point: str | None, cluster: str |
     # A stack whose points all precede the state, and that the state lacks, was deleted.
     for name in sorted({*list_stacks(state), *(each.name for each in points if each.at_s > saved_at_s)}):
         try:
-            chosen = await _find_point(repository, name, history)
+            chosen = nearest.get(name) or await _find_point(repository, name, history)
             if chosen is None or _predates_stack(state, chosen):
                 continue
             await repository.check_point(chosen)
@@ -100,12 +98,14 @@ async def read_plan(repository: Repository, *, point: str | None, cluster: str |
     return ClusterPlan(saved=saved, image=image, saved_at_s=saved_at_s, stacks=stacks, blobs=blobs, warnings=warnings)
 
 
-def _resolve_time(wanted: str | None, points: Sequence[RecoveryPoint]) -> float:
-    """Return the end of the wanted second, because lists show only whole seconds."""
-    limit_s = find_time_limit(wanted)
-    if limit_s == math.inf:
-        return math.inf
-    return math.floor(select_point(points, wanted).at_s if limit_s is None else limit_s) + 0.999
+def _resolve_point(wanted: str | None, points: Sequence[RecoveryPoint]) -> tuple[float, dict[str, RecoveryPoint]]:
+    """Return the time to restore, and for an id each stack's nearest point: one run backs up stacks in turn."""
+    if (limit_s := find_time_limit(wanted)) is not None:
+        # Lists show whole seconds.
+        return math.inf if limit_s == math.inf else math.floor(limit_s) + 0.999, {}
+    named = select_point(points, wanted)
+    nearest_last = sorted(points, key=lambda each: -abs(each.at_s - named.at_s))
+    return named.at_s, {each.name: each for each in nearest_last if each.complete} | {named.name: named}
 
 
 async def _read_newest_state(

@@ -55,6 +55,8 @@ def restore_on_empty_host(platform, applications, *arguments):
     output = platform.run("admin", "wait-restored", *place)
     print(f"restored in {time.monotonic() - began_s:.0f} s")
     for application in applications:
+        (restore,) = platform.get(f"/stacks/{application.name}/restores")["restores"]
+        assert restore["status"] == "succeeded", restore
         visitor = application.visitor
         visitor.ca.write_text(platform.run("admin", "ca", *place))
         visitor.tls.load_verify_locations(visitor.ca)

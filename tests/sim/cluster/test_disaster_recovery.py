@@ -1,5 +1,6 @@
 """Whole clusters are lost, and restored from a backup repository."""
 
+import re
 import time
 from datetime import UTC, datetime
 
@@ -136,6 +137,20 @@ def test_a_time_brings_back_a_deleted_stack_and_the_default_does_not(site):
     site.lose()
     site.restore("--point", before)
     assert site.starts == [("shop 1", ["first"])]
+
+
+def test_the_id_of_one_point_selects_the_whole_run(site):
+    site.deploy("blog")
+    time.sleep(20)
+    site.write("second")
+    (point,) = re.findall(r"\d{8}T\d{6}Z-\w+", site.run("backup", "run", "blog"))
+    time.sleep(2)
+    site.run("backup", "run", "shop")
+    site.write("third")
+    site.run("backup", "run")
+    site.lose()
+    site.restore("--point", point)
+    assert sorted(site.starts) == [("blog 1", ["second"]), ("shop 1", ["first", "second"])]
 
 
 def test_both_clusters_raise_an_alert_while_the_old_server_runs(site, monkeypatch):
