@@ -7,15 +7,15 @@ from functools import partial
 
 import structlog
 import trio
-from consensus.model.recovery_point import RepositoryAccess
 from msgspec.structs import replace
 
 from api.dispatch.call import Services
 from api.http.errors import Conflict, Timeout, Unavailable, translate, translate_refusal
 from api.restores.calls import make_author_call
 from api.restores.swap import commit_swap, rehearse_swap
-from consensus.commands import AdvanceRestore, AnyCommand, PushImage
+from consensus.commands import AdvanceRestore, AnyCommand, PlaceRestore, PushImage
 from consensus.model.cluster_image import ImageVersion
+from consensus.model.recovery_point import RepositoryAccess
 from consensus.model.restore import Restore, RestoreStatus
 from consensus.outcomes import Refusal
 from consensus.queries.restores import map_missing_images
@@ -23,11 +23,13 @@ from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from consensus.store import lookups
 from consensus.store.state import State
+from consensus.store.tables import list_keys
 from hivemind.api_server.deploy_driver import RETRY_S, follow_decisions
 from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
 from hivemind.orchestrator.restores import STOP_LIMIT_S, Decision, Step, decide, fail
 from hivemind.orchestrator.stack_deploys import Wait
+from runtime.backups.images import reload_images
 from runtime.supervision.workers import Workers
 from runtime.volumes.backups.store import StoreError
 
@@ -80,6 +82,16 @@ class RestoreDriver:
         decision = await self._decide(self._fsm.state, row)
         if isinstance(decision, Wait):
             return decision
+        if isinstance(decision, PlaceRestore) or decision is Step.STOP:
+            # After a cluster restore, no node holds the stack's images. One that stays lost must not block the data.
+            images = list_keys(self._fsm.state, "cluster_images", row.stack)
+            await reload_images(
+                self._fsm,
+                self._proposer,
+                self._node_id,
+                images,
+                lambda lost: self._load_images(row.source.access, lost),
+            )
         await (self._try_step(row, decision) if isinstance(decision, Step) else self._propose(decision))
         return None
 

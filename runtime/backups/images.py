@@ -3,18 +3,26 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 
+import structlog
 import trio
 
+from consensus.commands import Holders, ReportImageHolders
 from consensus.model.cluster_image import ImageVersion
+from consensus.replica.attempts import insist
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import StateMachine
 from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.names import IMAGES, name_blob
 from runtime.backups.repository.repository import Repository
 from runtime.registry.blobs import DIGEST, BlobError, WrongDigest
+from runtime.registry.collection import is_orphaned
 from runtime.registry.content import Content
 from runtime.registry.reading import BlobUnavailable
 from runtime.volumes.backups.store import StoreError
+
+log = structlog.get_logger()
 
 
 async def list_blobs(repository: Repository, incarnation: str | None = None) -> set[str]:
@@ -68,7 +76,9 @@ async def load_images(repository: Repository, content: Content, versions: Iterab
         missing = [each for each in digests if await trio.to_thread.run_sync(content.blobs.keep, each) is None]
         places = await locate_blobs(repository) if missing else {}
         for digest in missing:
-            await _load_blob(repository, content, digest, places.get(digest, []))
+            async with content.restore_lock:
+                if await trio.to_thread.run_sync(content.blobs.size, digest) is None:
+                    await _load_blob(repository, content, digest, places.get(digest, []))
     except (BlobError, OSError) as error:
         raise StoreError(f"an image cannot be stored on this node: {error}") from error
 
@@ -84,6 +94,29 @@ async def _load_blob(repository: Repository, content: Content, digest: str, inca
         else:
             return
     raise RepositoryDamaged(f"image blob {digest} cannot be read from {repository.location}: {problem}")
+
+
+async def reload_images(
+    fsm: StateMachine,
+    proposer: Proposer,
+    node_id: str,
+    keys: Iterable[str],
+    load: Callable[[Sequence[ImageVersion]], Awaitable[None]],
+) -> bool:
+    """Make this node the holder of those images among `keys` that have none. Returns whether all could be loaded."""
+    state, is_complete = fsm.state, True
+    lost = [(key, each) for key in keys for each in state.cluster_images[key].versions if is_orphaned(state, each)]
+    # The current versions come first, because apps wait for them.
+    for key, version in sorted(lost, key=lambda pair: pair[1].replaced_at_s):
+        try:
+            await load([version])
+        except StoreError as error:
+            # `image held` keeps showing it as lost.
+            log.warning("image_not_restored", image=key, digest=version.digest, reason=str(error))
+            is_complete = False
+        else:
+            await insist(proposer, ReportImageHolders([Holders(key, version.digest, [node_id])]))
+    return is_complete
 
 
 async def prune_images(repository: Repository, content: Content, is_needed: Callable[[str], bool]) -> None:

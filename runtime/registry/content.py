@@ -76,6 +76,8 @@ class Content:
 
     A namespace may read what its images refer to, and what it has lately uploaded here or found by `size`. A blob of
     another namespace does not exist for it, even if this node has it.
+
+    The two locks keep a blob from being copied twice at once, to a backup repository or from it.
     """
 
     def __init__(
@@ -88,7 +90,7 @@ class Content:
         now_s: Callable[[], float] = clock.now_s,
     ) -> None:
         self.blobs = Blobs(folder, lambda: section_of(fsm.state.settings, ImageSettings).min_free)
-        self.backup_lock = trio.Lock()
+        self.backup_lock, self.restore_lock = trio.Lock(), trio.Lock()
         self._node_id = nodes.node_id
         self._fsm = fsm
         self._proposer = proposer
