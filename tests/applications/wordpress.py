@@ -6,6 +6,7 @@ import xmlrpc.client
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
+from xml.parsers.expat import ExpatError
 
 from tests.applications.application import Application, RequestFailed, make_content
 from tests.applications.visitor import WAIT_S
@@ -67,5 +68,6 @@ class WordPress(Application):
         response = self.visitor.post("/xmlrpc.php", content=request).raise_for_status()
         try:
             return xmlrpc.client.loads(response.text)[0][0]
-        except xmlrpc.client.Fault as fault:
+        except (xmlrpc.client.Fault, ExpatError) as fault:
+            # WordPress responds with 200 and no XML if it loses its database during the call.
             raise RequestFailed(str(fault)) from fault
