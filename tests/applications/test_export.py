@@ -61,7 +61,7 @@ def test_an_export_runs_under_docker_compose(kind, tmp_path):
         platform.run("backup", "export", *kept, "--verify")
         output = platform.run("backup", "export", *kept, kind.name, "--to", str(project))
         print((project / "compose.yaml").read_text())
-        assert f"{kind.name}.example.com is at http://127.0.0.1:8080" in output
+        assert f"{kind.name}.example.com/ is at http://127.0.0.1:8080" in output
         assert (project / "dumps/database.sql").exists() == (project / "images").exists() == (kind is Guestbook)
         # The test is outside the host, so it cannot use that address.
         override = {"services": {"web": {"ports": [f"9000:{kind.port}"]}}}
