@@ -99,8 +99,10 @@ def test_a_shop_is_kept_backed_up_and_restored(walk: Walk) -> None:
     walk.follow(keeping, "## A PostgreSQL that")
 
     walk.follow(backing, end="## Restoring", given="echo secret > key.txt; echo 'correct horse' > passphrase.txt")
-    walk.follow(backing, "## Restoring", "## Point-in-time", f"{IN_WEB} 'touch {UPLOADS}/later'")
+    walk.follow(backing, "## Restoring", "The stack keeps serving", f"{IN_WEB} 'touch {UPLOADS}/later'")
     walk.type(f"{IN_WEB} '[ ! -e {UPLOADS}/later ]'")
+    walk.follow(backing, "The stack keeps serving", "## Point-in-time")
+    walk.type(f"{IN_WEB} '[ -e {UPLOADS}/later ]'")
     walk.wait_printed(r"@policy +present", "database", "info", "db", "-n", "shop")
     walk.type(f"{HAS_ORDERS}; sleep 1")
     walk.words["2026-03-01 14:02"] = datetime.now().isoformat(" ")
