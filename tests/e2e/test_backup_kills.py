@@ -33,7 +33,8 @@ class Site(Owner):
     def __init__(self, cluster, home, rng):
         super().__init__(cluster, home)
         self.rng, self.round, self.moments = rng, 0, Counter()
-        (home / "log").mkdir()
+        for folder in ("log", "project"):
+            (home / folder).mkdir()
         self.init("--schedule", "off", "--keep-last", 3, "--keep-daily", 0, "--keep-weekly", 0, "--keep-monthly", 0)
         self.repository = trio.run(Repository.unlock, DirectoryLocation(self.target), "correct horse")
 
@@ -50,9 +51,9 @@ class Site(Owner):
             "volumes": [*(f"{name}:/{name}" for name in VOLUMES), f"{self.home}/log:/log"],
         }
         project = {"services": {"web": web}, "volumes": dict.fromkeys(VOLUMES), "secrets": {"token": {"file": "token"}}}
-        (self.home / "token").write_text(f"{version}\n")
-        (self.home / "compose.yaml").write_text(yaml.safe_dump(project))
-        self.run("stack", "deploy", "-f", self.home / "compose.yaml", "shop")
+        (self.home / "project/token").write_text(f"{version}\n")
+        (self.home / "project/compose.yaml").write_text(yaml.safe_dump(project))
+        self.run("stack", "deploy", "-f", self.home / "project/compose.yaml", "shop")
         self.write()
 
     def write(self):
