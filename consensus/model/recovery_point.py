@@ -94,6 +94,7 @@ class VolumeEntry(Struct, frozen=True, kw_only=True, omit_defaults=True):
     Attributes:
         dump, app: the preset and the app that made the dump; "" if `data` has the volume's files.
         node, line: where the data was read, and its `LiveCopy.line`.
+        sync_base: for a project folder, the record by which the next deploy tells its edits from those of containers.
     """
 
     name: Reference
@@ -103,6 +104,7 @@ class VolumeEntry(Struct, frozen=True, kw_only=True, omit_defaults=True):
     app: str = ""
     node: str = ""
     line: str = ""
+    sync_base: StoredData | None = None
     warning: str = ""
 
 
@@ -145,7 +147,7 @@ class RecoveryPoint(Struct, frozen=True, kw_only=True, omit_defaults=True):
     @property
     def objects(self) -> dict[str, int]:
         """The stored size of each object that it needs in its stack's data folder."""
-        parts = [self.contents, *(each.data for each in self.volumes)]
+        parts = [self.contents, *(part for each in self.volumes for part in (each.data, each.sync_base))]
         return {name: size for part in parts if part is not None for name, size in part.objects.items()}
 
 

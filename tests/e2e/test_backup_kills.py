@@ -35,7 +35,7 @@ class Site(Owner):
         self.rng, self.round, self.moments = rng, 0, Counter()
         for folder in ("log", "project"):
             (home / folder).mkdir()
-        self.init("--schedule", "off", "--keep-last", 3, "--keep-daily", 0, "--keep-weekly", 0, "--keep-monthly", 0)
+        self.init("--schedule", "off", "--keep-last", 2, "--keep-daily", 0, "--keep-weekly", 0, "--keep-monthly", 0)
         self.repository = trio.run(Repository.unlock, DirectoryLocation(self.target), "correct horse")
 
     def shell(self, script):
@@ -111,14 +111,15 @@ def kill_backups(site):
     wait_until(site.list_manifests, 120, "the first point", poll_s=0.01)
     backup_s = time.monotonic() - began_s
     site.wait_backup()
+    site.run("backup", "run", "shop")
     for moment in ("backup", "prune") * KILLS:
         site.write()
         before = site.list_manifests()
         site.cluster.post(1, "/backups/run", {"stacks": ["shop"]})
         if moment == "prune":
-            # The prune follows the manifest.
-            wait_until(lambda before=before: site.list_manifests() - before, 120, "the manifest", poll_s=0.001)
-        site.kill(moment, backup_s if moment == "backup" else 0.02)
+            # A prune deletes the manifests first, and then their data.
+            wait_until(lambda before=before: before - site.list_manifests(), 120, "the prune", poll_s=0.001)
+        site.kill(moment, backup_s if moment == "backup" else 0.005)
         site.wait_backup()
         site.moments["interrupted runs"] += site.cluster.get(1, "/backups/stacks/shop")["last"]["status"] == "failed"
         trio.run(site.check_points)

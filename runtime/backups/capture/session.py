@@ -26,6 +26,7 @@ from runtime.backups.capture.services import Dumping, Freezing, Opening, Progres
 from runtime.backups.capture.writers import Freeze, list_writers
 from runtime.backups.opening import Repositories
 from runtime.backups.repository.files import FilesBackup
+from runtime.backups.repository.sealed_store import MOST_BYTES
 from runtime.engine.base import Engine
 from runtime.volumes.backups.dumps import DumpCommands, StderrTail
 from runtime.volumes.backups.increment_format import SETTLED_S
@@ -82,6 +83,7 @@ class _Volume:
     snapshot: tuple[Path, float] | None = None
     dump: tuple[Dump, StoredData] | None = None
     witness: SnapshotWitness | None = None
+    sync_base: StoredData | None = None
     warning: str = ""
 
     def count(self, size_bytes: int) -> None:
@@ -113,6 +115,10 @@ class Session:
         await self._deps.repositories.open().check()
         for name in step.volumes:
             self._volumes[name] = await self._open_volume(name)
+            # Before the files: a record that is newer than they are would hide edits from the next deploy.
+            if (base := await self._deps.data.read_sync_base(name)) is not None and len(base) <= MOST_BYTES:
+                stored = await self._deps.repositories.open().write_record(step.stack, step.point, "sync", base)
+                self._volumes[name].sync_base = stored
         for volume in self._volumes.values():
             if volume.snapshots is None and volume.name not in step.dumped:
                 await self._upload(step, volume, volume.directory, time.time())
@@ -249,6 +255,7 @@ class Session:
             app=dump.app or "",
             node=self._deps.node_id,
             line=volume.line,
+            sync_base=volume.sync_base,
             warning=volume.warning,
         )
 

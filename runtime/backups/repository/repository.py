@@ -175,6 +175,13 @@ class Repository:
         size = await self.open_folder(_DATA, name, expected_bytes=expected_bytes).write(dump, pieces)
         return StoredData(name=dump, stored_bytes=size, size_bytes=size, added_bytes=size)
 
+    async def write_record(self, name: str, point_id: str, kind: str, data: bytes) -> StoredData:
+        """Store up to MOST_BYTES for a recovery point."""
+        record = name_object(point_id, kind)
+        packed = await trio.to_thread.run_sync(partial(DumpPacker("zstd").pack, data, is_last=True))
+        stored_bytes = await self.open_folder(_DATA, name).put(record, packed)
+        return StoredData(name=record, stored_bytes=stored_bytes, size_bytes=len(data))
+
     async def write_point(self, point: RecoveryPoint, contents: bytes) -> RecoveryPoint:
         """Complete a recovery point whose volumes are stored. If it already exists, return the stored one."""
         if len(contents) > MOST_BYTES:
@@ -183,9 +190,7 @@ class Repository:
         earlier = (await manifests.read_all(point.name)).points
         if known := next((each for each in earlier if each.id == point.id), None):
             return known
-        name = name_object(point.id, "contents")
-        packed = await trio.to_thread.run_sync(partial(DumpPacker("zstd").pack, contents, is_last=True))
-        stored = StoredData(name=name, stored_bytes=await store.put(name, packed), size_bytes=len(contents))
+        stored = await self.write_record(point.name, point.id, "contents", contents)
         point = replace(point, contents=stored, sequence=1 + max((each.sequence for each in earlier), default=0))
         check_objects(store, point.objects, await store.list_sizes())
         await manifests.write(point)
@@ -223,10 +228,13 @@ class Repository:
         """Return the `contents` that `write_point` was given."""
         if point.contents is None:
             raise RepositoryDamaged(f"recovery point {point.id} has no specs")
+        return await self.read_record(point, point.contents)
+
+    async def read_record(self, point: RecoveryPoint, record: StoredData) -> bytes:
         store = self._open_data(point)
-        with _translate_damage(store, point.contents):
-            async with store.read_blocking(point.contents.name) as pieces:
-                limit = min(point.contents.size_bytes, MOST_BYTES)
+        with _translate_damage(store, record):
+            async with store.read_blocking(record.name) as pieces:
+                limit = min(record.size_bytes, MOST_BYTES)
                 return await trio.to_thread.run_sync(_unpack_contents, pieces, limit)
 
     async def restore_files(

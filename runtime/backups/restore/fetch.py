@@ -35,6 +35,7 @@ from runtime.volumes.data import VolumeData
 from runtime.volumes.disk_errors import disk_errors
 from runtime.volumes.provider import VolumeProvider
 from runtime.volumes.results import DumpFailed, VolumeNotHere, VolumeStorageFull
+from runtime.volumes.sync_base import write_base
 from runtime.volumes.thread_streams import ThreadReader, in_turn
 
 
@@ -100,6 +101,9 @@ class Fetcher:
             _, point, entry = await self._find_entry(row, volume, replay.chain.backup)
         self._claim_space(copy, entry.data.size_bytes, tally)
         await repository.restore_files(point, entry, Path(copy.path), tally.add)
+        if entry.sync_base is not None:
+            base = await repository.read_record(point, entry.sync_base)
+            await trio.to_thread.run_sync(write_base, Path(copy.path), base)
         if replay is not None and server is not None:
             await run_replay(self._workbench, replay, server, copy.name)
             tally.until_s = replay.chain.until_ms / 1000

@@ -289,3 +289,22 @@ def test_no_container_sees_a_mixture_whichever_daemon_dies(open_shop, monkeypatc
     wait_until(lambda: shop.state.nodes[lost.name].status == "lost", 60, "the loss")
     shop.restore("--point", points["old"])
     shop.check("old")
+
+
+def test_the_next_deploy_copies_edits_to_a_restored_project_folder(open_shop, tmp_path):
+    def release(version):
+        (tmp_path / "theme/style").write_text(version)
+        shop.release(version, site={"volumes": ["./theme:/theme"]})
+
+    def read():
+        (folder,) = (each.volumes["/theme"] for each in shop.cluster.list_running() if "/theme" in each.volumes)
+        return (folder / "style").read_text()
+
+    shop = open_shop()
+    (tmp_path / "theme").mkdir()
+    release("old")
+    shop.back_up()
+    shop.restore()
+    assert read() == "old"
+    release("new")
+    assert read() == "new"
