@@ -33,7 +33,7 @@ def test_a_template_is_found_and_planned_and_its_texts_stay_text(open_page: Any,
     page.get_by_label("Publish port 22222 on").fill("22223")
     page.get_by_role("button", name="Show the plan").click()
     expect(page.get_by_text("Backups beyond the newest 12 are deleted.")).to_be_visible()
-    expect(page.get_by_text("Durable responses take effect once the volumes have replicas")).to_be_visible()
+    expect(page.get_by_text("0.5 s, and reads are not delayed")).to_be_visible()
     expect(page.get_by_text("open without HTTPS: 22223/tcp")).to_be_visible()
     expect(page.get_by_text("Stack who answers at https://who.localhost/.")).to_be_visible()
     assert not faults(page)

@@ -8,7 +8,7 @@ import { useStore } from "../../core/store.js";
 import { Command, CopyButton } from "../../parts/command.js";
 import { Field, MoreFields, PlannedAction, useAttempt, useFields, usePlan } from "../../parts/form.js";
 import { Facts, Page, Panel, Waiting } from "../../parts/page.js";
-import { Problem } from "../../parts/state.js";
+import { Problem, prose } from "../../parts/state.js";
 import { Plan } from "../deploy/compose-form.js";
 import { planAtomically } from "../stacks/atomic.js";
 import { CancelDeploy, DeployResult, useDeploy } from "../stacks/deploy-result.js";
@@ -114,7 +114,7 @@ function InstallForm({ template, stack, done }) {
     html`<${Plan} objects=${plan.objects} warnings=${plan.warnings}>
       ${plan.addresses.length > 0 && html`<p>Stack ${plan.name} answers at ${plan.addresses.join(", ")}.</p>`}
       ${plan.wants.map((/** @type {string} */ text) => html`<p key=${text} class="warning">${text}</p>`)}
-      ${plan.protection.map((/** @type {string} */ text) => html`<p key=${text}>${text}</p>`)}
+      ${plan.protection.map((/** @type {string} */ text) => html`<p key=${text}>${prose(text)}</p>`)}
       ${plan.diff && html`<pre tabindex="0" aria-label="Changes of the files">${plan.diff}</pre>`}
     <//>`}
     <${PlannedAction} planned=${Boolean(plan)} busy=${busy} label=${stack || plan?.diff ? "Update" : "Install"} run=${install} />
