@@ -75,6 +75,7 @@ class Measured(Struct, frozen=True):
 
     requests_per_s: float
     p99_ms: float
+    count: int
 
 
 def measure(url: str, domain: str, seconds: int) -> Measured:
@@ -84,7 +85,8 @@ def measure(url: str, domain: str, seconds: int) -> Measured:
         raise RuntimeError(report)
     number, unit = re.findall(r"99%\s+([\d.]+)(us|ms|s)", report)[0]
     rate = float(re.findall(r"Requests/sec:\s+([\d.]+)", report)[0])
-    return Measured(rate, float(number) * {"us": 0.001, "ms": 1.0, "s": 1000.0}[unit])
+    count = int(re.findall(r"(\d+) requests in", report)[0])
+    return Measured(rate, float(number) * {"us": 0.001, "ms": 1.0, "s": 1000.0}[unit], count)
 
 
 @contextmanager

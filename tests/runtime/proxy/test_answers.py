@@ -87,6 +87,7 @@ def address(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
         staff,
         target(path="/api", strip_path=True, max_body="10", ports=ports),
         target(path="/sticky", sticky=True, ports=ports),
+        target("live", path="/live", sticky=True, ports=ports),
         target(path="/far", allow_from=("192.0.2.0/24",), ports=ports),
         target(path="/health", exact=True, redirect="https://status.example.com"),
         target(domain="old.example.com", redirect="https://new.example.com/shop"),
@@ -284,3 +285,13 @@ def _connection(address: str, *, secure: bool, protocols: list[str]) -> socket.s
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     context.set_alpn_protocols(protocols)
     return context.wrap_socket(client, server_hostname=HOST)
+
+
+def test_two_sticky_apps_share_a_domain(address):
+    with httpx2.Client(base_url=f"http://{address}:{HTTP}", headers={"host": HOST}, trust_env=False) as browser:
+        reached = {(path, browser.get(path).json()["port"]) for path in ("/sticky", "/live") * 4}
+    assert len(reached) == 2
+
+
+def test_the_sticky_cookie_of_earlier_versions_still_counts(address):
+    assert len({ask(address, "/sticky", cookie=f"{STICKY_COOKIE}=web.1.0a").json()["port"] for _ in range(4)}) == 1

@@ -9,13 +9,20 @@ from functools import partial
 
 import pytest
 import trio
+from h2.config import H2Configuration
+from h2.connection import H2Connection
+from h2.events import StreamEnded
 from msgspec.structs import replace
 
-from consensus.commands import RemoveTasks, ScaleApp
+from consensus.commands import CreateDeployment, RemoveTasks, ScaleApp
 from consensus.model.app_spec import AppSpec
 from consensus.model.dependency import Dependency
+from consensus.model.deployment import Change
+from consensus.model.forward_auth import ForwardAuth
+from consensus.model.route_login import RouteLogin
 from consensus.model.task import Health
 from runtime.proxy import drain, driver, holding
+from runtime.proxy.gate import ResponseGate
 from runtime.proxy.plan import Hold
 from runtime.proxy.workers import list_streams
 from tests.runtime.proxy.test_connections import UPGRADE, add_app, close_at_the_end, echoes, send, start_web, until
@@ -152,6 +159,57 @@ async def test_a_connection_to_an_old_worker_reaches_the_next_replica(open_net):
         await site.interrupt()
         await site.start()
         assert site.task in await read_message(await site.request(stream=kept))
+
+
+async def test_a_held_request_does_not_pass_a_login_that_was_added_meanwhile(open_net):
+    async with open_net() as net:
+        site = await Site(net).deploy()
+        await site.interrupt()
+        held = await site.request()
+        await site.wait_for_open(1)
+        guarded = replace(web(login=RouteLogin(forward=ForwardAuth(url="http://sso/check"))), replicas=1)
+        await net.cluster.do(CreateDeployment("web", Change(spec=guarded), execute=True))
+        await site.start()
+        assert (await read_status(held), site.received) == (503, [])
+
+
+async def test_a_held_write_is_confirmed_once_after_a_reload(open_net):
+    async def confirm(namespace, began_s):
+        confirmed.append(namespace)
+
+    async with open_net() as net:
+        confirmed, net.gate = [], ResponseGate(confirm).serve
+        site = await Site(net).deploy(durable_responses=True)
+        await site.interrupt()
+        held = await site.request(body="x")
+        await site.wait_for_open(1)
+        await add_app(net, 0)
+        await site.wait_for_open(1)
+        await site.start()
+        assert (await read_status(held), confirmed) == (200, ["default"])
+
+
+async def test_a_held_request_reaches_an_http2_replica_after_a_reload(open_net):
+    async def serve(stream):
+        server = H2Connection(H2Configuration(client_side=False))
+        server.initiate_connection()
+        async with stream:
+            async for data in stream:
+                for event in server.receive_data(data):
+                    if isinstance(event, StreamEnded):
+                        server.send_headers(event.stream_id, [(":status", "204")], end_stream=True)
+                await stream.send_all(server.data_to_send())
+
+    async with open_net() as net:
+        site = await Site(net).deploy(scheme="h2c")
+        await site.interrupt()
+        held = await site.request(body="x")
+        await site.wait_for_open(1)
+        await add_app(net, 0)
+        await site.wait_for_open(1)
+        listeners = await net.nursery.start(partial(trio.serve_tcp, serve, 0, host=net.container_address))
+        await site.start(listeners[0].socket.getsockname()[1])
+        assert await read_status(held) == 204
 
 
 async def test_a_request_whose_connection_never_opened_waits_too(open_net):
