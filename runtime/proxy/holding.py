@@ -34,8 +34,8 @@ MAX_PER_NODE = 4000
 _FAIR_SHARE = 50
 """Once half of the node's limit is used, only routes with fewer held requests may hold more."""
 _SOCKET = "hold.sock"
-_OVERDUE = "overdue.list"
-"""The backends in whose current hold a request has timed out."""
+_DEADLINES = "deadlines.map"
+"""By backend, the deadline of the first request of its current hold."""
 _TICKETS = "tickets.map"
 _IS_HELD = f"{{ srv_uweight({SERVER}) gt 0 }}"
 _IS_RESENT = "{ var(txn.is_resent) -m found }"
@@ -88,19 +88,18 @@ local function is_stopping(txn)
 end
 
 local function wait(txn, route, until_ms)
-  local counted
-  local may_wait = not txn:get_var("txn.is_overdue") and txn.sf:req_fhdr("user-agent") ~= PROBE_AGENT
+  local first_ms, counted = tonumber(txn:get_var("txn.first_until") or ""), nil
+  if not first_ms then
+    core.set_map(DEADLINES, txn.f:be_name(), tostring(until_ms))
+  end
+  -- After the first request's deadline the app is not merely interrupted, so new requests do not wait.
+  local may_wait = now_ms() < (first_ms or until_ms) and txn.sf:req_fhdr("user-agent") ~= PROBE_AGENT
   while not is_stopping(txn) do
     local hold, now = txn.f:srv_uweight(SERVER), now_ms()
     local second = now // 1000
     if hold == 0 then
       return "pass"
-    elseif now >= until_ms then
-      -- The app is not merely interrupted, so later requests do not wait.
-      core.add_acl(OVERDUE, txn.f:be_name())
-      may_wait = false
-    end
-    if not (may_wait and (counted or admit(txn, route, second))) then
+    elseif not (may_wait and now < until_ms and (counted or admit(txn, route, second))) then
       -- The app may not need its dependency for this request.
       return hold == FOR_DEPENDENCY and "pass" or "refuse"
     end
@@ -138,13 +137,13 @@ def make_files(tickets: Mapping[str, str], folder: Path, max_connections: int) -
     per_node = min(MAX_PER_NODE, max_connections // 4)
     constants = (
         f'local SERVER, PROBE_AGENT, FOR_DEPENDENCY = "{SERVER}", "{PROBE_AGENT}", {Hold.FOR_DEPENDENCY}\n'
-        f'local OVERDUE = "{folder}/{_OVERDUE}"\n'
+        f'local DEADLINES = "{folder}/{_DEADLINES}"\n'
         f"local MAX_PER_ROUTE, MAX_PER_NODE, FAIR_SHARE = {MAX_PER_ROUTE}, {per_node}, {_FAIR_SHARE}\n"
     )
     return {
         FILE: constants + _LUA,
         OUTDATED: "",
-        _OVERDUE: "",
+        _DEADLINES: "",
         _TICKETS: "".join(f"{ticket} {backend}\n" for ticket, backend in tickets.items()),
     }
 
@@ -172,7 +171,7 @@ def write_wait(target: RouteTarget, ticket: str, folder: Path) -> Iterator[str]:
     """Yield the rules in which a request waits. Those up to `SKIP_IF_RESENT` apply to a resent request again."""
     route = target.route
     yield f"http-request set-var(txn.ticket) str({ticket})"
-    yield f"http-request set-var(txn.is_overdue) int(1) if {_IS_HELD} {{ be_name -f {folder}/{_OVERDUE} }}"
+    yield f"http-request set-var(txn.first_until) be_name,map_str({folder}/{_DEADLINES}) if {_IS_HELD}"
     is_outdated = f"{{ stopping }} {{ be_name -f {folder}/{OUTDATED} }}"
     arguments = f"{_digest(target.name)} {round(route.hold_timeout_s * 1000)}"
     yield from with_lua(f"http-request lua.hold {arguments} if {_IS_HELD} || {is_outdated}")
@@ -192,8 +191,8 @@ LAST_RULES = (
 
 
 def write_reset(backend: str, folder: Path) -> str:
-    """Return the command that lets requests wait again, although the backend's last hold was overdue."""
-    return f"del acl {folder}/{_OVERDUE} {backend}"
+    """Return the command that clears the deadline of the backend's previous hold."""
+    return f"del map {folder}/{_DEADLINES} {backend}"
 
 
 def _digest(text: str) -> str:

@@ -19,6 +19,7 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.dependency import Dependency
 from consensus.model.deployment import Change
 from consensus.model.forward_auth import ForwardAuth
+from consensus.model.http_route import NO_TIMEOUT
 from consensus.model.route_login import RouteLogin
 from consensus.model.task import Health
 from runtime.proxy import drain, driver, holding
@@ -262,6 +263,22 @@ async def test_the_wait_is_bounded_without_the_daemon_and_once_for_each_interrup
         waits_ms = map(int, re.findall(r'"total_ms":(\d+)', (net.folder / "n1.log").read_text()))
         assert [each >= 2000 for each in waits_ms] == [True, False, True, False]
         assert await net.reloads("n1") == reloads
+
+
+async def test_a_dependency_that_never_returns_does_not_lock_out_impatient_clients(open_net):
+    async with open_net() as net:
+        (database,) = await net.deploy(AppSpec(name="db", image="i"))
+        await net.running(database, 1)
+        routes = web(hold_timeout="1s", timeout=NO_TIMEOUT).routes
+        task, _ = await start_web(net, depends_on=[Dependency(app="db")], routes=routes)
+        site, status = Site(net), None
+        await replace_task(net, database)
+        await site.wait_for_proxy(Hold.FOR_DEPENDENCY, [task])
+        while status is None:
+            async with await site.request() as stream:
+                with trio.move_on_after(0.3):
+                    status = await read_status(stream)
+        assert status == 200
 
 
 @pytest.mark.parametrize("limit", [60, pytest.param(holding.MAX_PER_ROUTE, marks=pytest.mark.soak)])
