@@ -3,8 +3,8 @@
     .venv/bin/python -m scripts.bench.holding [--rounds 41] [--seconds 1]
 
 Requires HAProxy and wrk. Two proxies have Hivemind's configuration for one route, one with the default `hold_timeout`
-and one with `0s`. They take turns, and the ratios are medians over the rounds. Responses have a few bytes and no TLS,
-which is the worst case.
+and one with `0s`. They share one core at the same time, so that other load affects both alike. The ratios are medians
+over the rounds. Responses have a few bytes and no TLS, which is the worst case.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ import statistics
 import subprocess
 import tempfile
 from collections.abc import Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
@@ -67,6 +68,13 @@ def read_cpu_s(pid: int) -> float:
     return sum(int(each.read_text().split()[0]) for each in Path(f"/proc/{pid}/task").glob("*/schedstat")) / 1e9
 
 
+def measure_proxy(port: int, pid: int, seconds: int) -> tuple[float, float]:
+    """Return the requests per second, and the proxy's CPU seconds per request."""
+    before_s = read_cpu_s(pid)
+    measured = measure(f"http://{ADDRESS}:{port}/", DOMAIN, seconds)
+    return measured.requests_per_s, (read_cpu_s(pid) - before_s) / measured.count
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rounds", type=int, default=41)
@@ -77,23 +85,23 @@ def main() -> None:
         replica_port, proxies = free_port(ADDRESS), {}
         replica = {"haproxy.cfg": REPLICA.replace("0.0.0.0:$PORT", f"{ADDRESS}:{replica_port}")}
         running.enter_context(run_haproxy(Path(name, "replica"), replica_port, replica))
+        cores = os.sched_getaffinity(0)
+        os.sched_setaffinity(0, {min(cores)})
         for hold in ("60s", "0s"):
             folder, port = Path(name, hold), free_port(ADDRESS)
             files = make_files(folder, port, replica_port, hold)
             proxies[hold] = port, running.enter_context(run_haproxy(folder, port, files))
+        os.sched_setaffinity(0, cores - {min(cores)} or cores)
         print(f"load {os.getloadavg()[0]:.1f} on {os.cpu_count()} cores")
         rate_ratios, cpu_ratios = [], []
         for number in range(settings.rounds):
-            rates, cpu_us = {}, {}
-            for hold, (port, pid) in sorted(proxies.items(), reverse=bool(number % 2)):
-                before_s = read_cpu_s(pid)
-                measured = measure(f"http://{ADDRESS}:{port}/", DOMAIN, settings.seconds)
-                rates[hold], cpu_us[hold] = measured.requests_per_s, (read_cpu_s(pid) - before_s) / measured.count * 1e6
-                print(
-                    f"round {number + 1:2}  hold {hold:3} {rates[hold]:8.0f} requests/s  {cpu_us[hold]:.1f} µs of CPU"
-                )
-            rate_ratios.append(rates["60s"] / rates["0s"])
-            cpu_ratios.append(cpu_us["60s"] / cpu_us["0s"])
+            order = sorted(proxies, reverse=bool(number % 2))
+            with ThreadPoolExecutor(len(order)) as pool:
+                loads = {hold: pool.submit(measure_proxy, *proxies[hold], settings.seconds) for hold in order}
+            (rate, cpu_s), (base_rate, base_cpu_s) = loads["60s"].result(), loads["0s"].result()
+            print(f"round {number + 1:2}: {rate:6.0f} requests/s with holding, {base_rate:6.0f} without")
+            rate_ratios.append(rate / base_rate)
+            cpu_ratios.append(cpu_s / base_cpu_s)
     for what, ratios in (("request rate", rate_ratios), ("CPU per request", cpu_ratios)):
         low, median, high = statistics.quantiles(ratios)
         print(f"{what}, holding / not holding: {median:.3f} (quartiles {low:.3f} and {high:.3f})")

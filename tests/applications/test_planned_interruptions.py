@@ -2,6 +2,7 @@
 
 import itertools
 import os
+import random
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -27,26 +28,26 @@ PAGES = {Gitea: "/api/v1/repos/search", WordPress: "/?feed=rss2", Ntfy: "/topic/
 
 @contextmanager
 def keep_reading(application, hosts, waits_s):
-    """Request a page once a second, at each host in turn, without waiting for responses. Yields the failures."""
+    """Keep a visitor at each host reloading a page. Yields the growing list of failures."""
     failures, stop = [], threading.Event()
 
     def read(host):
-        began_s = time.monotonic()
-        try:
-            with Visitor(application.visitor.domain, host.address, application.visitor.ca) as visitor:
-                visitor.get(PAGES[type(application)], follow_redirects=True).raise_for_status()
-        except FAILURES as error:
-            failures.append(f"{time.strftime('%T')}, host {host.number}, {time.monotonic() - began_s:.1f} s: {error!r}")
-        waits_s.append(time.monotonic() - began_s)
+        with Visitor(application.visitor.domain, host.address, application.visitor.ca) as visitor:
+            while not stop.wait(random.uniform(0, 2 * len(hosts))):
+                began_s = time.monotonic()
+                try:
+                    visitor.get(PAGES[type(application)], follow_redirects=True).raise_for_status()
+                except FAILURES as error:
+                    failures.append(f"{time.strftime('%T')} at host {host.number}: {error!r}")
+                waits_s.append(time.monotonic() - began_s)
 
-    with ThreadPoolExecutor(100) as pool:
-        turns = itertools.takewhile(lambda _: not stop.wait(1), itertools.cycle(hosts))
-        reader = pool.submit(lambda: list(pool.map(read, turns)))
+    with ThreadPoolExecutor(len(hosts)) as pool:
+        readers = pool.map(read, hosts)
         try:
             yield failures
         finally:
             stop.set()
-            reader.result()
+            list(readers)
 
 
 def find_replicas(platform, application, service):
