@@ -397,7 +397,10 @@ def _sections(
         verifier = forward_auth.name_backend(target)
         sections.append((verifier, _section(f"backend {verifier}", forward_auth.write_backend())))
     checks = [*checks, *pages.write_rules(target.page, surroundings.folder)]
-    rules = [*_admission(target, ticket, lists, surroundings), *_backend(target, access, checks)]
+    rules = list(_backend(target, access, checks))
+    if target.may_hold and any(rule.startswith("http-request") for rule in rules):
+        rules.insert(0, holding.SKIP_IF_RESENT)
+    rules[:0] = _admission(target, ticket, lists, surroundings)
     if target.app == API:
         # URLs of the API may contain tokens, and it has an audit log of its own.
         rules += [
@@ -684,8 +687,6 @@ def _admission(target: RouteTarget, ticket: str, lists: Iterable[str], surroundi
         # Earlier versions had one cookie for all apps.
         for name in (STICKY_COOKIE, _name_sticky_cookie(target)):
             yield f"http-request set-var(txn.stuck) req.cook({name})"
-    if target.may_hold:
-        yield holding.SKIP_IF_RESENT
 
 
 def _name_sticky_cookie(target: RouteTarget) -> str:
@@ -728,8 +729,8 @@ def _backend(target: RouteTarget, access: Access | None, checks: Sequence[str]) 
         # Other spellings of the same path have another length.
         yield f"http-request deny deny_status 400 unless {{ path -m beg {quoted(route.stripped)} }}"
         yield f"http-request set-path /%[path,bytes({len(route.stripped)}),ltrim(/)]"
-    if target.may_hold and not (access and access.problem):
-        yield from holding.LAST_RULES
+    if target.may_hold:
+        yield holding.RESEND
     if route.sticky:
         # The pattern keeps clients from choosing `holding.SERVER`.
         yield "use-server %[var(txn.stuck)] if { var(txn.stuck) -m reg ^[A-Za-z0-9] }"

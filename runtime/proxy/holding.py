@@ -27,7 +27,7 @@ PROBE_AGENT = "hivemind-probe"
 """The user agent of the node's own probes. They never wait, so that site health sees an outage."""
 WAS_RESENT = f"{{ srv_name -m str {SERVER} }}"
 """The condition for responses that have passed the backend once already."""
-TICKET_FORMAT = "unique-id-format %[var(txn.ticket)]:%[var(txn.hold_until)]"
+TICKET_FORMAT = "unique-id-format %[var(txn.ticket)]"
 """The line by which a frontend puts the ticket and the deadline of a resent request in its PROXY header."""
 MAX_PER_ROUTE = 1000
 MAX_PER_NODE = 4000
@@ -39,9 +39,12 @@ _DEADLINES = "deadlines.map"
 _TICKETS = "tickets.map"
 _IS_HELD = f"{{ srv_uweight({SERVER}) gt 0 }}"
 _IS_RESENT = "{ var(txn.is_resent) -m found }"
+_MUST_RESEND = "{ var(txn.must_resend) -m found }"
+SKIP_IF_RESENT = f"http-request allow if {_IS_RESENT}"
+RESEND = f"use-server {SERVER} if {_MUST_RESEND}"
 _LUA = """
 local POLL_MS, SECOND = 200, 1 << 20
-local threads
+local deadlines, threads = Map.new(DEADLINES, Map._str), nil
 
 local function now_ms()
   local now = core.now()
@@ -88,7 +91,7 @@ local function is_stopping(txn)
 end
 
 local function wait(txn, route, until_ms)
-  local first_ms, counted = tonumber(txn:get_var("txn.first_until") or ""), nil
+  local first_ms, counted = tonumber(deadlines:lookup(txn.f:be_name()) or ""), nil
   if not first_ms then
     core.set_map(DEADLINES, txn.f:be_name(), tostring(until_ms))
   end
@@ -100,8 +103,8 @@ local function wait(txn, route, until_ms)
     if hold == 0 then
       return "pass"
     elseif not (may_wait and now < until_ms and (counted or admit(txn, route, second))) then
-      -- The app may not need its dependency for this request.
-      return hold == FOR_DEPENDENCY and "pass" or "refuse"
+      -- The app may not need its dependency for this request. A resent one might circle through the backup server.
+      return hold == FOR_DEPENDENCY and not txn:get_var("txn.is_resent") and "pass" or "refuse"
     end
     if counted ~= second then
       counted = second
@@ -114,10 +117,16 @@ end
 
 core.register_action("hold", {"http-req"}, function(txn, route, timeout_ms)
   local until_ms = tonumber(txn:get_var("txn.hold_until") or "") or now_ms() + tonumber(timeout_ms)
-  txn:set_var("txn.hold_until", until_ms)
+  txn:set_var("txn.ticket", route .. ":" .. until_ms)
   -- HAProxy continues with the next rule if it aborts the script.
-  txn:set_var("txn.hold", "refuse")
-  txn:set_var("txn.hold", wait(txn, route, until_ms))
+  txn:set_var("txn.is_refused", 1)
+  local verdict = wait(txn, route, until_ms)
+  if verdict == "resend" then
+    txn:set_var("txn.must_resend", 1)
+  end
+  if verdict ~= "refuse" then
+    txn:unset_var("txn.is_refused")
+  end
 end, 2)
 """
 
@@ -129,7 +138,8 @@ def with_lua(*lines: str) -> tuple[str, ...]:
 
 def make_ticket(target: RouteTarget, *, app_has_login: bool) -> str:
     """Return the backend's name for resent requests. They skip authentication, so the name changes with it."""
-    return _digest(repr((target.name, target.route.basic_auth, target.route.login, app_has_login)))
+    identity = target.name, target.route.basic_auth, target.route.login, app_has_login
+    return hashlib.blake2s(repr(identity).encode(), digest_size=16).hexdigest()
 
 
 def make_files(tickets: Mapping[str, str], folder: Path, max_connections: int) -> dict[str, str]:
@@ -152,7 +162,7 @@ def write_frontend(folder: Path, user: str | None) -> Iterator[str]:
     """Yield the lines that accept a resent request and set its `txn.target`. `user` is the workers' user, if any."""
     yield f"bind {locate_server(folder)} accept-proxy mode 600" + (f" user {quoted(user)}" if user else "")
     yield TICKET_FORMAT
-    yield "http-request set-var(txn.is_resent) bool(true)"
+    yield "http-request set-var(txn.is_resent) int(1)"
     yield "http-request set-var(txn.hold_until) fc_pp_unique_id,field(2,:)"
     yield f"http-request set-var(txn.target) fc_pp_unique_id,field(1,:),map_str({folder}/{_TICKETS})"
 
@@ -171,29 +181,17 @@ def write_wait(target: RouteTarget, ticket: str, folder: Path) -> Iterator[str]:
     """Yield the rules in which a request waits. Those up to `SKIP_IF_RESENT` apply to a resent request again."""
     route = target.route
     yield f"http-request set-var(txn.ticket) str({ticket})"
-    yield f"http-request set-var(txn.first_until) be_name,map_str({folder}/{_DEADLINES}) if {_IS_HELD}"
     is_outdated = f"{{ stopping }} {{ be_name -f {folder}/{OUTDATED} }}"
-    arguments = f"{_digest(target.name)} {round(route.hold_timeout_s * 1000)}"
-    yield from with_lua(f"http-request lua.hold {arguments} if {_IS_HELD} || {is_outdated}")
-    must_resend = "{ var(txn.hold) -m str resend }"
-    # It would go to the backup server again, endlessly.
-    yield f"http-request deny deny_status 503 if {_IS_RESENT} {_IS_HELD} !{must_resend}"
-    timeout_s = min(route.timeout_s + route.hold_timeout_s, LONGEST_TIMEOUT_S)
-    yield f"http-request set-timeout server {round(timeout_s * 1000)}ms if {must_resend}"
-
-
-SKIP_IF_RESENT = f"http-request allow if {_IS_RESENT}"
-LAST_RULES = (
-    "http-request deny deny_status 503 if { var(txn.hold) -m str refuse }",
-    f"use-server {SERVER} if {{ var(txn.hold) -m str resend }}",
-)
-"""They follow the guards, which also protect the error page."""
+    yield from with_lua(
+        f"http-request lua.hold {ticket} {round(route.hold_timeout_s * 1000)} if {_IS_HELD} || {is_outdated}",
+        "http-request deny deny_status 503 if { var(txn.is_refused) -m found }",
+        ".else",
+        f"http-request deny deny_status 503 if {_IS_RESENT}",
+    )
+    timeout_ms = round(min(route.timeout_s + route.hold_timeout_s, LONGEST_TIMEOUT_S) * 1000)
+    yield f"http-request set-timeout server {timeout_ms}ms if {_MUST_RESEND}"
 
 
 def write_reset(backend: str, folder: Path) -> str:
     """Return the command that clears the deadline of the backend's previous hold."""
     return f"del map {folder}/{_DEADLINES} {backend}"
-
-
-def _digest(text: str) -> str:
-    return hashlib.blake2s(text.encode(), digest_size=16).hexdigest()

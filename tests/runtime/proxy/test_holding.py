@@ -194,12 +194,13 @@ async def test_a_held_request_reaches_an_http2_replica_after_a_reload(open_net):
     async def serve(stream):
         server = H2Connection(H2Configuration(client_side=False))
         server.initiate_connection()
-        async with stream:
-            async for data in stream:
-                for event in server.receive_data(data):
-                    if isinstance(event, StreamEnded):
-                        server.send_headers(event.stream_id, [(":status", "204")], end_stream=True)
-                await stream.send_all(server.data_to_send())
+        with suppress(trio.BrokenResourceError):
+            async with stream:
+                async for data in stream:
+                    for event in server.receive_data(data):
+                        if isinstance(event, StreamEnded):
+                            server.send_headers(event.stream_id, [(":status", "204")], end_stream=True)
+                    await stream.send_all(server.data_to_send())
 
     async with open_net() as net:
         site = await Site(net).deploy(scheme="h2c")
