@@ -15,8 +15,8 @@ from msgspec.structs import replace
 
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
-from hivemind.cli.inputs.times import TIME_FORMS, parse_moment
 from hivemind.client.address import path_part
+from hivemind.terminal.remarks import print_remark
 from hivemind.terminal.terminal_text import ByteOutput
 
 if TYPE_CHECKING:
@@ -28,6 +28,36 @@ choose_container = click.option(
     "--container", "-c", help="The name of an init container or a sidecar (default: the main container)."
 )
 _PRINT_S = 2.0
+_TIME = "RFC 3339, Unix seconds, or a time ago such as 5m"
+
+
+def parse_moment(context: click.Context, parameter: click.Parameter, value: str | None) -> str | None:
+    """Return Unix seconds for a time ago; every other text is for the API."""
+    if value is None:
+        return None
+    if value[-1:] not in "smhd":
+        report_assumed_zone(value)
+        return value
+    from consensus.model.quantity import duration_s
+
+    try:
+        return f"{time.time() - duration_s(value):.3f}"
+    except ValueError as error:
+        raise click.BadParameter(f"expected {_TIME}, got {value!r}") from error
+
+
+def report_assumed_zone(text: str) -> None:
+    """Say that a time without a zone is read as UTC, where Docker users expect local time."""
+    from datetime import datetime
+
+    if text.replace(".", "", 1).isdigit():
+        return  # Unix seconds, although 20260301 is also a date.
+    try:
+        moment = datetime.fromisoformat(text)
+    except ValueError:
+        return  # The parser of the option reports it.
+    if moment.tzinfo is None:
+        print_remark(f"The time is {moment.isoformat(' ')} UTC. Append an offset such as +01:00 for another zone.")
 
 
 class _Lines(click.IntRange):
@@ -46,8 +76,8 @@ _OPTIONS = (
         metavar="N",
         help="Number of lines to show from the end of each container's logs; also -n N.",
     ),
-    click.option("--since", callback=parse_moment, help=f"Show logs since this time ({TIME_FORMS})."),
-    click.option("--until", callback=parse_moment, help=f"Show logs until this time ({TIME_FORMS})."),
+    click.option("--since", callback=parse_moment, help=f"Show logs since this time ({_TIME})."),
+    click.option("--until", callback=parse_moment, help=f"Show logs until this time ({_TIME})."),
     click.option("--timestamps", "-t", is_flag=True, help="Begin each line with its time."),
     click.option("--grep", "-g", metavar="TEXT", help="Only lines that contain this text; --tail then counts these."),
     click.option("--ignore-case", "-i", is_flag=True, help="Search for capital and small letters alike."),

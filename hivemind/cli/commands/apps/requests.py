@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from hivemind.cli.connection.session import Session, pass_session
-from hivemind.cli.inputs.times import parse_moment
+from hivemind.cli.templates.logs import parse_moment
 from hivemind.client.address import path_part
 from hivemind.terminal.printing import show
 from hivemind.terminal.remarks import print_remark

@@ -85,7 +85,7 @@ def _parse_time(text: str | None) -> str | None:
     from api.http.times import parse_time
     from consensus.encoding.timestamp import format_utc
     from consensus.model.quantity import duration_s
-    from hivemind.cli.inputs.times import report_assumed_zone
+    from hivemind.cli.templates.logs import report_assumed_zone
 
     report_assumed_zone(text)
     try:

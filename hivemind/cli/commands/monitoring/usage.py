@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from hivemind.cli.connection.session import Session
-from hivemind.cli.inputs.times import parse_moment
+from hivemind.cli.templates.logs import parse_moment
 from hivemind.cli.templates.rows import Row, list_options
 from hivemind.terminal.readable import format_size
 from hivemind.terminal.remarks import print_remark
