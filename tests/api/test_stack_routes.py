@@ -273,6 +273,7 @@ _WRITTEN = {
     "durable_responses": ["true", "yes", "OFF"],
     "strip_prefix": ["''", '""'],
     "hsts": ["180d", "0", "31536000"],
+    "hold_timeout": ["2m", "0", "0s", "90"],
     "probe": ["/health", "off", "'off'"],
 }
 """Spellings in YAML for each field of a route."""
