@@ -59,8 +59,8 @@ function RowActions({ copy }) {
   const [showsFiles, setShowsFiles] = useState(false);
   const hasChanges = Object.values(copy.unreplicated ?? {}).some(Boolean);
   return html`
-    ${hasChanges && may("GET /kept-copies/{copy_id}/files", namespace) && html`<button type="button" disabled=${away} onClick=${() => setShowsFiles(true)}>Files</button>`}
-    ${showsFiles && html`<${Dialog} wide title=${`Unreplicated changes of ${copy.volume}`} close=${() => setShowsFiles(false)}><${Files} copy=${copy} /><//>`}
+    ${hasChanges && may("GET /kept-copies/{copy_id}/files", namespace) && html`<button type="button" class="button" disabled=${away} onClick=${() => setShowsFiles(true)}>Files</button>`}
+    ${showsFiles && html`<${Dialog} wide title=${`Unreplicated changes of volume ${copy.volume}`} close=${() => setShowsFiles(false)}><${Files} copy=${copy} /><//>`}
     <${Action} needs="GET /kept-copies/{copy_id}/backup" namespace=${namespace} label="Download" title=${`Download copy ${id}`} disabled=${away} command=${["volume", "kept", "backup", id, file, ...where]}
       about="A compressed tar archive of its files." run=${() => download(`${path}/backup`, file)} done="Copy downloaded" />
     <${Action} needs="POST /kept-copies/{copy_id}/restore" namespace=${namespace} label="Restore" title=${`Restore copy ${id}?`} disabled=${away}
