@@ -99,10 +99,6 @@ def test_a_shop_is_kept_backed_up_and_restored(walk: Walk) -> None:
     walk.follow(keeping, "## A PostgreSQL that")
 
     walk.follow(backing, end="## Restoring", given="echo secret > key.txt; echo 'correct horse' > passphrase.txt")
-    walk.follow(backing, "## Restoring", "The stack keeps serving", f"{IN_WEB} 'touch {UPLOADS}/later'")
-    walk.type(f"{IN_WEB} '[ ! -e {UPLOADS}/later ]'")
-    walk.follow(backing, "The stack keeps serving", "## Point-in-time")
-    walk.type(f"{IN_WEB} '[ -e {UPLOADS}/later ]'")
     walk.wait_printed(r"@policy +present", "database", "info", "db", "-n", "shop")
     walk.type(f"{HAS_ORDERS}; sleep 1")
     walk.words["2026-03-01 14:02"] = datetime.now().isoformat(" ")
@@ -116,3 +112,10 @@ def test_a_shop_is_kept_backed_up_and_restored(walk: Walk) -> None:
     walk.follow(emergencies, given=f"{PSQL} 'DELETE FROM orders WHERE n > 7'")
     walk.wait_database()
     walk.type(f"[ $({PSQL} 'SELECT count(*) FROM orders') = 7 ]")
+
+    # Last, because after a restore `--to latest` asks which history is meant.
+    walk.type("hivemind backup run")
+    walk.follow(backing, "## Restoring", "The stack keeps serving", f"{IN_WEB} 'touch {UPLOADS}/later'")
+    walk.type(f"{IN_WEB} '[ ! -e {UPLOADS}/later ]'")
+    walk.follow(backing, "The stack keeps serving", "## Point-in-time")
+    walk.type(f"{IN_WEB} '[ -e {UPLOADS}/later ]'")
