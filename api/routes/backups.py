@@ -15,6 +15,7 @@ from api.http.errors import Conflict, InvalidRequest, NotFound
 from api.http.parameter import Parameter
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
+from api.resources.names import get_read_need
 from api.resources.route import Route
 from api.views.stack_backup import RecoveryPointItem, StackBackupItem, view_point, view_stack_backup
 from consensus.commands import ForgetRecoveryPoint, RequestStackBackups, SetStackBackupSettings
@@ -58,9 +59,11 @@ def _read_name(call: Call, name: str) -> str:
 
 
 def _require_stack(call: Call) -> str:
-    stack = _read_name(call, call.path["stack_name"])
-    if not stack_backups.is_covered(call.state, stack):
-        raise NotFound(f"there is no stack {stack!r} that can be backed up")
+    stack = call.path["stack_name"]
+    is_visible = call.reach.holds(stack) or call.identity.reach(get_read_need("stack_backups")).holds(stack)
+    if not (is_visible and stack_backups.is_covered(call.state, stack)):
+        raise NotFound(f"there is no stack {stack[:80]!r} that can be backed up")
+    call.require(stack)
     return stack
 
 

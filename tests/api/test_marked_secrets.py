@@ -182,6 +182,8 @@ CARELESS: list[tuple[str, Any]] = [
         for name in ("issuer", "dashboard_url")
     ),
     ("POST /backup-schedules", {**SCHEDULE, "name": "new", "target": {**S3, "endpoint": URL}}),
+    ("PUT /backups/policy", {"target": {**S3, "endpoint": URL}, "passphrase": SECRET}),
+    ("POST /backups/passphrase", {"passphrase": SECRET}),
     *(
         ("POST /cicd/pipelines", {**PIPELINE, "name": name.replace("_", "-"), name: URL})
         for name in ("repository_url", "webhook_url")

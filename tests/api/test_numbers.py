@@ -13,6 +13,9 @@ from consensus.log.struct_fields import find_structs, walk_structs
 from consensus.model.setting import kinds
 
 HARMLESS = {
+    "counts recovery points, of which the newest always stays": """PointRetention.last PointRetention.daily
+        PointRetention.weekly PointRetention.monthly""",
+    "is at most a minute, and a backup reports one that is too short": "max_freeze",
     "names something": """container_port host_port service_port target_port terminal_port port port_min port_max status
         uid gid fs_group group_add version pinned revision approve to value chat_id TemplateInstallBody.ports""",
     "is an order that the next one takes back": """replicas min max gpus cpu memory Resources.cpu_limit

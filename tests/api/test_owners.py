@@ -217,6 +217,8 @@ NEVER_FOR_A_PERSON = {
     "reboots": "likewise",
     "upgrades": "likewise",
     "previews": "they act for the owner of their stack",
+    "backup_policies": "the cluster's own, which must not stop when an admin leaves",
+    "stack_backups": "they only tune the cluster's backup policy",
     "pipeline_runs": "they act for the owner of their pipeline",
     "pipeline_notices": "likewise",
     "services": "their checks run in containers that exist anyway",

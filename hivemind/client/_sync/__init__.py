@@ -12,6 +12,8 @@ access.py            access
 addresses.py         floating addresses
 apps.py              apps; app_requests.py: the requests to their domains
 backups.py           backups
+backup_policy.py     the backup policy
+clones.py            clones, restore tests and rollbacks with data
 catalog.py           the catalogue of templates
 certificates.py      certificates of domains
 cluster.py           the cluster
