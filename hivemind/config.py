@@ -270,7 +270,7 @@ def _build(values: dict[str, Any]) -> DaemonConfig:
     """`values`: setting name → parsed value."""
     data_dir = values.setdefault("data_dir", default_data_dir())
     # A member ignores the settings for founding and joining, so the files that they name may be gone.
-    is_member = _has_identity(data_dir)
+    is_member = has_identity(data_dir)
     first_start = tuple(name for name in FIRST_START if name in values)
     for secret in SECRETS:
         path = values.pop(f"{secret}_file", None)
@@ -302,7 +302,7 @@ def _read_secret(path: Path, setting: str) -> str:
     return secret
 
 
-def _has_identity(data_dir: Path) -> bool:
+def has_identity(data_dir: Path) -> bool:
     # Imported here: the other commands must not wait for cryptography.
     from hivemind.peer import identity
 

@@ -166,6 +166,7 @@ class Hivemind(Platform):
         """Power off all hosts, and erase their disks."""
         for host in self.lab.hosts:
             host.kill_host()
+        for host in self.lab.hosts:
             for disk in (host.folder / "docker", host.folder / "containerd", self.cluster.node(host.number).data_dir):
                 shutil.rmtree(disk)
 

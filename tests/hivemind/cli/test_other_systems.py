@@ -36,7 +36,7 @@ NOT_CALLED = {
     "runtime.volumes.tar_writer": {"_find_data": "`count_hole_bytes` finds none"},
     "hivemind.cli.commands.admin.files": {"warn_of_entries": "follows `require_linux`"},
     "hivemind.cli.commands.images.push": {"_open_registry": "the command ends before on Windows"},
-    "hivemind.config": {"_has_identity": "the start of a daemon"},
+    "hivemind.config": {"has_identity": "the start of a daemon"},
     "runtime.pipelines.deploy_keys": {"_hold_in_memory": "the command line clones with the user's own keys"},
     "runtime.registry.http": {"_sending_file": "the bridge of `image push` has no files"},
     "runtime.volumes.attributes": dict.fromkeys(("attributes", "_names", "set_attributes"), "`_names` finds none"),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from pathlib import Path
 
@@ -28,13 +29,14 @@ def install_service(config: Path, only_print: bool) -> None:
     Repeat the command after the program has moved; it restarts the daemon, and containers keep running.
     """
     require_linux()
-    from hivemind.config import ConfigError
+    from hivemind.config import ConfigError, has_identity, load
     from hivemind.machine import service
 
     if only_print:
         click.echo(service.unit(config.absolute()), nl=False)
         return
     try:
+        was_member = os.access(config, os.R_OK) and has_identity(load({}, {}, config).data_dir)
         settings = service.install(config.absolute())
     except ConfigError as error:
         click.echo(f"hivemind: {error}", err=True)
@@ -50,7 +52,7 @@ def install_service(config: Path, only_print: bool) -> None:
             " `runtime: process` ends this warning.",
             err=True,
         )
-    if settings.admin_password is None and not settings.join:
+    if settings.admin_password is None and not settings.join and not was_member:
         click.echo("The first start of a new cluster logs the admin's password: journalctl -u hivemind | grep password")
 
 
