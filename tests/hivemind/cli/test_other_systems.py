@@ -35,6 +35,10 @@ NOT_CALLED = {
     "consensus.raft.storage": {"_lock": "opens a node's log"},
     "runtime.volumes.tar_writer": {"_find_data": "`count_hole_bytes` finds none"},
     "hivemind.cli.commands.admin.files": {"warn_of_entries": "follows `require_linux`"},
+    "hivemind.cli.commands.admin.restore": dict.fromkeys(
+        ("_restore_file", "_restore_repository", "_show_stacks"), "follows `require_linux`"
+    ),
+    "hivemind.cli.commands.admin.wait_restored": {"_follow": "follows `require_linux`"},
     "hivemind.cli.commands.images.push": {"_open_registry": "the command ends before on Windows"},
     "hivemind.config": {"has_identity": "the start of a daemon"},
     "runtime.pipelines.deploy_keys": {"_hold_in_memory": "the command line clones with the user's own keys"},
@@ -64,6 +68,7 @@ NODE_COMMANDS = (
     "admin skip-entry 1 --from .",
     "admin unfence --data-dir .",
     "admin uninstall-service",
+    "admin wait-restored",
 )
 
 

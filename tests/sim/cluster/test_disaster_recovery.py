@@ -123,6 +123,7 @@ def test_three_nodes_are_restored_onto_one_and_nothing_starts_on_empty_data(simu
     wait_until(lambda: ("unsaved-anonymous 1", []) in site.starts, 60, "the start on an empty anonymous volume")
 
 
+@pytest.mark.soak
 def test_a_time_brings_back_a_deleted_stack_and_the_default_does_not(site):
     time.sleep(2)
     before = datetime.fromtimestamp(time.time(), UTC).isoformat()
@@ -139,6 +140,7 @@ def test_a_time_brings_back_a_deleted_stack_and_the_default_does_not(site):
     assert site.starts == [("shop 1", ["first"])]
 
 
+@pytest.mark.soak
 def test_the_id_of_one_point_selects_the_whole_run(site):
     site.deploy("blog")
     time.sleep(20)
@@ -153,6 +155,7 @@ def test_the_id_of_one_point_selects_the_whole_run(site):
     assert sorted(site.starts) == [("blog 1", ["second"]), ("shop 1", ["first", "second"])]
 
 
+@pytest.mark.soak
 def test_both_clusters_raise_an_alert_while_the_old_server_runs(site, monkeypatch):
     monkeypatch.setattr(incarnations, "ALIVE_S", 60.0)
     old = site.node
@@ -242,6 +245,7 @@ def test_a_damaged_object_stops_only_what_needs_it(site):
     assert site.starts == [("shop 1", ["first", "second"])]
 
 
+@pytest.mark.soak
 def test_an_idle_cluster_uploads_nothing_and_a_failing_upload_raises_an_alert(site):
     repository = site.folder / "repository"
     site.run("job", "create", "--name", "tick", "--schedule", "* * * * *", "--image", "busybox:local", "--", "echo")
