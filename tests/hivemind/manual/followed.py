@@ -114,6 +114,7 @@ PLACEHOLDERS = {
 """What stands in commands of the text → what is typed."""
 NOT_TYPED = {
     "./scripts/test": "runs the tests that follow the pages",
+    "./scripts/dev": "tests/scripts/test_dev_cluster.py starts that cluster",
     "./scripts/check": "CI runs it before the tests",
     "hivemind address create 203.0.113.7": "tests/sim/cluster/test_cloud_addresses.py has an account with it",
     "hivemind address rm 203.0.113.7": "as its creation",
