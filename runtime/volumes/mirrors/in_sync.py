@@ -193,7 +193,8 @@ class InSyncMirrors:
         wanted = [node_id for node_id in complete if node_id not in failed]
         if (failed or wanted != recorded) and await self._record(group, wanted):
             for node_id in sorted(failed):
-                log.warning("replica_out_of_sync", volumes=group.volumes, node=node_id)
+                if node_id in group.mirror_ids:
+                    log.warning("replica_out_of_sync", volumes=group.volumes, node=node_id)
                 del self._awaited[node_id]
             self.notify()
 
