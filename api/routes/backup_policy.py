@@ -179,12 +179,12 @@ async def delete_backup_policy(call: Call) -> Response:
 async def change_backup_passphrase(call: Call) -> Response:
     """Change the passphrase of the repository, for all its recovery points."""
     _authorise_key(call)
-    body, policy = await call.decode_body(PassphraseBody), _require_policy(call)
+    body = await call.decode_body(PassphraseBody)
     with use_repository(call) as repository:
         await repository.change_passphrase(body.passphrase)
     call.note()
     message = "Passphrase changed; keep the new one outside the cluster"
-    return Response(Message(name=describe_target(policy.access.target), message=message))
+    return Response(Message(name=str(repository.location), message=message))
 
 
 _PATH = "/backups/policy"

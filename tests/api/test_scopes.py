@@ -25,6 +25,8 @@ from tests.api.websocket_end import WebsocketDisconnectError
 
 ROUTES = all_routes()
 SCOPED = [route for route in ROUTES if route.need.resource in NAMESPACED]
+OF_BACKUPS = [route for route in SCOPED if route.path.startswith("/backups/")]
+"""They need a repository, so test_backup_scopes.py tests them."""
 STREAMS = ("GET /stream/events",)
 
 
@@ -59,7 +61,7 @@ async def status_of(client: Client, route: Route, seeded: Seeded) -> tuple[int, 
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("route", SCOPED, ids=lambda route: route.name)
+@pytest.mark.parametrize("route", [route for route in SCOPED if route not in OF_BACKUPS], ids=lambda route: route.name)
 @pytest.mark.parametrize("level", [NAMES_PER_NAMESPACE - 1, LEVEL])
 async def test_every_route_keeps_a_scoped_permission_within_its_scope(world: Any, route: Route, level: int) -> None:
     ours, theirs = await Seeded(world, "ours").make(), await Seeded(world, "theirs").make()
