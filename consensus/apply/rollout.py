@@ -423,6 +423,8 @@ def complete_at_once(draft: Draft, app: App, deployment: Deployment) -> None:
     spec = target_spec(app, deployment).sized(deployment.replicas)
     revision, app = draft.put_spec(spec), replace(app, data_versions=deployment.data_versions)
     provide_volumes(draft, spec)
+    # Otherwise an automatic image update would repeat the migration that the restore has undone.
+    rolled_back_images.record_update(draft, app, spec)
     before = set_spec(draft, record_followed(draft.state, app, spec), spec, revision, f"restored: {spec.image}")
     done = replace(deployment, started_at_s=draft.time_s, old_revision=before, new_revisions=(revision,), promoted=True)
     done = finish(draft, draft.state.apps[app.name], done, DeploymentStatus.COMPLETED, "restored with its data")

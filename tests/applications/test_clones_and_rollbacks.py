@@ -1,7 +1,9 @@
 """Real applications are rolled back with their data, cloned, and restored in tests."""
 
-import os
+import io
+import json
 import re
+import tarfile
 from unittest.mock import patch
 
 import pytest
@@ -11,6 +13,7 @@ from tests.applications.gitea import Gitea
 from tests.applications.miniflux import Miniflux
 from tests.applications.platforms import Hivemind, open_platform
 from tests.applications.visitor import WAIT_S
+from tests.support.images import image_archive, image_config
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.lab, pytest.mark.btrfs, pytest.mark.haproxy, pytest.mark.soak]
@@ -21,20 +24,34 @@ MIGRATE_AND_CRASH = (
 
 
 @pytest.fixture
-def platform(tmp_path):
-    with open_platform(Hivemind, tmp_path, hosts=int(os.environ.get("HIVEMIND_TEST_HOSTS", "1"))) as running:
+def platform(request, tmp_path):
+    with open_platform(Hivemind, tmp_path, hosts=getattr(request, "param", 1)) as running:
         yield running
 
 
+def build_psql_image():
+    """PostgreSQL's image without the files on which Gitea's template mounts volumes."""
+    layer = io.BytesIO()
+    with tarfile.open(fileobj=io.BytesIO(images.IMAGES["postgres:18"]())) as archive:
+        config = json.load(archive.extractfile(json.load(archive.extractfile("manifest.json"))[0]["Config"]))
+        with (
+            tarfile.open(fileobj=archive.extractfile("layer.tar")) as old,
+            tarfile.open(fileobj=layer, mode="w") as new,
+        ):
+            for entry in old:
+                if not entry.name.endswith(("etc/localtime", "etc/timezone")):
+                    new.addfile(entry, old.extractfile(entry) if entry.isreg() else None)
+    return image_archive("psql", layer.getvalue(), image_config(layer.getvalue(), {"Env": config["config"]["Env"]}))
+
+
+@pytest.mark.parametrize("platform", [1, 3], indirect=True, ids=["one-node", "three-nodes"])
 def test_gitea_with_a_failed_migration_is_back_after_one_command(platform):
     """The new release is psql under Gitea's name. The real Gitea then refuses the newer schema."""
     git = platform.install(Gitea)
     git.set_up()
     git.write()
-    with patch.dict(images.IMAGES, {"gitea:latest": images.IMAGES["postgres:18"]}):
-        images.push(
-            platform.registry, "gitea:latest", 2, Entrypoint=["sh", "-c", MIGRATE_AND_CRASH], Cmd=[], Volumes={}
-        )
+    with patch.dict(images.IMAGES, {"gitea:latest": build_psql_image}):
+        images.push(platform.registry, "gitea:latest", 2, Entrypoint=["sh", "-c", MIGRATE_AND_CRASH])
     with git.keep_writing():
         failure = platform.run("catalog", "upgrade", "gitea", status=1)
         assert "the site is down" in failure
