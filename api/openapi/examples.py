@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from typing import Any
 
@@ -304,7 +305,7 @@ def _named(kind: inspect.Type, name: str) -> Any:
 def _fits(kind: inspect.Type, value: Any) -> bool:
     match kind:
         case inspect.StrType():
-            return isinstance(value, str)
+            return isinstance(value, str) and re.search(kind.pattern or "", value) is not None
         case inspect.IntType():
             return isinstance(value, int)
         case inspect.FloatType():

@@ -77,11 +77,11 @@ class RequestedRestoreTests(Struct, frozen=True):
 
 async def roll_back_stack_data(call: Call) -> Response:
     """Undo a deploy together with its migration. Later writes are discarded, and kept for an undo."""
+    require_visible_apps(call)
     stack = read_stack(call)
     authorise_restore(call, stack)
     body = await call.decode_body(DataRollbackBody) if await call.has_body() else DataRollbackBody()
     check_point(body.point)
-    require_visible_apps(call)
     if body.point is None:
         row = await prepare_data_rollback(call, stack, body.to, is_partial=body.partial)
     elif body.to is not None or body.partial:
@@ -97,11 +97,11 @@ async def roll_back_stack_data(call: Call) -> Response:
 async def clone_stack(call: Call) -> Response:
     """Copy a stack with its secrets and data into an isolated namespace. The response is a restore of the new stack."""
     stack = read_stack(call)
-    authorise_restore(call, stack)
     body = await call.decode_body(StackCloneBody)
     check_point(body.point)
     if body.target in (stack, DEFAULT):
         raise InvalidRequest(f"target: expected a new namespace, got {body.target!r}")
+    authorise_restore(call, stack)
     authorise_restore(call, body.target)
     clone = Clone(namespace=body.target, source=stack, outbound=body.allow_outbound)
     row = await prepare_clone(call, clone, body.point)

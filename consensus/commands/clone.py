@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from consensus.commands.base import Command, CreateRow
+from consensus.commands.base import Command
 from consensus.model.clone import Clone, RestoreTestResult
 
 
-class CreateClone(CreateRow[Clone], frozen=True):
+class CreateClone(Command, frozen=True):
     """Isolates an unused namespace, in the batch that starts the restore into it."""
+
+    row: Clone
 
 
 class RequestRestoreTests(Command, frozen=True):

@@ -28,6 +28,7 @@ from msgspec import Struct
 from consensus.commands import (
     BeginRestoreTest,
     CloseDeployPoint,
+    CreateClone,
     DeleteTestClone,
     EndRestoreTest,
     RequestDeployPoint,
@@ -511,6 +512,7 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     AdvanceStackDeploy: STACK_DEPLOYS,
     RequestDeployPoint: STACK_DEPLOYS,
     CloseDeployPoint: STACK_DEPLOYS,
+    CreateClone: RESTORES,
     RequestRestoreTests: RESTORES,
     BeginRestoreTest: RESTORES,
     EndRestoreTest: RESTORES,

@@ -65,6 +65,8 @@ def list_touched(state: State, command: commands.AnyCommand) -> Iterator[str | N
             yield from _list_key_namespaces(state, "volumes", command.policy.volume)
         case commands.SetStackBackupSettings() | commands.ForgetRecoveryPoint():
             yield command.stack
+        case commands.CreateClone():
+            yield command.row.namespace
         case commands.RequestRestoreTests():
             yield from command.stacks
         case commands.RequestStackBackups():

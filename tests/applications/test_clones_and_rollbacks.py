@@ -61,8 +61,6 @@ def test_gitea_with_a_failed_migration_is_back_after_one_command(platform):
     git.run_journey()
     assert platform.list_running_releases() == {1}
     platform.wait_until_healthy()
-    for w in ("stack history gitea", "stack info gitea", "catalog ls", "alert ls", "volume ls", "stack diff gitea"):
-        print(platform.cluster.cli(1, *w.split()).stdout)  # TMP
 
 
 def query(platform, stack, sql):
@@ -85,8 +83,6 @@ def test_miniflux_is_cloned_in_isolation_and_its_restore_test_finds_a_damaged_ta
     probe = 'for place; do nc -w 3 "${place%:*}" "${place#*:}" -e true 2>/dev/null && echo "$place"; done; true'
     for stack, reached in (("miniflux", places), ("staging", places[:1])):
         assert platform.run("exec", f"{stack}/web", "--", "sh", "-c", probe, "sh", *places).split() == reached
-    for w in ("stack ls", "stack info staging", "catalog ls", "status"):
-        print(platform.cluster.cli(1, *w.split()).stdout)  # TMP
     platform.run("stack", "rm", "staging", "--volumes")
 
     (target := platform.folder / "backups").mkdir()
