@@ -17,6 +17,7 @@ from api.auth import tokens
 from api.catalog import all_routes
 from consensus import commands
 from consensus.log.features import LEVEL
+from consensus.model.copy_record import Comparison
 from consensus.model.origin import Origin
 from consensus.model.user import Role
 from tests.api.conftest import Client, World, user
@@ -354,6 +355,9 @@ async def test_downloads_and_reads_of_the_join_token_are_audited() -> None:
     world.containers.read_files = lambda *_, **__: world.upkeep.backup()  # type: ignore[attr-defined]
     stored = "v-20260101T030000Z-1.tar.zst"
     world.volumes.backups[seeded.key(seeded.schedule)] = {stored: b"archive"}
+    copies = world.fsm.state.kept_copies
+    compared = replace(copies[seeded.kept_copy], comparison=Comparison(missing=1))
+    world.fsm.state = replace(world.fsm.state, kept_copies=copies.set(compared.id, compared))
     for route in routes:
         query = "?namespace=ours" if route.takes_namespace else ""
         query += "&path=/data" if route.path.endswith(("/files", "/file")) else ""

@@ -148,6 +148,8 @@ async def test_volumes(admin: Any, world: Any, data_status: str) -> None:
         "in_pool": False,
         "replication": None,
         "recovery": None,
+        "awaits_replica": False,
+        "progress": None,
     }
     assert made["name"] == "made-on-use"
     assert await admin.get("/volumes/data") == data

@@ -161,9 +161,8 @@ class KeptFiles:
         for start in range(0, len(missing), _PER_CALL):
             part = missing[start : start + _PER_CALL]
             request = copy.volume, [each.path for each in part]
-            for change, live in zip(
-                part, await self._nodes.call(self._find_writer(copy), _DIGESTS, request), strict=True
-            ):
+            digests = await self._nodes.call(self._find_writer(copy), _DIGESTS, request)
+            for change, live in zip(part, digests, strict=True):
                 if not live:
                     left.append(change)
                 elif [live] != await trio.to_thread.run_sync(list_digests, self._locate(copy), [change.path]):
