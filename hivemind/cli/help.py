@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import difflib
-import re
 import shutil
 import sys
 from collections.abc import Sequence
@@ -12,6 +11,7 @@ import click
 
 from hivemind.cli.synonyms import canonicalise
 from hivemind.manual.pages import Page, pages
+from hivemind.manual.search import search_index, search_text
 from hivemind.manual.terminal import page_text, topics_text
 from hivemind.terminal.table import compute_widths, lay_out_row
 
@@ -41,7 +41,7 @@ def help_command(context: click.Context, topic: Sequence[str], manual: bool) -> 
     elif not topic:
         click.echo(root.get_help(context.find_root()))
         click.echo(f"\n{topics_text()}\nhivemind help TOPIC shows a page; every node has them at /docs.")
-    elif manual or canonicalise(root, topic)[0] not in root.commands:
+    elif manual or not _means_command(root, topic):
         raise click.UsageError(
             f"No such command or topic: {' '.join(topic)!r}.{_make_hint(name, [*found, *root.commands])}"
         )
@@ -55,18 +55,22 @@ def _list_topics(start: str) -> list[str]:
     return [page.topic for page in pages() if page.topic.startswith(start)]
 
 
+def _means_command(root: click.Group, topic: Sequence[str]) -> bool:
+    """Tell a command from a term of the manual, which may begin like one, as "service discovery" does."""
+    first, *rest = canonicalise(root, topic)
+    if first not in root.commands:
+        return False
+    command = root.commands[first]
+    if not rest or (isinstance(command, click.Group) and rest[0] in command.commands):
+        return True
+    return not search_index(" ".join(topic))
+
+
 def _make_hint(name: str, names: Sequence[str]) -> str:
-    """Return what the user may have meant: a similar name, or pages that contain the word."""
-    near = difflib.get_close_matches(name, names, n=3, cutoff=0.7)
-    if not near:
-        word = re.compile(rf"\b{re.escape(name)}\b", re.IGNORECASE)
-        near = sorted((page.topic for page in pages() if word.search(page.text)), key=lambda topic: _rank(topic, word))
+    """Return what the user may have meant: pages about the term, similar names, or pages that mention it."""
+    similar = difflib.get_close_matches(name, names, n=3, cutoff=0.7)
+    near = list(dict.fromkeys([*search_index(name)[:2], *similar])) or search_text(name)
     return f" Did you mean {' or '.join(f'`hivemind help {each}`' for each in near[:3])}?" if near else ""
-
-
-def _rank(topic: str, word: re.Pattern[str]) -> int:
-    """Rank a page for a search. Pages with the word in many places come first."""
-    return -next(len(word.findall(page.text)) for page in pages() if page.topic == topic)
 
 
 def _print(page: Page) -> None:

@@ -2,6 +2,7 @@
 
 pages.py     the pages, by guide
 markdown.py  their Markdown: headings, links and plain text
+search.py    the pages about a term
 site.py      the files of the web site: the pages as HTML, and the data of its search
 terminal.py  pages as text for terminals
 static/      the style and the search of the web site; no build step, no external resources

@@ -45,7 +45,10 @@ def site() -> Mapping[str, StaticFile]:
         tokens = parsed(page.text)
         served[f"/docs/{page.topic}"] = _html(page, below="", tokens=tokens)
         served[f"/docs/{page.topic}.md"] = _file("md", page.text)
-        found += [(page.topic, page.title, each.title, each.anchor, each.text) for each in sections(tokens)]
+        found += [
+            (page.topic, page.title, each.title, each.anchor, each.text, "" if each.anchor else page.about)
+            for each in sections(tokens)
+        ]
     served["/docs/search.json"] = _file("json", json.dumps(found, ensure_ascii=False, separators=(",", ":")))
     for folder in (files(__name__.rpartition(".")[0]).joinpath("static"), files("hivemind").joinpath("docs")):
         for file in folder.iterdir():

@@ -17,10 +17,23 @@ function load() {
   return sections;
 }
 
-// Sections that contain all words, those with the words in a title first.
+// Whether the phrase begins at a word of the text. Spaces and hyphens do not count, so "healthcheck" finds "Health checks".
+function hasPhrase(text, words) {
+  const phrase = words.join("").replaceAll("-", "");
+  const parts = text.toLowerCase().split(/[\s(-]+/);
+  return parts.some((_, start) => parts.slice(start).join("").startsWith(phrase));
+}
+
+// First the pages whose row in the index has the phrase. Then sections with all words, preferring those in a title.
 function found(all, words) {
+  const byTitle = [];
+  const bySummary = [];
   const ranked = [];
-  for (const [topic, page, title, anchor, text] of all) {
+  for (const [topic, page, title, anchor, text, summary] of all) {
+    if (summary && hasPhrase(`${page}, ${summary}`, words)) {
+      (hasPhrase(page, words) ? byTitle : bySummary).push({ topic, page, title, anchor, text: summary });
+      continue;
+    }
     const [inPage, inTitle, inText] = [page, title, text].map((each) => each.toLowerCase());
     let rank = anchor ? 0 : 1;
     for (const word of words) {
@@ -30,7 +43,7 @@ function found(all, words) {
     }
     if (rank >= 0) ranked.push({ rank, topic, page, title, anchor, text });
   }
-  return ranked.sort((one, other) => other.rank - one.rank);
+  return [...byTitle, ...bySummary, ...ranked.sort((one, other) => other.rank - one.rank)];
 }
 
 function element(name, ...children) {

@@ -15,7 +15,8 @@ DOCS = ROOT / "hivemind" / "docs"
 
 
 def anchors(page: Path) -> set[str]:
-    return {str(token.attrGet("id")) for token in parse_page(page) if token.type == "heading_open"}
+    renamed = set(re.findall(r'^<div id="([^"]+)"></div>$', page.read_text(), re.MULTILINE))
+    return renamed | {str(token.attrGet("id")) for token in parse_page(page) if token.type == "heading_open"}
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)

@@ -44,6 +44,6 @@ def test_pages_have_nothing_that_their_policy_forbids(files, html) -> None:
 
 def test_the_search_finds_sections(files, html) -> None:
     found = json.loads(files["/docs/search.json"].body)
-    for topic, _, title, anchor, _ in found:
+    for topic, _, title, anchor, *_ in found:
         assert title, topic
         assert f'id="{anchor}"' in html[f"/docs/{topic}"] or not anchor, (topic, anchor)

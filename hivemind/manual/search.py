@@ -1,0 +1,27 @@
+"""Finds the pages about a term, for ``hivemind help``. The web site's search is in static/manual.js."""
+
+from __future__ import annotations
+
+import re
+
+from hivemind.manual.pages import pages
+
+
+def search_index(term: str) -> list[str]:
+    """Return the topics whose row in the index has the term, with matches in the title first."""
+    pattern = _compile(term)
+    found = [page for page in pages() if pattern.search(f"{page.title}, {page.about}")]
+    return [page.topic for page in sorted(found, key=lambda page: not pattern.search(page.title))]
+
+
+def search_text(term: str) -> list[str]:
+    """Return the topics whose text has the term, with the most matches first."""
+    pattern = _compile(term)
+    counts = {page.topic: count for page in pages() if (count := len(pattern.findall(page.text)))}
+    return sorted(counts, key=lambda topic: -counts[topic])
+
+
+def _compile(term: str) -> re.Pattern[str]:
+    """Match the term and its plural, whether its words are hyphenated, separate or joined."""
+    words = r"[\s-]*".join(map(re.escape, term.replace("-", " ").split() or [term]))
+    return re.compile(rf"\b{words}s?\b", re.IGNORECASE)
