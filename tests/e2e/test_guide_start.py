@@ -98,10 +98,10 @@ def test_a_site_goes_from_an_empty_server_to_three_and_survives_a_power_cut(shar
         reader.words |= {**pinned(first), "hm1.l3jv…": first.shell("hivemind cluster token")}
         for machine in others:
             machine.copy(first.root / "root/password", "/root")
-        reader.follow(THREE, end="## Spread the site")
+        reader.follow(THREE, end="## Replicate the site")
         for machine in others:
             load_images(machine, shared)
-        reader.follow(THREE, "## Spread the site", "**Cut the power")
+        reader.follow(THREE, "## Replicate the site", "**Cut the power")
         lab.power_off(first)
         reader.follow(THREE, "**Cut the power", "## Switch it on again")
         lab.power_on(first)
@@ -139,12 +139,12 @@ def test_a_project_moves_in_beside_an_old_proxy_and_back_out(shared):
 
         reader.follow(FIRST_SITE, end="## Describe the site")
         assert machine.shell("curl -fsS http://blog.test/hello.txt") == "Hello"
-        reader.follow(MOVE_IN, "## Install beside", "## The way back")
+        reader.follow(MOVE_IN, "## Install beside", "## Migrating back")
         assert read_rows(new_psql) == ["1"]
         reader.run(1, f"{new_psql} psql -U postgres -c 'INSERT INTO posts VALUES (2)'")
         reader.run(1, "hivemind exec web -n blog -- sh -c 'echo New >/usr/share/nginx/html/new.txt'")
 
-        reader.follow(MOVE_IN, "## The way back", "Put your old")
+        reader.follow(MOVE_IN, "## Migrating back", "Put your old")
         reader.save("compose.yaml", old_file)
         reader.follow(MOVE_IN, "Put your old")
         reader.run(1, "cd ../hivemind && ./scripts/install --uninstall")

@@ -249,7 +249,7 @@ def test_an_upgrade_brings_the_standby_and_a_downgrade_ends_it(tmp_path: Path) -
 
 @pytest.mark.soak
 def test_the_standby_outlives_the_container_of_its_daemon(tmp_path: Path) -> None:
-    """The container has the options of the page "Installing", and this machine's programs in place of an image."""
+    """The container has the options of the page "Installation", and this machine's programs in place of an image."""
     with Lab(1) as lab, LabCluster(lab, data_dir=tmp_path) as cluster, _deployed(cluster) as look_ups:
         node = cluster.node(1)
         standby = _wait_replaced(node, set())

@@ -1,4 +1,4 @@
-"""A node as a container of the machine's own engine, by the commands of the page "Installing".
+"""A node as a container of the machine's own engine, by the commands of the page "Installation".
 
 The base image is made from the Debian of tests/lab, since the machines do not reach a registry. Its apt has the
 packages in its cache.

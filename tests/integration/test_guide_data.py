@@ -92,11 +92,11 @@ def walk(docker_host: str, tmp_path: Path) -> Iterator[Walk]:
 def test_a_shop_is_kept_backed_up_and_restored(walk: Walk) -> None:
     """Each page goes on with the project of the one before."""
     (keeping,), (backing,), (emergencies,) = pages(["keeping-data"]), pages(["backing-up"]), pages(["emergencies"])
-    walk.follow(keeping, end="## What protects")
+    walk.follow(keeping, end="## Choosing data")
     walk.wait_database()
-    walk.follow(keeping, "## What protects", "## A PostgreSQL that", ORDERS)
+    walk.follow(keeping, "## Choosing data", "## Synchronous replication", ORDERS)
     walk.wait_printed(r"db +15 +none", "database", "ls", "-n", "shop")
-    walk.follow(keeping, "## A PostgreSQL that")
+    walk.follow(keeping, "## Synchronous replication")
 
     walk.follow(backing, end="## Restoring", given="echo secret > key.txt; echo 'correct horse' > passphrase.txt")
     walk.wait_printed(r"@policy +present", "database", "info", "db", "-n", "shop")

@@ -132,7 +132,7 @@ def test_https(guide: Guide, cluster: Cluster) -> None:
         "## Redirecting www": "",
         "## Compression and HSTS": _until(f"{www} | grep -q '^location: https://shop.example.com/a?b'"),
         "A second or two later": _until("curl -I --compressed https://shop.example.com/ | grep -q ^strict-transport"),
-        "## A certificate of your own": MAKE_CERTIFICATE,
+        "## Custom certificates": MAKE_CERTIFICATE,
     }
     guide.follow(*pages(["https"]), steps)
     guide.run("hivemind admin config get domains.trusted_proxies | grep -q 198.51.100.0/24,2001:db8::/32")
@@ -146,7 +146,7 @@ def test_updating(guide: Guide) -> None:
             sed s/:1.5/:1.4/ compose.yaml > earlier.yaml; hivemind stack deploy -f earlier.yaml
         """,
         "## Run migrations": _runs("1.5"),
-        "## Go back": f"sed -i s/shop:1.6/shop:{BROKEN}/ compose.yaml",
+        "## Roll back": f"sed -i s/shop:1.6/shop:{BROKEN}/ compose.yaml",
         "**If it runs, but is wrong**": f"""
             {_runs("1.6")}
             sed -i s/shop:{BROKEN}/shop:1.8/ compose.yaml; hivemind stack deploy
