@@ -23,5 +23,5 @@ def search_text(term: str) -> list[str]:
 
 def _compile(term: str) -> re.Pattern[str]:
     """Match the term and its plural, whether its words are hyphenated, separate or joined."""
-    words = r"[\s-]*".join(map(re.escape, term.replace("-", " ").split() or [term]))
-    return re.compile(rf"\b{words}s?\b", re.IGNORECASE)
+    letters = r"[\s-]*".join(map(re.escape, re.sub(r"[\s-]", "", term) or term))
+    return re.compile(rf"\b{letters}s?\b", re.IGNORECASE)

@@ -1,6 +1,6 @@
 """From nothing to a running cluster, on three machines that have only what Debian has, with systemd.
 
-The commands are those of the README and the page "Installation". Two things stand in for the internet, which the machines
+The commands are those of the README and the install page. Two things stand in for the internet, which the machines
 do not reach: apt's cache has the packages, and the image is loaded instead of pulled.
 """
 

@@ -17,11 +17,10 @@ function load() {
   return sections;
 }
 
-// Whether the phrase begins at a word of the text. Spaces and hyphens do not count, so "healthcheck" finds "Health checks".
+// Whether the text has the phrase or its plural. Spaces and hyphens do not count, so "healthcheck" finds "Health checks".
 function hasPhrase(text, words) {
-  const phrase = words.join("").replaceAll("-", "");
-  const parts = text.toLowerCase().split(/[\s(-]+/);
-  return parts.some((_, start) => parts.slice(start).join("").startsWith(phrase));
+  const letters = [...words.join("").replaceAll("-", "")].map((letter) => letter.replace(/\W/, "\\$&"));
+  return letters.length > 0 && new RegExp(`\\b${letters.join("[\\s-]*")}s?\\b`, "i").test(text);
 }
 
 // First the pages whose row in the index has the phrase. Then sections with all words, preferring those in a title.

@@ -14,7 +14,7 @@ TERMS = {
     # From the page names of Kamal's manual
     "cron": "scheduled-jobs",
     "environment variables": "configuring",
-    "health checks": "health",
+    "healthchecks": "health",
     "docker registry": "images",
     "container options": "containers",
     "logging": "debugging",
