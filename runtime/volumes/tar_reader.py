@@ -153,7 +153,6 @@ class _Extraction:
 
     def __init__(self, tar: TarReader, root: str, postponed: IO[bytes]) -> None:
         self._tar, self._top, self._postponed = tar, os.path.realpath(root), postponed
-        self._is_root = os.geteuid() == 0
         self._folders: dict[str, tarfile.TarInfo] = {}
         """The last directory and its parents. They are inside `root`, and nothing can replace them by a link."""
 
@@ -225,7 +224,7 @@ class _Extraction:
         file, time_ns = path if descriptor is None else descriptor, _find_time_ns(member)
         # As in tarfile, a file system without owners or modes does not fail the extraction.
         with suppress(OSError):
-            if self._is_root:
+            if os.geteuid() == 0:
                 os.chown(file, member.uid, member.gid)
             os.chmod(file, member.mode)
         _set_attributes(path, member)

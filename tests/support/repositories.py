@@ -5,6 +5,7 @@ from __future__ import annotations
 import secrets
 import time
 from pathlib import Path
+from typing import Any
 
 from consensus.model.recovery_point import RecoveryPoint, VolumeEntry, make_point_id
 from runtime.backups.repository.repository import Repository
@@ -19,7 +20,15 @@ async def make_repository(path: Path, incarnation: str = "first") -> Repository:
     return await Repository.create(DirectoryLocation(path), PASSPHRASE, incarnation)
 
 
-async def back_up(repository, name, volumes, *, at_s=None, contents=b"{}", **fields) -> RecoveryPoint:
+async def back_up(
+    repository: Repository,
+    name: str,
+    volumes: dict[str, Path],
+    *,
+    at_s: float | None = None,
+    contents: bytes = b"{}",
+    **fields: Any,
+) -> RecoveryPoint:
     """Store a recovery point of the stack `name`. `volumes` has the directory of each volume."""
     at_s = time.time() if at_s is None else at_s
     point_id, entries = make_point_id(at_s, secrets.token_hex()), []

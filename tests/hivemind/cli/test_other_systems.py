@@ -40,6 +40,8 @@ NOT_CALLED = {
     ),
     "hivemind.cli.commands.admin.wait_restored": {"_follow": "follows `require_linux`"},
     "hivemind.cli.commands.images.push": {"_open_registry": "the command ends before on Windows"},
+    "hivemind.recovery.export.stacks": dict.fromkeys(("extract", "_write_file"), "`create_directory` refuses first"),
+    "runtime.volumes.tar_reader": dict.fromkeys(("copy_contents", "_set_metadata"), "`create_directory` refuses first"),
     "hivemind.config": {"has_identity": "the start of a daemon"},
     "runtime.pipelines.deploy_keys": {"_hold_in_memory": "the command line clones with the user's own keys"},
     "runtime.registry.http": {"_sending_file": "the bridge of `image push` has no files"},
