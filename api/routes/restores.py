@@ -26,6 +26,7 @@ from consensus.model.namespace import NAME_PATTERN
 from consensus.model.recovery_point import NoSuchPoint, RepositoryAccess, find_time_limit
 from consensus.model.restore import Restore, RestoreStatus, make_restore_id
 from consensus.queries import restores
+from consensus.queries.stack_backups import NO_POLICY
 from consensus.rights.access import CHANGE_NODES, Access
 from runtime.backups.repository.errors import NoRepository, WrongPassphrase
 from runtime.backups.repository.repository import Repository
@@ -81,10 +82,12 @@ async def restore_stack(call: Call) -> Response:
 
     The stack keeps serving while the data is fetched. Then it stops, all of it is replaced at once, and it starts.
     """
-    stack = read_stack(call)
-    submission.authorise_restore(call, stack)
+    stack = _read_visible_stack(call)
     body = await call.decode_body(StackRestoreBody) if await call.has_body() else StackRestoreBody()
     check_point(body.point)
+    if body.repository is None and call.state.backup_policy is None:
+        raise Conflict(f"{NO_POLICY}, or read another cluster's backups with --from (`repository` in the API)")
+    submission.authorise_restore(call, stack)
     access = None if body.repository is None else await _unlock(call, body.repository)
     found = await submission.read_point(call, stack, body.point, access)
     if body.point is None and found.doubt:
@@ -101,12 +104,12 @@ async def undo_stack_restore(call: Call) -> Response:
 
     An undo is itself a restore, which the next undo reverses.
     """
-    stack = read_stack(call)
-    submission.authorise_restore(call, stack)
+    stack = _read_visible_stack(call)
     body = await call.decode_body(StackUndoBody) if await call.has_body() else StackUndoBody()
     state = call.state
     if (newest := restores.find_newest_restore(state, stack)) is None:
         raise NotFound(f"stack {stack!r} has no restore to undo")
+    submission.authorise_restore(call, stack)
     is_open, row = not newest.status.is_final, restores.find_undoable(state, stack)
     obstacle = "its previous state is no longer kept" if row is None else restores.explain_no_undo(state, row)
     if row is not None and not obstacle and (row is newest or not is_open):

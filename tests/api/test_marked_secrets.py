@@ -184,6 +184,7 @@ CARELESS: list[tuple[str, Any]] = [
     ("POST /backup-schedules", {**SCHEDULE, "name": "new", "target": {**S3, "endpoint": URL}}),
     ("PUT /backups/policy", {"target": {**S3, "endpoint": URL}, "passphrase": SECRET}),
     ("POST /backups/passphrase", {"passphrase": SECRET}),
+    ("POST /stacks/it/restores", {"repository": {"target": {**S3, "endpoint": URL}, "passphrase": SECRET}}),
     *(
         ("POST /cicd/pipelines", {**PIPELINE, "name": name.replace("_", "-"), name: URL})
         for name in ("repository_url", "webhook_url")
