@@ -12,6 +12,7 @@ import stat
 import sys
 import tarfile
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import closing
 
 from runtime.portable_files import READ_UNFOLLOWED, count_hole_bytes, read_at, translate_mode
 from runtime.volumes.attributes import attributes
@@ -24,6 +25,7 @@ WARNING = "hivemind-warning: "
 LEAST_HOLES_BYTES = 64 * 1024
 _PIECE_BYTES = 256 * 1024
 _NAMED_FILES = 5
+_PATH_MAX = 4096
 _CHANGED = (errno.ENOENT, errno.ENOTDIR, errno.ENXIO)
 """The errors of a file that was deleted, or replaced by one of another kind, since its directory was listed."""
 _TYPES = {
@@ -57,12 +59,54 @@ class FileReader:
         return data.ljust(size, b"\0")
 
 
+class _OpenFolder:
+    """Gives paths below `root` that lead through no symbolic link. Each is valid until the next call.
+
+    A container could replace a directory that was already listed by a link to the host's files. Systems without
+    `/proc` run no containers, and get plain paths. The methods raise OSError.
+    """
+
+    def __init__(self, root: str) -> None:
+        self._root = root
+        self._has_proc = os.path.isdir("/proc/self/fd")
+        self._name = ""
+        self._descriptor: int | None = None
+
+    def enter(self, name: str) -> str:
+        """Return the path of a directory, such as `./a/b`."""
+        if sys.platform == "win32" or not self._has_proc:
+            return self._root + name[1:]
+        if name != self._name:
+            if not name.startswith(f"{self._name}/"):
+                self.close()
+                self._name, self._descriptor = ".", os.open(self._root, os.O_DIRECTORY)
+            for part in name[len(self._name) :].split("/")[1:]:
+                inner = f"{self._name}/{part}", os.open(part, os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=self._descriptor)
+                self.close()
+                self._name, self._descriptor = inner
+        return f"/proc/self/fd/{self._descriptor}"
+
+    def locate(self, name: str) -> str:
+        """Return the path of an entry, which may itself be a link."""
+        if len(os.fsencode(self._root + name)) > _PATH_MAX:
+            # It could be read here, but not restored.
+            raise OSError(errno.ENAMETOOLONG, os.strerror(errno.ENAMETOOLONG))
+        folder, _, last = name.rpartition("/")
+        return f"{self.enter(folder)}/{last}"
+
+    def close(self) -> None:
+        if self._descriptor is not None:
+            os.close(self._descriptor)
+        self._name, self._descriptor = "", None
+
+
 class TarWriter:
     """Passes one tar of the directory `root` to `write`. `files` counts its members other than directories."""
 
     def __init__(self, root: str, write: Callable[[bytes], object]) -> None:
         self.files = 0
         self._root = root
+        self._folder = _OpenFolder(root)
         self._write = write
         self._linked: dict[tuple[int, int], str] = {}
         self._shrunk: list[str] = []
@@ -74,14 +118,15 @@ class TarWriter:
         Raises OSError with the name of the file, and the errors of `write`.
         """
         waiting = ["."]
-        while waiting:
-            name = waiting.pop()
-            try:
-                below = self._add(f"{self._root}{name[1:]}", name)
-            except OSError as error:
-                raise OSError(error.errno, error.strerror, name.removeprefix("./")) from error
-            if below:
-                waiting.extend(f"{name}/{each}" for each in reversed(below))
+        with closing(self._folder):
+            while waiting:
+                name = waiting.pop()
+                try:
+                    below = self._add(name)
+                except OSError as error:
+                    raise OSError(error.errno, error.strerror, name.removeprefix("./")) from error
+                if below:
+                    waiting.extend(f"{name}/{each}" for each in reversed(below))
         if warning := self._describe_shrunk():
             # A header needs a member, and every reader takes a directory twice.
             top = _describe(".", os.stat(self._root), attributes(self._root))
@@ -100,11 +145,14 @@ class TarWriter:
             " the missing end; a volume in the storage pool is backed up as of one instant"
         )
 
-    def _add(self, path: str, name: str) -> list[str]:
+    def _add(self, name: str) -> list[str]:
         """Add a file or a directory, and return the names in the directory."""
         descriptor: int | None = None
+        path = self._root
         try:
             try:
+                if name != ".":
+                    path = self._folder.locate(name)
                 status = os.lstat(path)
                 if stat.S_ISREG(status.st_mode):
                     descriptor = _open_unfollowed(path)
@@ -112,7 +160,7 @@ class TarWriter:
                 if stat.S_ISSOCK(status.st_mode):
                     return []
                 given, is_folder = attributes(path), stat.S_ISDIR(status.st_mode)
-                below = sorted(os.listdir(path)) if is_folder else []
+                below = sorted(os.listdir(self._folder.enter(name))) if is_folder else []
                 target = os.readlink(path).replace(os.sep, "/") if stat.S_ISLNK(status.st_mode) else ""
             except OSError as error:
                 if error.errno not in _CHANGED and not (error.errno == errno.EINVAL and not os.path.islink(path)):

@@ -269,8 +269,8 @@ class _PartialTar(TarWriter):
         super().__init__(root, write)
         self._names = {f"./{each}" for path in map(Path, paths) for each in (path, *path.parents)}
 
-    def _add(self, path: str, name: str) -> list[str]:
-        return [each for each in super()._add(path, name) if f"{name}/{each}" in self._names]
+    def _add(self, name: str) -> list[str]:
+        return [each for each in super()._add(name) if f"{name}/{each}" in self._names]
 
 
 def _rank(change: Change) -> tuple[bool, bytes]:

@@ -140,7 +140,7 @@ def test_files_deleted_or_replaced_by_links_meanwhile_are_left_out(
 
     def then_gone(path: str) -> list[str]:
         names = listed(path)
-        if path == str(tree):
+        if os.path.realpath(path) == str(tree):
             (tree / "a/random").unlink()
             (tree / "empty").unlink()
             (tree / "empty").symlink_to("/etc/hostname")
@@ -162,7 +162,7 @@ def test_a_directory_deleted_meanwhile_makes_no_archive(tree: Path, monkeypatch:
 
     def then_gone(path: str) -> list[str]:
         names = listed(path)
-        if path == str(tree):
+        if os.path.realpath(path) == str(tree):
             tree.rename(tree.with_name("gone"))
         return names
 
@@ -180,7 +180,7 @@ def test_a_new_file_with_the_inode_of_a_deleted_one(tmp_path: Path, monkeypatch:
     listed = os.listdir
 
     def then_replaced(path: str) -> list[str]:
-        if path == str(root / "b"):
+        if os.path.samefile(path, root / "b"):
             (root / "a").rename(root / "b/new")
             (root / "b/new").write_text("new")
             os.link(root / "b/new", root / "b/other")
