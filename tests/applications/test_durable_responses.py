@@ -18,7 +18,7 @@ from tests.applications.ntfy import Ntfy
 from tests.applications.platforms import Hivemind, open_platform
 from tests.applications.wordpress import WordPress
 from tests.e2e.copied_databases import NOT_YET, Site
-from tests.support.waiting import wait_until
+from tests.support.waiting import WaitTimeout, wait_until
 
 FAULTS = int(os.environ.get("HIVEMIND_FAULTS", "20"))
 WAIT_S = 300.0
@@ -36,7 +36,7 @@ class Faults:
     def __init__(self, platform):
         self.platform, self.cluster, self.site = platform, platform.cluster, Site(platform.cluster, ExitStack())
         self.applications = [platform.install(kind) for kind in (Gitea, WordPress, Ntfy)]
-        self.failures = []
+        self.problems = []
         self._rng = random.Random(0)
         self.applications[0].set_up()
         self.applications[1].run_installer()
@@ -52,11 +52,27 @@ class Faults:
             assert self.platform.get(f"/stacks/{application.name}")["durable_responses"]
 
     def strike(self, number):
-        """Cause one fault and end it. Returns the acknowledged writes that it has lost."""
-        cluster, site, is_cut = self.cluster, self.site, number // 2 % 2 == 0
-        victim = self._prepare(of_leader=bool(number % 2))
+        """Cause one fault, end it, and print a line. Returns the lost writes; other trouble goes to `problems`."""
+        is_cut, lost = number // 2 % 2 == 0, []
         counts = [len(each.acknowledged) for each in self.applications]
+        line = f"fault {number + 1}, {'power cut' if is_cut else 'partition'}"
+        try:
+            with ExitStack() as repairs:
+                line += self._cause_fault(self._prepare(of_leader=bool(number % 2)), repairs, is_cut=is_cut)
+                lost = self.list_lost(counts)
+                written = sum(len(each.acknowledged) for each in self.applications) - sum(counts)
+                line += f"; of {written} acknowledged writes, lost {lost}"
+        except (WaitTimeout, AssertionError, *NOT_YET, *FAILURES) as error:
+            line += f"; FAILED: {error!r}"
+            self.problems.append(line)
+        print(line, flush=True)
+        return lost
+
+    def _cause_fault(self, victim, repairs, *, is_cut):
+        """Return a summary once all applications acknowledge writes again."""
+        cluster, site = self.cluster, self.site
         site.away.add(victim)
+        repairs.callback(site.wait_whole)
         survivors = sorted(set(cluster.numbers) - {victim})
         for application in self.applications:
             application.visitor.address = cluster.node(self._rng.choice(survivors)).address
@@ -64,23 +80,24 @@ class Faults:
             self._wait_for_writes()
             role = "leader" if cluster.leader(site.door) == victim else "follower"
             began_s = time.monotonic()
-            site.cut_power(victim) if is_cut else cluster.lab.partition([victim], survivors)
+            if is_cut:
+                site.cut_power(victim)
+                repairs.callback(self._boot, victim)
+            else:
+                cluster.lab.partition([victim], survivors)
+                repairs.callback(cluster.lab.unpartition)
             self._wait_for_copies(lambda copies: copies["writer"] != cluster.node(victim).name)
             self._wait_for_writes()
             took_s = time.monotonic() - began_s
-        lost = self.list_lost(counts)
-        written = sum(len(each.acknowledged) for each in self.applications) - sum(counts)
-        print(
-            f"fault {number + 1}, {'power cut' if is_cut else 'partition'} of a {role}: {took_s:.0f} s,"
-            f" of {written} writes lost: {lost}"
-        )
-        for name, at_s, duration_s, error in failures:
+        for name, at_s, duration_s, error in failures[:10]:
             print(f"  {name}, sent at {at_s - began_s:+.1f} s, failed after {duration_s:.1f} s: {str(error)[:120]!r}")
-            self.failures.append(error)
+        if refused := sum(is_refusal(error) for *_, error in failures):
+            self.problems.append(f"{refused} requests failed without reaching a replica")
+        return f" of a {role}: {took_s:.0f} s, {len(failures)} failed requests ({refused} refused by the proxy)"
+
+    def _boot(self, number):
         with self.platform.trust_registry():
-            site.boot(victim) if is_cut else cluster.lab.unpartition()
-        site.wait_whole()
-        return lost
+            self.site.boot(number)
 
     def list_lost(self, counts=(0, 0, 0)):
         """`counts`: how many of each application's first writes to skip."""
@@ -168,4 +185,4 @@ def test_acknowledged_writes_are_lost_only_without_the_option(tmp_path):
         lost = [key for number in range(FAULTS) for key in faults.strike(number)]
         print("acknowledged:", {each.name: len(each.acknowledged) for each in faults.applications})
         assert lost == faults.list_lost() == []
-        assert list(filter(is_refusal, faults.failures)) == []
+        assert faults.problems == []
