@@ -18,7 +18,7 @@ from tests.applications.ntfy import Ntfy
 from tests.applications.platforms import Hivemind, open_platform
 from tests.applications.visitor import WAIT_S, Visitor
 from tests.applications.wordpress import WordPress
-from tests.support.waiting import wait_until
+from tests.support.waiting import WaitTimeout, wait_until
 
 pytestmark = [pytest.mark.lab, pytest.mark.btrfs, pytest.mark.haproxy, pytest.mark.soak]
 COUNT = int(os.environ.get("HIVEMIND_INTERRUPTIONS", "20"))
@@ -69,8 +69,10 @@ def restart_stack(platform, application, *_):
 
 def drain(platform, application, service, _):
     (replica,) = find_replicas(platform, application, service)
-    platform.run("node", "drain", replica["node_id"], "--wait")
-    platform.run("node", "activate", replica["node_id"])
+    try:
+        platform.run("node", "drain", replica["node_id"], "--wait")
+    finally:
+        platform.run("node", "activate", replica["node_id"])
 
 
 def is_replaced(platform, application, service, before):
@@ -92,18 +94,21 @@ def test_no_request_fails(hosts, tmp_path):
         steps = itertools.islice(zip(itertools.cycle(operations), itertools.cycle(services)), COUNT)
         failed = []
         for release, (operation, (application, service)) in enumerate(steps, 2):
-            platform.wait_until_healthy()
-            (before,) = find_replicas(platform, application, service)
-            step, waits_s = f"{operation.__name__} {application.name}/{service}", []
-            with ExitStack() as load:
-                failures = [
-                    load.enter_context(keep_reading(each, platform.lab.hosts, waits_s)) for each in applications
-                ]
-                failures += [load.enter_context(each.keep_writing()) for each in applications]
-                operation(platform, application, service, release)
-                wait_until(partial(is_replaced, platform, application, service, before), WAIT_S, step, poll_s=2)
+            step, waits_s, failures = f"{operation.__name__} {application.name}/{service}", [], []
+            try:
+                platform.wait_until_healthy()
+                (before,) = find_replicas(platform, application, service)
+                with ExitStack() as load:
+                    for each in applications:
+                        failures.append(load.enter_context(keep_reading(each, platform.lab.hosts, waits_s)))
+                        failures.append(load.enter_context(each.keep_writing()))
+                    operation(platform, application, service, release)
+                    wait_until(partial(is_replaced, platform, application, service, before), WAIT_S, step, poll_s=2)
+            except (AssertionError, WaitTimeout) as error:
+                failures.insert(0, [error])
             own = [str(each)[:200] for each in itertools.chain(*failures)]
-            print(f"{time.strftime('%T')} {step}: {len(waits_s)} reads, longest {max(waits_s):.1f} s, failed: {own}")
+            reads = f"{len(waits_s)} reads, longest {max(waits_s, default=0):.1f} s"
+            print(f"event {release - 1} at {time.strftime('%T')}, {step}: {reads}, {len(own)} failed {own[:3]}")
             failed += [(step, each) for each in own]
         for each in applications:
             each.check_data()
