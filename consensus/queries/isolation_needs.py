@@ -30,7 +30,7 @@ def needs_isolation(state: State, app: str, spec: AppSpec) -> bool:
 
 def name_guard(state: State, owner: str, spec: AppSpec) -> str:
     """Return one guard of the tasks of `owner` that have `spec`, in words for messages; "" if they have none."""
-    if spec.namespace in state.clones:
+    if state.clones and spec.namespace in state.clones:
         return _CLONE
     if state.is_rehearsal:
         return _REHEARSAL

@@ -390,10 +390,10 @@ class State(Struct, frozen=True, kw_only=True):
     def is_isolated(self, namespace: str) -> bool:
         """Return whether containers of `namespace` must not reach those of others."""
         tenant = self.find_tenant(namespace) if self.tenants else None
-        return (tenant is not None and tenant.isolates) or namespace in self.clones
+        return (tenant is not None and tenant.isolates) or (bool(self.clones) and namespace in self.clones)
 
     def is_restore_test(self, namespace: str) -> bool:
-        clone = self.clones.get(namespace)
+        clone = self.clones.get(namespace) if self.clones else None
         return clone is not None and clone.is_test
 
     def _find_hosting_tenant(self, namespace: str) -> Tenant | None:
