@@ -241,7 +241,9 @@ def _is_lost(task: Task, spec: AppSpec, clock: _Clock, *, migrates: bool) -> boo
         return has_ended(task)
     if status.has_wrong_port and not status.serves:
         return True
-    has_crashed = status.state is TaskState.FAILED or status.keeps_crashing
+    # Supervisors such as s6 exit with 0 when their program fails to start.
+    has_quit = status.state is TaskState.COMPLETED and spec.is_checked
+    has_crashed = status.state is TaskState.FAILED or status.keeps_crashing or has_quit
     if not has_crashed or clock.calm_since_s == math.inf:
         return False
     if status.unexpected_restarts >= (spec.restart.max_attempts or MOST_RESTARTS):

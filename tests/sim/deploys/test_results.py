@@ -71,6 +71,14 @@ async def test_a_rollback_that_does_not_serve_says_that_the_site_is_down(clock, 
     assert "`hivemind stack rollback shop --to 1`" in result["message"]
 
 
+async def test_an_old_version_that_keeps_exiting_with_0_fails_the_rollback_before_the_deadline(clock, world):
+    more = {"deploy": {"update_config": {"order": "stop-first"}}, "healthcheck": {"test": ["CMD", "true"]}}
+    await world.deploy({"web": service(1, "supervised", **more)})
+    world.also_broken.add("1")
+    result = await world.deploy({"web": service(2, "broken", **more)})
+    assert "so the site is down: web fails: exited with code 0" in result["message"]
+
+
 async def test_an_unchanged_migration_that_fails_late_fails_the_deploy(clock, world):
     services = {"migrate": service(1, "migrate-35"), "web": service(1, **AFTER_MIGRATION)}
     assert (await world.deploy(services))["status"] == "succeeded"

@@ -33,6 +33,7 @@ def service(version: object, image: str = "good", **more: Any) -> dict[str, Any]
 
     Images: `good` serves; `broken` keeps crashing; `unhealthy` never passes its check; `slow-N` serves after N seconds;
     `migrate-N` and `fail-N` exit with 0 and 3 after N seconds.
+    `supervised` is like `good`, but exits with 0 once broken.
     """
     restart = "no" if image.startswith(("migrate", "fail")) else "always"
     return {"image": image, "restart": restart, "environment": {"VERSION": str(version)}, **more}
@@ -92,6 +93,8 @@ class DeployWorld(World):
         crashed = replace(
             running, state=TaskState.FAILED, health=Health.FAILED, exit_code=1, message="exited with code 1"
         )
+        if kind == "supervised":
+            crashed = replace(crashed, state=TaskState.COMPLETED, exit_code=0, message="exited with code 0")
         if kind == "broken" or version in self.also_broken:
             self._change_later(task, 30, replace(crashed, restart_count=8))
             return crashed
