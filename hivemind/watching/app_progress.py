@@ -142,7 +142,7 @@ async def _look(
     waits_for = messages[0] if messages else "restarting" if outdated else "starting" if wanted else "stopping"
     if app["status"] == "completed":
         progress.update(done, wanted, f"{name}: completed")
-        return _Result(None, warnings=describe_unserved_domains(app))
+        return _Result(None, warnings=tuple(describe_unserved_domains(app)))
     if app.get("deployment_id"):
         return _Result("a rollout is in progress", rollout=app["deployment_id"])
     if culprit := app.get("failed_dependency"):

@@ -1,12 +1,12 @@
 """The cluster's images in a backup repository."""
 
 import pytest
-from tests.support.repositories import make_repository
 
 from runtime.backups.images import list_blobs, load_images, prune_images, store_images
 from runtime.registry.blobs import digest_of
 from runtime.volumes.backups.store import StoreError
 from tests.runtime.registry.registries import Registries
+from tests.support.repositories import make_repository
 
 pytestmark = pytest.mark.slow
 
