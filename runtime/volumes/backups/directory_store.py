@@ -47,7 +47,7 @@ class DirectoryStore:
     def _list_folders(self) -> list[str]:
         self._check_root()
         names = os.listdir(self._folder) if self._folder.is_dir() else []
-        return [name for name in names if os.path.isdir(self._folder / name)]
+        return [name for name in names if (self._folder / name).is_dir()]
 
     async def create_folder(self) -> None:
         with self._store_errors():
