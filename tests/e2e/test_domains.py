@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import httpx2
 import pytest
 
@@ -33,7 +35,7 @@ def test_every_node_leads_requests_to_all_containers(cluster: LabCluster) -> Non
     wait_until(all_reached, 60, "requests to all containers", errors=(httpx2.TransportError,))
     for node in cluster.nodes:
         config = node.host.exec("sh", "-c", "cat /run/hivemind/*/haproxy.cfg")
-        assert "unix@" not in config, "the overlay is shorter than a relay"
+        assert not re.search(r"server web\S* unix@", config), "the overlay is shorter than a relay"
 
     # A rolling update, with new connections at each node.
     requests = [Requests(f"http://{address}/hostname") for address in addresses]

@@ -28,6 +28,7 @@ pytestmark = [
     pytest.mark.timeout(600),
 ]
 UNTYPED = {
+    "hivemind stack clone": "tests/applications/test_clones_and_rollbacks.py has the overlay that isolates a clone",
     "hivemind node rm": "tests/e2e/test_bare_machines.py has a lost machine",
     "hivemind volume promote": "tests/e2e/test_volume_copies.py types the same on lost-data.md, after a power cut",
     "hivemind volume reset": "tests/e2e/test_worked_examples.py types the same on volume-backups.md, after a power cut",
@@ -119,3 +120,16 @@ def test_a_shop_is_kept_backed_up_and_restored(walk: Walk) -> None:
     walk.type(f"{IN_WEB} '[ ! -e {UPLOADS}/later ]'")
     walk.follow(backing, "The stack keeps serving", "## Point-in-time")
     walk.type(f"{IN_WEB} '[ -e {UPLOADS}/later ]'")
+
+    (restores,), (clones,) = pages(["restores"]), pages(["clones-and-rollbacks"])
+    endpoint = walk.words["https://s3.example.com"]
+    walk.words |= {
+        "restore STACK": "restore shop",
+        "[STACK...]": "shop",
+        "2026-03-01 14:00": datetime.now().isoformat(" "),
+        "prod --passphrase-file FILE": f"hivemind --passphrase-file passphrase.txt --s3-endpoint {endpoint}"
+        " --s3-access-key-id ID --s3-secret-key-file key.txt",
+    }
+    walk.follow(restores)
+    walk.type(f"{IN_WEB} '[ ! -e {UPLOADS}/later ]'")
+    walk.follow(clones, given="sed -i 's/^  web:/&\\n    hostname: next/' compose.yaml; hivemind stack deploy")
