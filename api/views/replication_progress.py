@@ -50,6 +50,10 @@ def make_progress(state: State, volume: Volume, users: Iterable[Task]) -> Replic
     if policy.copies > 1:
         if group is None or len(group.mirrors) < policy.copies - 1:
             return ReplicationProgress("preparing", "choosing a node for its replica")
+        # The stack's one alert about this may have another volume as its subject.
+        away = [node_id for node_id in group.mirror_ids if is_away(state, node_id)]
+        if len(group.mirrors) - len(away) < policy.copies - 1:
+            return ReplicationProgress("blocked", f"node {away[0]}, which has its replica, is down")
         if progress := _observe_replicas(state, group):
             return progress
     new = (task for task in users if task.wanted and not (task.run or task.first_served_at_s or task.serving))

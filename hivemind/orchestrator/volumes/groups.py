@@ -6,13 +6,14 @@ A mirror is given up only when those that stay are complete and their nodes are 
 from __future__ import annotations
 
 import math
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Sequence
 
 from msgspec import Struct, field
 
 from consensus.commands import AnyCommand, ArrangeGroups
 from consensus.commands.volume_group import GroupPlan
+from consensus.model.alert import AlertKind
 from consensus.model.namespace import in_command, short
 from consensus.model.node import Node, NodeStatus
 from consensus.model.setting import section_of
@@ -40,12 +41,15 @@ from hivemind.orchestrator.volumes import handovers
 from hivemind.orchestrator.volumes.hosts import Hosts
 from runtime.supervision.containment import contained
 
+_MOST_NAMED = 5
+
 
 class Plan(Struct, kw_only=True):
     """What the leader has to do.
 
     Attributes:
-        shortages: by the volume that names a group, why it has fewer copies than users want.
+        shortages: by the volume that names a group, why it has fewer copies than users want. One entry covers all
+            groups of a namespace whose mirrors are down.
         due_at_s: when to plan again although nothing changes, in Unix seconds.
     """
 
@@ -110,6 +114,7 @@ def make_plan(state: State, wall_s: float) -> Plan:
     for name in sorted({*asking, *state.group_by_volume}):
         with contained(f"volume {name}"):
             planner.look_at(name)
+    planner.merge_outages()
     return planner.plan
 
 
@@ -121,6 +126,8 @@ class _Planner:
         self._replace_after_s = section_of(state.settings, VolumeSettings).replace_after_s
         self._load = Counter(node_id for group in state.volume_groups.values() for node_id in group.mirror_ids)
         self._seen: set[str] = set()
+        self._outages: defaultdict[str, dict[str, list[str]]] = defaultdict(dict)
+        """By namespace and by the volume that names a group, the mirrors that are down."""
         self.plan = Plan()
 
     def look_at(self, volume: str) -> None:
@@ -256,6 +263,24 @@ class _Planner:
         elif len(mirrors) - len(away) < policy.copies - 1:
             cause = "no further node is ready, can have a storage pool and may run its apps"
             self._note_shortage(policy, f"node {', '.join(away)} is down" if away else cause)
+            if away:
+                self._outages[self._state.volumes[policy.volume].namespace][policy.volume] = away
+
+    def merge_outages(self) -> None:
+        """Leave one shortage for the groups of a namespace whose mirrors are down."""
+        for namespace, down in self._outages.items():
+            if len(names := sorted(down)) == 1:
+                continue
+            for name in names:
+                del self.plan.shortages[name]
+            # Groups fail over one after another, and a new subject would notify the receivers again.
+            subject = max(names, key=lambda name: AlertKind.COPY_MISSING.id_of(name) in self._state.alerts)
+            more = f" and {len(names) - _MOST_NAMED} more" if names[_MOST_NAMED:] else ""
+            nodes = sorted({node_id for away in down.values() for node_id in away})
+            self.plan.shortages[subject] = (
+                f"volumes {', '.join(map(short, names[:_MOST_NAMED]))}{more} are missing a replica:"
+                f" node {', '.join(nodes)} is down; see `hivemind volume ls -n {namespace}`"
+            )
 
     def _note_shortage(self, policy: VolumePolicy, cause: str) -> None:
         volume = self._state.volumes[policy.volume]

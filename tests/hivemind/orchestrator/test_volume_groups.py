@@ -5,8 +5,10 @@ from collections import Counter
 
 import pytest
 
+from api.views.replication_progress import make_progress
 from consensus import commands as c
 from consensus.commands.volume_group import GroupPlan
+from consensus.model.alert import AlertKind, Severity
 from consensus.model.copy_record import CopyName, is_pooled
 from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
@@ -14,6 +16,7 @@ from consensus.model.volume import Volume
 from consensus.model.volume_group import LEASE_S, Promotion, StoragePoolReport, VolumePolicy, mirror_id
 from consensus.model.wait import AwaitsMove
 from consensus.outcomes import Refusal
+from consensus.queries.alerts import raise_alert
 from consensus.queries.copy_records import find_live_copy
 from consensus.queries.volume_groups import find_group, has_lost_writer, is_in_pool
 from consensus.store.indexes import rebuild_indexes
@@ -176,6 +179,24 @@ def test_data_stays_off_the_nodes_that_its_app_must_avoid():
     cluster.deploy(node_affinity="region=eu")
     assert cluster.group.mirror_ids == ["n4"]
     assert "no further node" in cluster.plan.shortages["data"]
+
+
+def test_the_groups_of_a_stack_share_one_alert_about_a_node_that_is_down():
+    cluster, names = Cluster(2), ["blog/a", "shop/a", "shop/b"]
+    for name in names:
+        volume = Volume(name=name, namespace=name[:4], node_id="n1", created_at_s=1.0)
+        cluster.accepted(c.CreateVolume(volume, policy=VolumePolicy(volume="", copies=2)))
+    cluster.settle()
+    cluster.set_status("n2", NodeStatus.LOST)
+    assert sorted(cluster.plan.shortages) == ["blog/a", "shop/a"]
+    about = {"severity": Severity.WARNING, "resource": "volume/shop/b", "message": "earlier", "wall_s": 1.0}
+    cluster.accepted(raise_alert(cluster.state, AlertKind.COPY_MISSING, "shop/b", **about))
+    cluster.settle()
+    assert sorted(cluster.plan.shortages) == ["blog/a", "shop/b"]
+    assert "volumes a, b are missing a replica: node n2 is down" in cluster.plan.shortages["shop/b"]
+    assert {make_progress(cluster.state, cluster.state.volumes[name], []).stage for name in names} == {"blocked"}
+    cluster.set_status("n2", NodeStatus.READY)
+    assert not cluster.plan.shortages
 
 
 def test_a_lost_mirror_is_replaced_after_a_while_and_dropped_when_its_successor_is_complete():
