@@ -25,6 +25,7 @@ LONGEST_TIMEOUT_S = (2**31 - 1) // 1000
 """HAProxy counts milliseconds in 31 bits."""
 NO_TIMEOUT = "24d"
 """The `timeout` of routes whose source has no limit."""
+_DEFAULT_HOLD = "60s"
 _LONGEST_HOLD_S = 3600
 _LABEL = r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?"
 _DOMAIN = re.compile(rf"(\*\.)?{_LABEL}(\.{_LABEL})*")
@@ -122,12 +123,15 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
     probe: Annotated[str, Meta(max_length=1024)] = ""
     strip_prefix: Annotated[str, Meta(max_length=1024)] = ""
     durable_responses: bool = False
-    hold_timeout: Duration = "60s"
+    hold_timeout: Duration = _DEFAULT_HOLD
 
     def __post_init__(self) -> None:
         """Routes that mean the same are equal. What cannot be read stays as it is, for `problems`."""
         force_setattr(self, "domain", ascii_domain(self.domain))
         force_setattr(self, "path", (self.path if self.exact else self.path.rstrip("/")) or "/")
+        if self.hold_timeout == _DEFAULT_HOLD:
+            # msgspec omits a default only by identity, and nodes of level 5 stop at an entry that has this field.
+            force_setattr(self, "hold_timeout", _DEFAULT_HOLD)
 
     @property
     def key(self) -> tuple[str, str, bool]:

@@ -15,6 +15,7 @@ from consensus.log.entry import CommandId, Entry, encode
 from consensus.model.deployment import Change
 from consensus.model.health_check import HealthCheck
 from consensus.model.hook import Hook, Hooks
+from consensus.model.http_route import HttpRoute
 from consensus.model.job import JobSpec
 from consensus.model.network import Network
 from consensus.model.service import ServicePort
@@ -182,3 +183,10 @@ def test_the_first_command_may_use_the_level_that_it_sets() -> None:
     feed = Feed(StateMachine())
     feed.accepted(founding, c.CreateService(name="web"))
     assert feed.state.services["web"].virtual_ip.startswith("10.9.")
+
+
+def test_older_nodes_get_no_new_field_of_a_route_that_spells_out_its_defaults() -> None:
+    plain = HttpRoute(domain="shop.example.com")
+    new = [name for (kind, name), level in features.FIELDS_SINCE.items() if kind is HttpRoute and level >= 6]
+    text = msgspec.json.encode({name: getattr(plain, name) for name in ("domain", *new)})
+    assert msgspec.msgpack.encode(msgspec.json.decode(text, type=HttpRoute)) == msgspec.msgpack.encode(plain)
