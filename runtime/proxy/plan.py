@@ -167,8 +167,10 @@ def _choose_hold(state: State, app: App, before: Sequence[RouteTarget]) -> Hold:
     needed = [assess_availability(state, each) for each in list_dependencies(state, app)]
     if own is Availability.SERVING:
         return Hold.FOR_DEPENDENCY if Availability.INTERRUPTED in needed else Hold.NONE
+    # A replica that is still starting may fail without its dependency, too, as when a drain moves both.
     is_recovering = any(
-        each.hold in (Hold.FOR_DEPENDENCY, Hold.FOR_RECOVERY) or (each.replicas and Availability.INTERRUPTED in needed)
+        each.hold in (Hold.FOR_DEPENDENCY, Hold.FOR_RECOVERY)
+        or ((each.replicas or each.hold) and Availability.INTERRUPTED in needed)
         for each in before
     )
     # A new version that fails is broken by itself.
