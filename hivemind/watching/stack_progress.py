@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import re
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -219,6 +220,9 @@ def _print_replicas(replicas: Sequence[FailedReplica]) -> None:
 
 
 def _suggest_next_step(stack: str, deploy: StackDeploy) -> str:
+    # Only the cluster knows whether there is data to roll back to, and logs may have pushed its advice off the screen.
+    if command := re.search(rf"`hivemind stack rollback {re.escape(stack)} --with-data( --partial)?`", deploy.message):
+        return f"if the data was migrated, run {command[0]}. Otherwise, fix the cause and deploy again."
     if not deploy.failures:
         return ""
     failure: DeployFailure = deploy.failures[0]
