@@ -12,7 +12,8 @@ from typing import Any
 import pytest
 import trio
 
-from consensus.commands import AdvanceDeployment
+from consensus.commands import AdvanceDeployment, CreateClone
+from consensus.model.clone import Clone
 from consensus.model.deployment import Move
 from consensus.replica.snapshot import KEYED_TABLES
 from runtime.user_urls import UserUrls
@@ -344,3 +345,13 @@ def test_the_readers_are_not_loaded_before_their_first_use() -> None:
     )
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
     assert done.stdout.split() == ["api.formats.catalog.model"]
+
+
+async def test_a_clone_shows_only_a_domain_that_it_serves() -> None:
+    shop = await Shop().start(make_coolify(), nodes=1)
+    await shop.install(**BOOK)
+    await shop.world.propose(CreateClone(Clone(namespace="copy", source="book")))
+    for domain, shown in (("book.test", ""), ("copy.test", "copy.test")):
+        assert bool((await shop.install(name="copy", domain=domain))["addresses"]) == bool(shown)
+        stacks = (await shop.send("GET", "/catalog/installed"))["stacks"]
+        assert [each["domain"] for each in stacks] == ["book.test", shown]

@@ -14,6 +14,7 @@ from msgspec.structs import asdict, replace
 
 from api.admission.host_access.data import STACK_RECORDS
 from api.dispatch.call import Call
+from api.formats.apply.clones import adapt_to_clone
 from api.formats.apply.secret_rows import find_secret
 from api.formats.apply.wanted import Wanted
 from api.formats.catalog.adapting import adapt
@@ -43,7 +44,7 @@ from api.formats.catalog.records import Record, Version, load_record, mark_files
 from api.formats.catalog.sources import Catalog, list_sources
 from api.formats.catalog.templates import Template, list_templates
 from api.formats.catalog.upgrading import find_newer_images
-from api.formats.catalog.values import Values
+from api.formats.catalog.values import Values, is_within
 from api.formats.catalog.wishes import list_logins, list_wants
 from api.formats.compose.deploying import StackBody, deploy_project, list_present, translate_stack
 from api.formats.compose.files import ComposeAnswer, ComposeFiles
@@ -174,7 +175,7 @@ async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
         done = await deploy_project(call, stack, order, list(values.secret.items()), more, template=template.item.id)
     # The values of a plan for a new stack are thrown away.
     known = Values(stack, domain, call.now_s, secret=stored if body.dry_run else values.secret)
-    routes = [route for app in project.wanted.apps.values() for route in app.routes]
+    routes = [route for app in adapt_to_clone(state, stack, project.wanted).apps.values() for route in app.routes]
     return replace(
         answer,
         message=answer.message if body.dry_run else "Template installed successfully",
@@ -211,7 +212,8 @@ async def list_installed(call: Call, *, refresh: bool) -> TemplateStacksAnswer:
             warnings.append(f"stack {name}: {error.message}")
             continue
         is_outdated = None if template is None or version is None else version.revision != template.revision
-        stacks.append(TemplateStack(name=name, template=record.template, domain=record.domain, is_outdated=is_outdated))
+        domain = _find_domain(call.state, name, record)
+        stacks.append(TemplateStack(name=name, template=record.template, domain=domain, is_outdated=is_outdated))
 
     async def add_images(index: int) -> None:
         stack = stacks[index]
@@ -284,6 +286,12 @@ def _has_content(state: State, stack: str) -> bool:
 
 def _name_stack(template: Template) -> str:
     return name_from(re.sub(r"[^a-z0-9_]+", "-", template.item.name.lower()))
+
+
+def _find_domain(state: State, stack: str, record: Record) -> str:
+    """A clone has the record of its source, but not its routes."""
+    served = (domain for key in list_keys(state, "apps", stack) for domain in state.apps[key].spec.domains)
+    return record.domain if stack not in state.clones or any(is_within(each, record.domain) for each in served) else ""
 
 
 def _check_domain(text: str) -> str:
