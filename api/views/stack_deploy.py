@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 
 from msgspec import Struct
@@ -13,6 +14,7 @@ from consensus.apply.stack_rollouts import find_step_blockers
 from consensus.encoding.timestamp import format_utc
 from consensus.model.stack_deploy import ObjectChange, SourceKind, StackDeploy, StackDeployStatus
 from consensus.queries.deploy_progress import ServiceProgress, ServiceState, observe_services
+from consensus.queries.restores import list_restores
 from consensus.queries.stack_deploys import find_newest_deploy, list_deploys
 from consensus.store.state import State
 
@@ -69,7 +71,7 @@ class StackDeployItem(StackDeploySummary, frozen=True, kw_only=True):
 
     Attributes:
         atomic: whether the cluster rolls it back if it fails.
-        current: whether it is the newest one that succeeded.
+        current: whether it is the newest one that succeeded and that no restore has replaced.
         warnings: what a rollback could not undo, and the manual changes that were left alone.
     """
 
@@ -152,8 +154,22 @@ def deploy_detail(
     )
 
 
+def _find_current(state: State, stack: str) -> int | None:
+    """Return the newest successful deploy. A later restore, or its undo, continues the search at its source's time."""
+    good = [each for each in list_deploys(state, stack) if each.status is StackDeployStatus.SUCCEEDED]
+    own = ("", state.cluster.id, *state.cluster.earlier_ids) if state.cluster else ("",)
+    until_s = math.inf
+    for row in reversed(list_restores(state, stack)):
+        keeps_code = row.kind == "cluster" and any(each.until_s for each in row.volumes)
+        if not good or row.swapped_at_s is None or keeps_code:
+            continue
+        if (good[-1].finished_at_s or 0.0) <= row.swapped_at_s < until_s:
+            until_s = row.source.at_s if row.source.incarnation in own else -math.inf
+            good = [each for each in good if (each.finished_at_s or 0.0) <= until_s]
+    return good[-1].number if good else None
+
+
 def _make_item(state: State, row: StackDeploy, services: Sequence[ServiceProgress]) -> StackDeployItem:
-    good = [each.number for each in list_deploys(state, row.stack) if each.status is StackDeployStatus.SUCCEEDED]
     source = row.source
     return StackDeployItem(
         number=row.number,
@@ -161,7 +177,7 @@ def _make_item(state: State, row: StackDeploy, services: Sequence[ServiceProgres
         message=_explain(state, row, services),
         is_final=row.status.is_final,
         atomic=row.mode == "atomic",
-        current=[row.number] == good[-1:],
+        current=row.number == _find_current(state, row.stack),
         author=row.author.username,
         created_at=format_utc(row.created_at_s),
         finished_at=time_or_none(row.finished_at_s),

@@ -437,6 +437,8 @@ def abandon(draft: Draft, app: App, message: str) -> None:
     end_with_app(draft, app, message)
     draft.put_app(replace(end_standby(draft, app), rollout="", failed_rollout=""))
     if running is not None:
+        abandoned = (draft.before.specs.get((app.name, each)) for each in running.new_revisions)
+        rolled_back_images.record_rollback(draft, filter(None, abandoned), app.spec)
         draft.forget_unused_specs(app.name, [running.old_revision, *running.new_revisions])
 
 

@@ -45,7 +45,7 @@ class DeployFailure(Struct, frozen=True, kw_only=True):
 class StackDeploy(Struct, frozen=True, kw_only=True):
     """The state of a deploy. `message` says what it waits for, or why it has failed.
 
-    `current`: whether it is the newest one that has succeeded.
+    `current`: whether it is the newest one that succeeded and that no restore has replaced.
     """
 
     number: int

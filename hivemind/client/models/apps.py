@@ -442,7 +442,7 @@ class StackDeploy(Struct, frozen=True, kw_only=True):
 
     Attributes:
         atomic: whether the cluster rolls it back if it fails.
-        current: whether it is the newest one that succeeded.
+        current: whether it is the newest one that succeeded and that no restore has replaced.
         warnings: what a rollback could not undo, and the manual changes that were left alone.
     """
 

@@ -18,10 +18,14 @@ from consensus.model.restore import Restore, RestoreSource, VolumeRestore
 from consensus.model.stack_deploy import DeployAuthor
 from consensus.model.user import Role
 from consensus.queries.authors import find_author_rights
+from consensus.queries.image_updates import list_rolled_back
 from consensus.queries.restores import find_newest_restore
 from hivemind.api_server.restore_driver import RestoreDriver
+from hivemind.cli.commands.stacks.deploys import _merge_runs
 from hivemind.orchestrator.restores import CLOSED_LIMIT_S
 from runtime.proxy.plan import app_targets
+from tests.api.test_routes_helm import installed
+from tests.hivemind.certificates.making import made
 from tests.sim.deploys.world import STACK, open_world, route, service
 
 pytestmark = pytest.mark.slow
@@ -43,12 +47,12 @@ class Restores:
     def save(self):
         return collect_contents(self.services.deps, self.world.fsm.state, STACK)
 
-    async def begin(self, contents, *volumes, user="ada"):
+    async def begin(self, contents, *volumes, user="ada", source=SOURCE):
         """Return the error, or None."""
         author = DeployAuthor(person=Person(user_id=user), username=user, rights="nodes")
         call = make_author_call(self.services, Restore(stack=STACK, source=SOURCE, author=author))
         try:
-            await submit_restore(call, kind="restore", source=SOURCE, contents=contents, volumes=volumes)
+            await submit_restore(call, kind="restore", source=source, contents=contents, volumes=volumes)
         except Exception as error:
             return translate(error)
         return None
@@ -228,3 +232,73 @@ async def test_the_volumes_of_a_deleted_stack_go_where_its_apps_can_run(clock):
         await restores.reach("succeeded")
         files_at, rows_at, *shards_at = (each.node_id for each in restores.row.volumes)
         assert (files_at, rows_at, len(set(shards_at))) == (last, last, 3)
+
+
+async def test_the_current_deploy_follows_restores_and_their_undo(clock, world):
+    async def list_current():
+        await restores.reach("succeeded")
+        await trio.sleep(1)
+        deploys = (await world.admin.get(f"/stacks/{STACK}/deploys"))["deploys"]
+        numbers = [each["number"] for each in deploys if each["current"]]
+        assert [each["deploy"] for each in _merge_runs([], deploys, manual=True) if each["current"]] == numbers
+        return numbers
+
+    restores = Restores(world)
+    await world.deploy({"web": service(1)})
+    saved, source = restores.save(), replace(SOURCE, at_s=world.wall_s())
+    await world.deploy({"web": service(2)})
+    await restores.begin(saved, source=source)
+    assert await list_current() == [1]
+    for number in (2, 1):
+        await world.admin.send("POST", f"/stacks/{STACK}/restores/undo", {})
+        assert await list_current() == [number]
+    await restores.begin(saved, source=replace(source, incarnation="another cluster"))
+    assert await list_current() == []
+    await world.deploy({"web": service(3)})
+    assert await list_current() == [3]
+
+
+@pytest.mark.parametrize("update_s", [2, 300], ids=["during the update", "after it"])
+async def test_image_updates_skip_the_image_that_a_restore_has_abandoned(clock, world, update_s):
+    restores, (old, new) = Restores(world), (f"sha256:{each * 64}" for each in "ab")
+    web = {"name": "web", "image": "slow-30", "image_digest": old}
+    assert (await world.admin.send("POST", "/deploy?namespace=shop", web))[0] == 201
+    await trio.sleep(60)
+    saved = restores.save()
+    assert (await world.admin.send("PUT", "/apps/web?namespace=shop", web | {"image_digest": new}))[0] < 300
+    await trio.sleep(update_s)
+    assert await restores.begin(saved) is None
+    await restores.reach("succeeded")
+    assert (world.app("web").spec.image_digest, list_rolled_back(world.fsm.state, "shop/web")) == (old, (new,))
+
+
+async def test_certificates_network_policies_and_helm_releases_are_restored(clock, world):
+    async def send(method, path, body=None):
+        query = "" if "policies" in path else f"?namespace={STACK}"
+        status, response = await world.admin.send(method, path + query, body)
+        assert status < 300, response
+        await trio.sleep(60)
+        return response
+
+    restores, release = Restores(world), "/helm/releases/my-release"
+    own = made("own", None, "shop.example.com", now_s=world.api.clock(), days=60)
+    await send("POST", "/certificates", {"name": "own", "certificate": own.pem, "key": own.key_pem()})
+    policy = {"name": "closed", "namespace": STACK, "selector": {"labels": {"app": "other"}}}
+    await send("POST", "/security/network-policies", policy)
+    await installed(world.admin)
+    await send("PUT", release, {"chart": "bitnami/nginx", "values": {"image": "nginx:2"}})
+    saved = restores.save()
+    assert (list(saved.certificates), list(saved.policies)) == (["own"], ["closed"])
+    for path in (release, "/certificates/own", "/security/network-policies/closed"):
+        await send("DELETE", path)
+
+    # First into the empty namespace, then over a later revision.
+    for _ in range(2):
+        assert await restores.begin(saved) is None
+        await restores.reach("succeeded")
+        now, found = restores.save(), await send("GET", release)
+        assert (now.certificates, now.policies, list(now.apps)) == (saved.certificates, saved.policies, ["my-release"])
+        assert now.secrets["login.password"].get_value() == saved.secrets["login.password"].get_value()
+        assert (found["status"], found["values"]) == ("deployed", {"image": "nginx:2"})
+        upgraded = await send("PUT", release, {"chart": "bitnami/nginx", "values": {"extra": True}})
+        assert upgraded["revision"] == found["revision"] + 1 == found["revisions"][-1] + 1

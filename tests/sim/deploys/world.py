@@ -12,6 +12,7 @@ import trio
 from msgspec.structs import replace
 
 from api.app import create_app
+from api.formats.helm.charts.service import HelmCharts
 from consensus.commands import CreateUser
 from consensus.log.features import LEVEL
 from consensus.model.namespace import short
@@ -61,6 +62,7 @@ class DeployWorld(World):
             self.api.deps, replica=self.fsm, proposer=self._proposer, now_s=self.wall_s, deploy_watch_s=WATCH_S
         )
         self.api.app = create_app(self.api.deps)
+        self.api.app.dispatcher.services.shared[HelmCharts] = self.api.charts
 
     async def start(self) -> None:
         await self.open(OrchestratorConfig(deploy_watch_s=WATCH_S))

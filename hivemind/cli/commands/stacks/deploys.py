@@ -220,8 +220,8 @@ def _make_readable(row: Row) -> Row:
     return {**row, **texts, "summary": _summarise_changes(row["changes"])}
 
 
-def _merge_runs(runs: Sequence[Row], deploys: Sequence[Row]) -> list[Row]:
-    """Return the runs of a git stack with the numbers and changes of their deploys, and its other deploys as runs."""
+def _merge_runs(runs: Sequence[Row], deploys: Sequence[Row], *, manual: bool) -> list[Row]:
+    """Return the runs of a git stack with the numbers and changes of their deploys. `manual` adds its other deploys."""
     by_run = {each["source"]["run_id"]: each for each in reversed(deploys)}
     rows = [
         {
@@ -233,12 +233,16 @@ def _merge_runs(runs: Sequence[Row], deploys: Sequence[Row]) -> list[Row]:
     ]
     blank = dict.fromkeys([*_GIT_COLUMNS.values(), *(runs[0] if runs else ())])
     del blank["summary"]
-    for deploy in (each for each in deploys if each["source"]["run_id"] is None):
+    for deploy in (each for each in deploys if manual and each["source"]["run_id"] is None):
         row = blank | {key: deploy[key] for key in ("author", "message", "changes")}
         row |= {"start_time": deploy["created_at"], "end_time": deploy["finished_at"], "deploy": deploy["number"]}
         row |= {"status": _RUN_STATUSES.get(deploy["status"], "running"), "reason": _describe_source(deploy["source"])}
         rows.insert(sum(each["start_time"] >= row["start_time"] for each in rows), row)
     current = next((row for row in rows if row["status"] == "success"), None)
+    good = [each for each in deploys if each["status"] == "succeeded"]
+    if good and not good[0]["current"]:
+        restored = [each["number"] for each in good if each["current"]]
+        current = next((row for row in rows if row["deploy"] in restored), None)
     return [{**row, "current": row is current} for row in rows]
 
 
@@ -264,8 +268,9 @@ def history(session: Session, name: str | None, manual: bool) -> list[Row]:
         of_runs = [each for each in deploys if each["source"]["run_id"] is not None]
         if not manual and len(of_runs) < len(deploys) and session.output == "table":
             print_remark("note: the stack also has deploys that no run made; --manual lists them")
-        deploys = deploys if manual else of_runs
-        return _merge_runs(fetch_all_rows(own, f"/cicd/pipelines/{path_part(name)}/runs", "runs"), deploys)
+        return _merge_runs(
+            fetch_all_rows(own, f"/cicd/pipelines/{path_part(name)}/runs", "runs"), deploys, manual=manual
+        )
     if not deploys:
         raise _refuse_without_deploys(name)
     return deploys

@@ -12,7 +12,7 @@ type StackDeploy struct {
 	IsFinal bool   `json:"is_final"`
 	// Atomic: whether the cluster rolls it back if it fails.
 	Atomic bool `json:"atomic"`
-	// Current: whether it is the newest one that succeeded.
+	// Current: whether it is the newest one that succeeded and that no restore has replaced.
 	Current      bool                `json:"current"`
 	Author       string              `json:"author"`
 	CreatedAt    time.Time           `json:"created_at"`
