@@ -200,3 +200,11 @@ def test_a_certificate_that_begins_in_the_future_is_renewed_at_once(feed: Feed) 
     deploy(feed, "b.test")
     obtained(feed, "b.test", "cluster", since=-365)
     assert agenda(feed.state, NOW_S).due == ["b.test"]
+
+
+def test_a_rehearsal_orders_no_certificate_from_an_acme_server() -> None:
+    feed = Feed(rehearsal=True)
+    deploy(feed, "new.dev", "expiring.dev", "b.test")
+    feed.accepted(*agenda(feed.state, NOW_S).commands)
+    obtained(feed, "expiring.dev", since=89)
+    assert agenda(feed.state, NOW_S).due == ["b.test"]

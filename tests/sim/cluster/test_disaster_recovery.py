@@ -3,12 +3,15 @@
 import re
 import time
 from datetime import UTC, datetime
+from functools import partial
 
 import pytest
 import trio
 import yaml
+from msgspec.structs import replace
 
 from hivemind.alerting.senders import Senders
+from hivemind.node.parts import Parts
 from hivemind.recovery import incarnations, state_backups
 from hivemind.terminal.remarks import Exit
 from tests.support.simulated.cluster import SimulatedCluster, current_node
@@ -171,7 +174,24 @@ def test_both_clusters_raise_an_alert_while_the_old_server_runs(site, monkeypatc
     wait_until(lambda: site.list_alerts() == [], 90, "the end of the alert")
 
 
-def test_a_rehearsal_writes_nothing_sends_nothing_and_runs_no_jobs(site, monkeypatch):
+@pytest.fixture
+def outbound(monkeypatch):
+    """By name, the nodes that have started each part for clouds, git tracking, image updates and exports."""
+    names = ("node-pools", "cloud-machines", "cloud-addresses", "pipelines", "pipeline-polling", "image-updates")
+    nodes, list_parts = {name: set() for name in (*names, "log-export", "trace-export")}, Parts.list_parts
+
+    async def run(part):
+        nodes[part.name].add(current_node.get().number)
+        await part.run()
+
+    def list_watched(parts):
+        return [replace(each, run=partial(run, each)) if each.name in nodes else each for each in list_parts(parts)]
+
+    monkeypatch.setattr(Parts, "list_parts", list_watched)
+    return nodes
+
+
+def test_a_rehearsal_writes_nothing_sends_nothing_and_runs_no_jobs(outbound, site, monkeypatch):
     senders = set()
 
     async def send(self, receiver, notice):
@@ -198,6 +218,7 @@ def test_a_rehearsal_writes_nothing_sends_nothing_and_runs_no_jobs(site, monkeyp
     time.sleep(70)
     assert "restore rehearsal" in site.run("job", "info", "mail")
     assert senders == {1}
+    assert outbound == {name: {1} for name in outbound}
     assert "rehearsal" in site.list_alerts()
     assert "rehearsal" in site.run("backup", "run", status=Exit.CONFLICT)
     assert [each.argv[0] for each in site.cluster.list_running()] == ["keep"]
