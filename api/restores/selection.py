@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from consensus.model.cluster import Cluster
 from consensus.model.recovery_point import RecoveryPoint
 from consensus.model.stack_contents import StackContents
+from consensus.store.state import State
 
 FRESH_S = 7 * 86400.0
 """For so long, the data of a new deploy may be a placeholder for data that is yet to be restored."""
@@ -23,6 +24,11 @@ def prefer_own(cluster: Cluster, points: Sequence[RecoveryPoint]) -> list[Recove
         return is_past or point.incarnation == cluster.id
 
     return list(filter(is_own, points)) or list(points)
+
+
+def has_same_owner(state: State, point: RecoveryPoint) -> bool:
+    """Return whether the point's namespace still belongs to the tenant whose data it has."""
+    return point.tenant == state.tenant_by_namespace.get(point.name, "")
 
 
 def explain_doubt(point: RecoveryPoint, contents: StackContents, newest_first: Sequence[RecoveryPoint]) -> str:

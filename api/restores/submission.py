@@ -16,7 +16,7 @@ from api.dispatch.repositories import use_repository
 from api.http.errors import Conflict, NotFound, PermissionDenied, translate_refusal
 from api.resources.names import get_read_need
 from api.restores.contents import collect_contents
-from api.restores.selection import explain_doubt, prefer_own
+from api.restores.selection import explain_doubt, has_same_owner, prefer_own
 from api.restores.swap import SwapPlan, rehearse_swap
 from consensus.commands import AnyCommand, BeginRestore
 from consensus.log.features import RESTORES
@@ -78,15 +78,17 @@ async def read_point(call: Call, stack: str, wanted: str | None, access: Reposit
     except msgspec.DecodeError as error:
         raise Conflict(f"the recovery point is invalid, or from a newer version of Hivemind: {error}") from error
     _require_within(contents, stack)
-    if contents.tenant != call.state.tenant_by_namespace.get(stack, "") and not call.identity.reach(SEE_ENV).everywhere:
+    is_admin = call.identity.reach(SEE_ENV).everywhere
+    if contents.tenant != call.state.tenant_by_namespace.get(stack, "") and not is_admin:
         raise PermissionDenied(f"namespace {stack!r} had another owner at that time, so only an admin can restore it")
     local = {name for name, volume in contents.volumes.items() if volume.type == "local"}
     volumes = list_point_volumes(point)
     if len(local.intersection(each.name for each in volumes)) < len(volumes):
         raise Conflict("the recovery point is invalid: its data does not match its volumes")
     source = RestoreSource(stack=stack, point=point.id, incarnation=point.incarnation, at_s=point.at_s, access=access)
+    visible = [each for each in listing.points if is_admin or has_same_owner(call.state, each)]
     return FoundPoint(
-        point, contents, source, volumes, tuple(_list_gaps(point)), explain_doubt(point, contents, listing.points)
+        point, contents, source, volumes, tuple(_list_gaps(point)), explain_doubt(point, contents, visible)
     )
 
 

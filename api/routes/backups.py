@@ -17,6 +17,7 @@ from api.http.responses import Message, Response
 from api.resources.listing import Listing
 from api.resources.names import get_read_need
 from api.resources.route import Route
+from api.restores.selection import has_same_owner
 from api.views.stack_backup import RecoveryPointItem, StackBackupItem, view_point, view_stack_backup
 from consensus.commands import ForgetRecoveryPoint, RequestStackBackups, SetStackBackupSettings
 from consensus.model.backup_policy import OFF, StackBackupSettings
@@ -145,7 +146,7 @@ async def list_recovery_points(call: Call) -> Response:
     with use_repository(call) as repository:
         for name in [None] if names is None else sorted(names):
             listing = await repository.list_points(name)
-            points += listing.points
+            points += [each for each in listing.points if call.reach.everywhere or has_same_owner(call.state, each)]
             call.warnings += listing.problems
     return await call.paginate(points, view_point)
 

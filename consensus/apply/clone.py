@@ -77,7 +77,8 @@ def end_test(draft: Draft, command: EndRestoreTest) -> AnyOutcome:
     _update_tests(draft, stack, namespace="", last=result, ended_at_s=draft.time_s, passed_at_s=passed_at_s)
     if result.status == "failed":
         message = (
-            f"the restore test of stack {stack} failed: {result.message}. `hivemind backup verify {stack}` repeats it"
+            f"the restore test of stack {stack} failed: {result.message}. `hivemind backup run {stack}` uploads all"
+            f" data again, and `hivemind backup verify {stack}` repeats the test"
         )
         alert.raise_kind(draft, kind, stack, Severity.WARNING, f"stack-backup/{stack}", message)
     elif result.status != "skipped":

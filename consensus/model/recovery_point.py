@@ -114,6 +114,7 @@ class RecoveryPoint(Struct, frozen=True, kw_only=True, omit_defaults=True):
     Attributes:
         incarnation, cluster: the id and the name of the cluster that wrote it.
         name: the stack, which is a namespace.
+        tenant: the owner of the namespace at that time, or "".
         at_s: the Unix time of its data.
         number: the number of the backup run.
         images: the digests of the stored image blobs that it needs.
@@ -133,6 +134,7 @@ class RecoveryPoint(Struct, frozen=True, kw_only=True, omit_defaults=True):
     uncovered: dict[str, str] = field(default_factory=dict)
     complete: bool = True
     cluster: str = ""
+    tenant: str = ""
     sequence: int = 0
     contents: StoredData | None = None
 

@@ -51,10 +51,10 @@ class StackCapture:
         self._facts: dict[str, VolumeFacts] = {}
         self._too_busy: Collection[str] = ()
 
-    async def open(self, too_busy: Collection[str] = ()) -> None:
+    async def open(self, too_busy: Collection[str] = (), *, is_full: bool = False) -> None:
         """`too_busy`: the volumes among `dumps` for which a freeze is not even tried."""
         self._too_busy = too_busy
-        for facts in await self._call(services.OPEN, self._homes, Opening, dumped=tuple(too_busy)):
+        for facts in await self._call(services.OPEN, self._homes, Opening, dumped=tuple(too_busy), is_full=is_full):
             self._facts |= facts
 
     async def capture(self) -> None:
@@ -73,9 +73,19 @@ class StackCapture:
     async def finish(self) -> list[VolumeEntry]:
         entries = (entry for own in await self._call(services.FINISH, self._homes, Step) for entry in own)
         return [
-            replace(entry, warning="; ".join(filter(None, (entry.warning, self.warning))))
+            replace(entry, warning="; ".join(filter(None, (entry.warning, self._warn_of_dump(entry), self.warning))))
             for entry in sorted(entries, key=lambda entry: entry.name)
         ]
+
+    def _warn_of_dump(self, entry: VolumeEntry) -> str:
+        """A restore loads the dump into an empty volume, where only the image creates accounts."""
+        if entry.dump != "mysql":
+            return ""
+        return (
+            f"the dump of volume {entry.name} lacks manually created accounts and grants, and databases that its login"
+            f" cannot read. To back up all of it, run `hivemind volume update {in_command(entry.name, self._stack)}"
+            " --pooled`"
+        )
 
     async def _capture_database(self, name: str, problem: str) -> None:
         facts = self._facts[name]

@@ -89,7 +89,7 @@ class StackRun:
         copies = _map_copies(fsm.state, stack)
         capture, too_busy = self._plan(fsm.state)
         await repository.check()
-        await capture.open(too_busy)
+        await capture.open(too_busy, is_full=_may_be_damaged(fsm.state, stack))
         with trio.move_on_after(_DEPLOY_WAIT_S):
             await fsm.watch.wait_until(lambda: not stack_backups.explain_delay(fsm.state, stack))
         state, at_s = fsm.state, max(self._run.started_at_s, clock.now_s())
@@ -107,7 +107,7 @@ class StackRun:
             # The data is worth keeping: an image can be built again.
             flaws.append(str(error))
         images = tuple(sorted({digest for version in versions for digest in version.blobs}))
-        point = replace(point, volumes=volumes, images=images, complete=not flaws)
+        point = replace(point, volumes=volumes, images=images, tenant=contents.tenant, complete=not flaws)
         point = await repository.write_point(point, await trio.to_thread.run_sync(encode_contents, contents))
         warnings = [*(text for each in volumes for text in (each.warning, each.data.warning)), await self.prune()]
         return PointReport(
@@ -158,6 +158,14 @@ class StackRun:
             at_s=at_s,
             uncovered=dict(stack_backups.list_uncovered(state, stack)) | excluded,
         )
+
+
+def _may_be_damaged(state: State, stack: str) -> bool:
+    """Backups do not read the blocks that they reuse, so each would inherit the damage that a restore test found."""
+    row = stack_backups.get_stack_backup(state, stack)
+    if row.tests.last is None or row.tests.last.status != "failed":
+        return False
+    return row.last_good is None or row.last_good.started_at_s <= (row.tests.ended_at_s or 0.0)
 
 
 def _map_copies(state: State, stack: str) -> dict[str, object]:

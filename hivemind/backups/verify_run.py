@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from api.dispatch.call import Services
 from api.http.errors import ApiError, NotFound, Timeout, Unavailable
 from api.restores.calls import make_system_call
+from api.restores.selection import has_same_owner
 from api.restores.submission import FoundPoint, begin_restore, make_restore, read_point
 from consensus.commands import CreateClone
 from consensus.model.clone import Clone, RestoreTestResult
@@ -44,6 +45,10 @@ class VerifyRun:
         point = ""
         try:
             found = await read_point(make_system_call(self._services, self._clone.source), self._clone.source, wanted)
+            # Whoever has requested it, a test runs on the current owner's nodes, and that owner sees its messages.
+            if not has_same_owner(self._fsm.state, found.point):
+                advice = f"`hivemind backup run {self._clone.source}` makes a new recovery point"
+                return RestoreTestResult("skipped", f"the namespace had another owner at that time; {advice}")
             point = found.point.id
             obstacle = await self._begin(found)
         except NoRoom as error:

@@ -198,8 +198,9 @@ class PopulatedWorld(CopyWorld):
             "PUT", "/backups/policy", {"target": {"type": "directory", "path": path}, "passphrase": PASSPHRASE}
         )
         repository = Repositories(lambda: self.fsm.state, self.deps.unseal, self.deps.urls).open()
-        contents = encode_contents(collect_contents(self.deps, self.fsm.state, "shop"))
-        self.values["point"] = (await back_up(repository, "shop", {}, at_s=NOW_S, contents=contents)).id
+        saved = collect_contents(self.deps, self.fsm.state, "shop")
+        point = await back_up(repository, "shop", {}, at_s=NOW_S, contents=encode_contents(saved), tenant=saved.tenant)
+        self.values["point"] = point.id
 
     def report_upgrade(self, status: upgrade.UpgradeStatus) -> None:
         last = replace(_make_example(upgrade.Upgrade), status=status, source="node-1")

@@ -7,11 +7,14 @@ from types import SimpleNamespace
 import pytest
 
 from api.restores.selection import prefer_own
+from consensus.model.clone import Clone
 from consensus.model.recovery_point import RecoveryPoint
 from consensus.model.stack_contents import StackContents
 from consensus.store.tables import TABLES
+from hivemind.backups.verify_run import VerifyRun
 from tests.api.conftest import Client
 from tests.api.populated_world import PopulatedWorld
+from tests.api.test_scopes import scoped
 
 SAVED = {
     **{name: name for name in ("apps", "jobs", "volumes", "secrets", "certificates", "services", "databases")},
@@ -43,7 +46,7 @@ def test_the_points_of_a_returned_server_or_another_cluster_come_last(written, c
 
 
 @pytest.mark.slow
-async def test_a_tenant_restores_only_its_own_points():
+async def test_a_tenant_lists_tests_and_restores_only_its_own_points():
     world = await PopulatedWorld.create()
     async with world.cleanup:
         await world.add_backups()
@@ -52,9 +55,17 @@ async def test_a_tenant_restores_only_its_own_points():
         member, path = Client(world, await world.login("vera")), "/stacks/shop/restores"
         status, error = await member.send("POST", path, {})
         assert (status, "another owner" in error["message"]) == (403, True)
+        # Vera may also view the whole cluster.
+        local = await scoped(world, ("*", "*", "namespace/shop"))
+        assert (await local.get("/backups/points"))["points"] == []
+        assert len((await member.get("/backups/points"))["points"]) == 1
+        test = VerifyRun(world.app.dispatcher.services, Clone(namespace="test", source="shop", is_test=True))
+        result = await test.run(world.values["point"])
+        assert (result.status, result.point, "another owner" in result.message) == ("skipped", "", True)
         location = {"target": {"type": "directory", "path": world.values["repository"]}, "passphrase": "any"}
         status, error = await member.send("POST", path, {"repository": location})
         assert (status, "nodes:update" in error["message"]) == (403, True)
         await world.add_backups()
+        assert len((await local.get("/backups/points"))["points"]) == 1
         assert (await member.send("POST", path, {}))[0] == 200
         assert (await member.send("POST", f"{path}/undo", {}))[1]["status"] == "cancelled"

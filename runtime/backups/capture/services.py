@@ -26,9 +26,13 @@ class Step(Struct, frozen=True, kw_only=True):
 
 
 class Opening(Step, frozen=True, kw_only=True):
-    """Plain volumes are uploaded while their containers run, except for those that will be `dumped`."""
+    """Plain volumes are uploaded while their containers run, except for those that will be `dumped`.
+
+    With `is_full`, no data of earlier recovery points is reused.
+    """
 
     dumped: tuple[str, ...] = ()
+    is_full: bool = False
 
 
 class Freezing(Step, frozen=True, kw_only=True):

@@ -97,6 +97,7 @@ class Session:
         self._deps = deps
         self._stack = stack
         self._number = number
+        self._is_full = False
         self._volumes: dict[str, _Volume] = {}
         self._freeze = Freeze(deps.engine, (), 0.0)
 
@@ -111,6 +112,7 @@ class Session:
         return Progress(sum(map(min, sizes)), sum(size for _, size in sizes))
 
     async def open(self, step: Opening) -> dict[str, VolumeFacts]:
+        self._is_full = step.is_full
         await self._stack.enter_async_context(self._deps.slots.take(PATIENCE_S))
         await self._deps.repositories.open().check()
         for name in step.volumes:
@@ -146,7 +148,7 @@ class Session:
     async def _open_files(self, step: Step, volume: _Volume) -> FilesBackup:
         if volume.files is None:
             repository = self._deps.repositories.open()
-            previous = await repository.find_previous(step.stack, short(volume.name))
+            previous = None if self._is_full else await repository.find_previous(step.stack, short(volume.name))
             volume.files = await self._stack.enter_async_context(
                 repository.begin_files(
                     step.stack, step.point, previous, scratch=self._deps.scratch, progress=volume.count

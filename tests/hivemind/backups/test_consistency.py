@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from consensus.model.backup import Dump
+from consensus.model.recovery_point import VolumeEntry
 from hivemind.backups.consistency import StackCapture
 from hivemind.backups.retention import REPLACED_KEPT_S, list_last_of_replaced
 from runtime.backups.capture import services
@@ -67,3 +68,11 @@ def test_the_last_point_of_replaced_data_is_kept_for_a_while():
     ]
     assert list(list_last_of_replaced(points, 4 + REPLACED_KEPT_S)) == [4, 2]
     assert list(list_last_of_replaced(points, 5 + REPLACED_KEPT_S)) == [4]
+
+
+async def test_a_mysql_dump_says_that_it_lacks_accounts():
+    async def call(node, service, step):
+        return [VolumeEntry(name=name, consistency="dump", data=None, dump=name) for name in step.volumes]
+
+    capture = StackCapture(SimpleNamespace(call=call), "shop", "1", {"mysql": "n1", "postgres": "n1"}, {}, 2.0)
+    assert ["accounts" in each.warning for each in await capture.finish()] == [True, False]

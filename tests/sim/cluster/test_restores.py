@@ -308,3 +308,15 @@ def test_the_next_deploy_copies_edits_to_a_restored_project_folder(open_shop, tm
     assert read() == "old"
     release("new")
     assert read() == "new"
+
+
+def test_the_backup_after_a_failed_restore_test_does_not_build_on_damaged_data(open_shop):
+    shop = open_shop()
+    shop.release("old")
+    shop.back_up()
+    for path in shop.target.glob("*/*/data/shop/*.blocks"):
+        path.write_bytes(path.read_bytes()[::-1])
+    assert "damaged" in shop.run("backup", "verify", "shop", fails=True)
+    shop.back_up()
+    shop.restore()
+    shop.check("old")
