@@ -42,6 +42,10 @@ class DeployFailure(Struct, frozen=True, kw_only=True):
     failed_replicas: tuple[FailedReplica, ...] = ()
 
 
+class DeploySource(Struct, frozen=True):
+    kind: str = ""
+
+
 class StackDeploy(Struct, frozen=True, kw_only=True):
     """The state of a deploy. `message` says what it waits for, or why it has failed.
 
@@ -52,6 +56,7 @@ class StackDeploy(Struct, frozen=True, kw_only=True):
     status: str
     is_final: bool
     current: bool = False
+    source: DeploySource = DeploySource()
     message: str = ""
     warnings: tuple[str, ...] = ()
     superseded_by: int | None = None

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import re
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -220,11 +219,13 @@ def _print_replicas(replicas: Sequence[FailedReplica]) -> None:
 
 
 def _suggest_next_step(stack: str, deploy: StackDeploy) -> str:
-    # Only the cluster knows whether there is data to roll back to, and logs may have pushed its advice off the screen.
-    if command := re.search(rf"`hivemind stack rollback {re.escape(stack)} --with-data( --partial)?`", deploy.message):
-        return f"if the data was migrated, run {command[0]}. Otherwise, fix the cause and deploy again."
     if not deploy.failures:
         return ""
+    if deploy.status == "failed" and (deploy.rollback_changes or deploy.source.kind == "rollback"):
+        return (
+            f"if the data was migrated, run `hivemind stack rollback {stack} --with-data`, which needs a snapshot or"
+            " a backup. Otherwise, fix the cause and deploy again."
+        )
     failure: DeployFailure = deploy.failures[0]
     reason, logs = next(((each.message, each.logs) for each in failure.failed_replicas), (failure.message, ""))
     if deploy.status == "rolled_back" or failure.deployment_id:

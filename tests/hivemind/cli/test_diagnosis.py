@@ -7,9 +7,7 @@ from typing import Any
 import pytest
 
 from consensus.model.task import TaskState, TaskStatus
-from hivemind.deploying.stack_deploy import DeployFailure, StackDeploy
 from hivemind.watching.diagnosis import list_notes, suggest_next_step
-from hivemind.watching.stack_progress import DeployUnsuccessful, require_success
 from tests.hivemind.cli.test_namespaces import Hivemind, bridge, hivemind, world
 
 __all__ = ["bridge", "hivemind", "world"]
@@ -59,13 +57,3 @@ async def test_info_shows_the_last_output_and_only_what_is_set(world: Any, hivem
     shown = (await hivemind("app", "info", "web")).output
     assert "no such program" in shown
     assert "hivemind app info" not in shown, "it names itself as the next command"
-
-
-@pytest.mark.parametrize("flags", ["--with-data", "--with-data --partial"])
-def test_a_failed_migration_ends_with_the_rollback_that_the_cluster_advises(capsys: Any, flags: str) -> None:
-    command = f"`hivemind stack rollback shop {flags}`"
-    failures = (DeployFailure(name="web", message="exited with code 1", deployment_id="d"),)
-    deploy = StackDeploy(number=2, status="failed", is_final=True, message=f"{command} restores it", failures=failures)
-    with pytest.raises(DeployUnsuccessful):
-        require_success("shop", deploy)
-    assert command in capsys.readouterr().err.partition("Next: ")[2]

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import msgspec
 import pytest
 import trio
 
+from hivemind.deploying.stack_deploy import StackDeploy
+from hivemind.watching.stack_progress import DeployUnsuccessful, require_success
 from tests.sim.deploys.world import AFTER_MIGRATION, route, service
 
 V1 = {"api": service(1), "web": service(1, **route())}
@@ -160,3 +163,14 @@ async def test_restarts_are_part_of_the_deploy(clock, world):
 async def test_bad_options_change_nothing(clock, world, options, message):
     status, error = await world.admin.send("PUT", "/stacks/shop", {"compose": {"services": V1}, **options})
     assert (status, message in error["message"], world.versions()) == (400, True, {})
+
+
+@pytest.mark.parametrize("is_migrated", [False, True])
+async def test_the_next_step_is_a_data_rollback_if_the_old_version_fails_too(clock, world, capsys, is_migrated):
+    alone = {"deploy": {"update_config": {"order": "stop-first"}}}
+    await world.deploy({"web": service(1, **alone)})
+    world.also_broken = {"1"} if is_migrated else set()
+    result = await world.deploy({"web": service(2, "broken", **alone)})
+    with pytest.raises(DeployUnsuccessful):
+        require_success("shop", msgspec.convert(result, StackDeploy))
+    assert ("--with-data" in capsys.readouterr().err.split("Next: ")[1]) == is_migrated
