@@ -138,7 +138,7 @@ def test_adding_protection_restarts_each_service_once_and_waits_for_the_replicas
         with git.keep_writing() as failures:
             platform.run("catalog", "install", str(platform.find_template("gitea")), "--protect")
             assert is_protected(platform), list_volumes(platform)
-        print(f"writes that failed: {[str(each)[:80] for each in failures]}")
+        assert failures == []
         assert count_starts() == {"web": 1, "db": 1}
         git.check_data()
 

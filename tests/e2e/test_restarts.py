@@ -135,7 +135,8 @@ def test_containers_that_survive_an_engine_restart_are_kept(tmp_path: Path) -> N
         wait_until(
             lambda: "engine_unavailable" in cluster.node(1).log.read_text(), 60, "a log entry about the engine's end"
         )
-        assert [summary(each) for each in cluster.containers(1, "web")] == listed
+        unobserved = [tuple("unknown" if value == "running" else value for value in each) for each in listed]
+        wait_until(lambda: [summary(each) for each in cluster.containers(1, "web")] == unobserved, 60)
         host.start_engine()
         wait_until(
             lambda: "engine_answers_again" in cluster.node(1).log.read_text(),

@@ -127,8 +127,8 @@ def test_a_shop_is_kept_backed_up_and_restored(walk: Walk) -> None:
         "restore STACK": "restore shop",
         "[STACK...]": "shop",
         "2026-03-01 14:00": datetime.now().isoformat(" "),
-        "prod --passphrase-file FILE": f"hivemind --passphrase-file passphrase.txt --s3-endpoint {endpoint}"
-        " --s3-access-key-id ID --s3-secret-key-file key.txt",
+        "s3://backups/prod --passphrase-file FILE": "s3://backups/hivemind --passphrase-file passphrase.txt"
+        f" --s3-endpoint {endpoint} --s3-access-key-id ID --s3-secret-key-file key.txt",
     }
     walk.follow(restores)
     walk.type(f"{IN_WEB} '[ ! -e {UPLOADS}/later ]'")
