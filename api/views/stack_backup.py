@@ -74,7 +74,7 @@ class StackBackupItem(Struct, frozen=True, kw_only=True):
         status: ``unprotected`` without a policy, ``waiting`` before the first backup, and ``off`` without a schedule.
         message: what a backup waits for, or the error or warning of the last one.
         last_success_at: when the last good backup began.
-        last_point: the recovery point of that backup.
+        last_good_point: the recovery point of that backup.
         consistency: the weakest method of that backup; null without volumes.
         done_bytes: how much of `total_bytes` the running backup has read.
     """
@@ -84,7 +84,7 @@ class StackBackupItem(Struct, frozen=True, kw_only=True):
     status: _Status
     message: str
     last_success_at: str | None
-    last_point: str | None
+    last_good_point: str | None
     consistency: Consistency | None
     next_backup_at: str | None
     unprotected: list[UnprotectedData]
@@ -153,7 +153,7 @@ def view_stack_backup(state: State, stack: str, now_s: float) -> StackBackupItem
         status=status,
         message=message,
         last_success_at=None if good is None else format_utc(good.started_at_s),
-        last_point=None if good is None else good.point,
+        last_good_point=None if good is None else good.point,
         consistency=None if good is None else _find_weakest(good.report.volumes.values()),
         next_backup_at=None if due_s == math.inf or row.running else format_utc(due_s),
         unprotected=[

@@ -145,7 +145,7 @@ class StackBackup(Struct, frozen=True, kw_only=True):
         status: ``unprotected`` without a policy, ``waiting`` before the first backup, and ``off`` without a schedule.
         message: what a backup waits for, or the error or warning of the last one.
         last_success_at: when the last good backup began.
-        last_point: the recovery point of that backup.
+        last_good_point: the recovery point of that backup.
         consistency: the weakest method of that backup; null without volumes.
         done_bytes: how much of `total_bytes` the running backup has read.
     """
@@ -155,7 +155,7 @@ class StackBackup(Struct, frozen=True, kw_only=True):
     status: str
     message: str
     last_success_at: datetime | None
-    last_point: str | None
+    last_good_point: str | None
     consistency: str | None
     next_backup_at: datetime | None
     unprotected: list[UnprotectedData]

@@ -91,12 +91,15 @@ def test_one_policy_covers_all_stacks_and_reports_what_it_cannot(simulate, tmp_p
     (owner.locate("uploads") / "state").write_bytes(SQLITE)
     assert "uploads (state) was copied while in use" in owner.run("backup", "run", "shop", fails=True)
     assert [each["complete"] for each in owner.read("backup", "ls")] == [False, True, True]
-    assert (owner.get_status("shop")["last_point"], owner.list_alerts()) == (made[-1], ["stack-backup-failed.shop"])
+    assert (owner.get_status("shop")["last_good_point"], owner.list_alerts()) == (
+        made[-1],
+        ["stack-backup-failed.shop"],
+    )
     owner.run("stack", "stop", "shop")
     (stopped,) = owner.read("backup", "run")
     assert (stopped["consistency"], owner.list_alerts()) == ("stopped", [])
     owner.run("backup", "rm", "shop", stopped["point"])
-    assert owner.get_status("shop")["last_point"] is None
+    assert owner.get_status("shop")["last_good_point"] is None
 
     # As if the disk were not mounted.
     shutil.move(owner.target, tmp_path / "away")

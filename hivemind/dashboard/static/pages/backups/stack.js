@@ -41,8 +41,8 @@ const Summary = ({ backup }) => html`<${Facts} rows=${[
     ["Last good backup", html`<${LastTime} at=${backup.last_success_at} />`],
     ["Consistency", backup.consistency],
     ["Next backup", exactly(backup.next_backup_at)],
-    ["Restore test", backup.last_point && html`<${TestStatus} test=${backup.restore_test} />`],
-    ["Last passed test", backup.last_point && html`<${LastTime} at=${backup.restore_test.last_passed_at} />`],
+    ["Restore test", backup.last_good_point && html`<${TestStatus} test=${backup.restore_test} />`],
+    ["Last passed test", backup.last_good_point && html`<${LastTime} at=${backup.restore_test.last_passed_at} />`],
     ["Excluded", backup.settings.exclude.join(", ")],
   ]} />
   ${backup.message && html`<p>${prose(backup.message)}</p>`}

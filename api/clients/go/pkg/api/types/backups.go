@@ -136,8 +136,8 @@ type StackBackup struct {
 	Message string `json:"message"`
 	// LastSuccessAt: when the last good backup began.
 	LastSuccessAt *time.Time `json:"last_success_at"`
-	// LastPoint: the recovery point of that backup.
-	LastPoint string `json:"last_point"`
+	// LastGoodPoint: the recovery point of that backup.
+	LastGoodPoint string `json:"last_good_point"`
 	// Consistency: the weakest method of that backup; null without volumes.
 	Consistency  string              `json:"consistency"`
 	NextBackupAt *time.Time          `json:"next_backup_at"`
