@@ -42,6 +42,7 @@ ABOUT_ALL = {
     "GET /stacks": "likewise",
     "GET /catalog/installed": "likewise",
     "GET /owners": "likewise",
+    "GET /backups/stacks": "likewise, and it names all data without a backup",
     "DELETE /users/{user_id}": "names all that acts for the user",
     "GET /stacks/{stack_name}/survival": "places all replicas of its nodes anew, which compete for the same room",
     "GET /nodes/{node_id}/survival": "likewise",
@@ -61,6 +62,10 @@ COMMANDS_ABOUT_ALL = {
     "SuspendTenant": "stops all that the tenant runs",
     "AssignNamespace": "has the leader look at all of the tenant's apps again",
     "UpdateTenant": "likewise",
+    "BeginRestore": "stops or starts a whole namespace",
+    "AdvanceRestore": "likewise",
+    "BeginSwap": "likewise",
+    "FinishSwap": "likewise",
 }
 
 

@@ -6,7 +6,7 @@ import random
 from collections.abc import Callable, Sequence
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from consensus import commands as c
@@ -17,6 +17,7 @@ from consensus.model.node import NodeStatus, Taint
 from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.model.workload import Toleration
 from consensus.outcomes import Refusal
+from consensus.queries.restores import is_held
 from consensus.store.state import State
 from hivemind.orchestrator import (
     failure_alerts,
@@ -126,6 +127,7 @@ def test_plans_are_idempotent(name: str, seed: int, steps: int) -> None:
 
 @pytest.mark.slow
 @given(st.integers(0, 2**32), st.integers(5, 120))
+@example(seed=97, steps=93)
 @settings(max_examples=80, deadline=None)
 def test_all_reconcilers_together_reach_a_stable_state(seed: int, steps: int) -> None:
     """With working agents, every app gets all its replicas on nodes that fit."""
@@ -148,7 +150,8 @@ def test_all_reconcilers_together_reach_a_stable_state(seed: int, steps: int) ->
     for app in feed.state.apps.values():
         wanted = [task for task in feed.tasks(app.name) if task.wanted]
         slots = {task.slot for task in wanted}
-        assert len(slots) == (0 if feed.state.is_suspended(app.spec.namespace) else app.spec.replicas)
+        is_stopped = feed.state.is_suspended(app.spec.namespace) or is_held(feed.state, app.spec)
+        assert len(slots) == (0 if is_stopped else app.spec.replicas)
         for task in wanted:
             holder = None if task.node_id is None else feed.state.nodes[task.node_id]
             assert holder is None or holder.holds_tasks

@@ -21,12 +21,12 @@ MOUNT = {"volumes": [{"name": "data", "mount_path": "/data"}]}
 
 
 def list_commands(text):
-    """Return the commands in a message. Each must parse, and name the namespace unless it is about a node."""
+    """Return the commands in a message. Each must parse, and name the namespace unless it is cluster-wide."""
     commands = [shlex.split(each) for each in re.findall(r"`hivemind ([^`]+)`", text)]
     with lenient():
         for words in commands:
             assert refusal(words) is None, words
-            assert words[0] in ("node", "help") or "shop" in words, words
+            assert words[0] in ("node", "help") or words[:2] == ["backup", "init"] or "shop" in words, words
     return commands
 
 
