@@ -12,7 +12,6 @@ from msgspec.structs import replace
 from api.dispatch.call import Call, refuse_problems
 from api.dispatch.repositories import use_repository
 from api.http.errors import Conflict, InvalidRequest, NotFound
-from api.http.parameter import Parameter
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
 from api.resources.names import get_read_need
@@ -223,7 +222,6 @@ ROUTES = (
         access=Access.VIEW,
         permission="backups:read",
         handler=list_recovery_points,
-        parameters=(Parameter("stack", description="only the points of this stack"),),
         listing=Listing("points", RecoveryPointItem),
         sifted=True,
     ),
