@@ -45,14 +45,15 @@ def resolve_in_query(state: State, identity: Identity, query: Query) -> Query:
 
 
 def resolve_in_body(state: State, identity: Identity, body: T) -> T:
-    def resolve(value: Any) -> Any:
-        if isinstance(value, list):
-            return [resolve(each) for each in value]
-        return resolve_node(state, identity, value) if isinstance(value, str) else value
-
     if isinstance(body, Struct) and (names := [name for name in NODE_FIELDS if name in body.__struct_fields__]):
-        return replace(body, **{name: resolve(getattr(body, name)) for name in names})
+        return replace(body, **{name: _resolve_value(state, identity, getattr(body, name)) for name in names})
     return body
+
+
+def _resolve_value(state: State, identity: Identity, value: Any) -> Any:
+    if isinstance(value, list):
+        return [_resolve_value(state, identity, each) for each in value]
+    return resolve_node(state, identity, value) if isinstance(value, str) else value
 
 
 def _is_prefix(reference: str, node_id: str) -> bool:
