@@ -54,13 +54,13 @@ def test_a_node_waits_for_its_engine_also_with_an_old_data_dir(
             wait_until(
                 lambda: status(cluster) == "engine_unavailable", 60, "the node waits", errors=(*NOT_YET, KeyError)
             )
-            assert summaries(cluster) == before
+            assert summaries(cluster) == [(key, engine_id, "unknown", count) for key, engine_id, _, count in before]
             assert not (node.data_dir / "engine").exists()
             assert node.sigterm() == 0
             set_options(node, docker_host=docker_host)
             node.start()
             cluster.wait_ready([1])
-            assert summaries(cluster) == before
+            wait_until(lambda: summaries(cluster) == before, 60, "the same containers")
         # A node can change its engine only if it has no containers on the present one.
         assert node.sigterm() == 0
         set_options(node, runtime="process", docker_host=None)
