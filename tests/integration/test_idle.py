@@ -9,11 +9,20 @@ import psutil
 import pytest
 
 from tests.support.cluster import Cluster
+from tests.support.leaders import wait_all_voting
 
 CPU_PERCENT = 3.0
 RESIDENT_BYTES = 120 * 1024 * 1024
 COUNTING_S = 0.07
 """The usual CPU time of `_slowness`'s computation."""
+
+
+@pytest.fixture
+def three(tmp_path):
+    """A forked daemon would also count the test server's clients, and libraries that a real one never imports."""
+    with Cluster(data_dir=tmp_path, executed=True) as cluster:
+        wait_all_voting(cluster)
+        yield cluster
 
 
 def _slowness() -> float:
