@@ -27,7 +27,7 @@ from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 
-_LATENCY = "each write waits for replication, typically 0.1 to 0.5 s, and reads are not delayed"
+_LATENCY = "each write waits for replication, typically under 0.5 s, and reads are not delayed"
 
 
 class PlannedVolume(Struct, frozen=True, kw_only=True):

@@ -215,7 +215,7 @@ def _read_backups(place: str | None, options: dict[str, Any]) -> Row | None:
 @click.option(
     "--durable-responses/--no-durable-responses",
     default=None,
-    help="Lose no acknowledged HTTP write in a failover. Each write waits for replication, typically 0.1 to 0.5 s.",
+    help="Lose no acknowledged HTTP write in a failover. Each write waits for replication, typically under 0.5 s.",
 )
 @click.option("--backup-to", metavar="PLACE", help="Back up each volume daily to s3://BUCKET/PREFIX or a directory.")
 @click.option("--keep-count", type=click.IntRange(min=1), help="Number of backups to keep (default: 7).")

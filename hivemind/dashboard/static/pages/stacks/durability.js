@@ -6,7 +6,7 @@ import { may } from "../../core/session.js";
 import { Facts, Panel } from "../../parts/page.js";
 import { Status } from "../../parts/state.js";
 
-export const LATENCY = "Each write waits for replication, typically 0.1 to 0.5 s. Reads are not delayed.";
+export const LATENCY = "Each write waits for replication, typically under 0.5 s. Reads are not delayed.";
 /** @type {Record<string, [string, string]>} */
 const STATES = {
   active: ["good", "A failover now would lose no acknowledged HTTP write"],
