@@ -121,6 +121,7 @@ def test_a_shop_is_kept_backed_up_and_restored(walk: Walk) -> None:
     walk.follow(backing, "The stack keeps serving", "## Point-in-time")
     walk.type(f"{IN_WEB} '[ -e {UPLOADS}/later ]'")
 
+    walk.type("hivemind backup run")
     (restores,), (clones,) = pages(["restores"]), pages(["clones-and-rollbacks"])
     endpoint = walk.words["https://s3.example.com"]
     walk.words |= {
@@ -130,6 +131,6 @@ def test_a_shop_is_kept_backed_up_and_restored(walk: Walk) -> None:
         "s3://backups/prod --passphrase-file FILE": "s3://backups/hivemind --passphrase-file passphrase.txt"
         f" --s3-endpoint {endpoint} --s3-access-key-id ID --s3-secret-key-file key.txt",
     }
-    walk.follow(restores)
-    walk.type(f"{IN_WEB} '[ ! -e {UPLOADS}/later ]'")
+    walk.follow(restores, given=f"{IN_WEB} 'touch {UPLOADS}/last'")
+    walk.type(f"{IN_WEB} '[ -e {UPLOADS}/later -a ! -e {UPLOADS}/last ]'")
     walk.follow(clones, given="sed -i 's/^  web:/&\\n    hostname: next/' compose.yaml; hivemind stack deploy")
