@@ -1,4 +1,4 @@
-"""The daemon, the command line and the Python client of Hivemind. docs/architecture.md explains the whole.
+"""The daemon, the command line and the Python client of Hivemind. docs/internals/architecture.md explains the whole.
 
 __main__.py          ``python -m hivemind`` and the command ``hivemind``
 own_packages.py      imports this project's packages where others have the same names

@@ -2,7 +2,7 @@
 
     .venv/bin/python -m scripts.screenshots
 
-Requires root, Chromium and what the lab needs. It replaces the files hivemind/docs/dashboard*.png.
+Requires root, Chromium and what the lab needs. It replaces the files hivemind/docs/guide/dashboard*.png.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from tests.support.cluster import Node
 from tests.support.program_images import NGINX_IMAGE, nginx_archive
 from tests.support.waiting import wait_until
 
-DOCS = ROOT / "hivemind/docs"
+DOCS = ROOT / "hivemind/docs/guide"
 PICTURES = {
     "dashboard": ("", "shop.example.com"),
     "dashboard-stack": ("stacks/shop", "shop.example.com"),

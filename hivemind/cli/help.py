@@ -10,7 +10,7 @@ from collections.abc import Sequence
 import click
 
 from hivemind.cli.synonyms import canonicalise
-from hivemind.manual.pages import Page, pages
+from hivemind.manual.pages import Page, pages, redirects
 from hivemind.manual.search import search_index, search_text
 from hivemind.manual.terminal import page_text, topics_text
 from hivemind.terminal.table import compute_widths, lay_out_row
@@ -35,6 +35,7 @@ def help_command(context: click.Context, topic: Sequence[str], manual: bool) -> 
     root = context.find_root().command
     assert isinstance(root, click.Group)
     found = {page.topic: page for page in pages()}
+    found |= {old: found[new.partition("#")[0]] for old, new in redirects().items() if "#" not in old}
     name = "-".join(topic).lower().removesuffix(".md")
     if name in found and (manual or name not in root.commands):
         _print(found[name])

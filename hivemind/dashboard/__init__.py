@@ -9,7 +9,7 @@ static/pages/       the pages
 static/style/       the style: tokens.css has colours and text, layout.css the frame, parts.css the parts
 static/vendor/      libraries, written by scripts/vendor_js
 
-linked.py joins the modules of the pages into one file. docs/extending.md says how to write a page.
+linked.py joins the modules of the pages into one file. docs/internals/extending.md says how to write a page.
 """
 
 from __future__ import annotations

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 from api.deps import StaticFile
 from hivemind.manual.markdown import links, parsed, reader, sections
-from hivemind.manual.pages import INDEX, Page, pages, text_of
+from hivemind.manual.pages import INDEX, Page, pages, redirects, text_of
 
 if TYPE_CHECKING:
     from markdown_it.token import Token
@@ -36,7 +36,7 @@ def site() -> Mapping[str, StaticFile]:
     """The files by path. Takes about 0.2 s of CPU.
 
     A page is at ``/docs/TOPIC``, its Markdown at the same path with the suffix ``.md``, and the index at ``/docs``
-    and ``/docs/``.
+    and ``/docs/``. Only browsers see the anchor of an address, so static/manual.js follows the redirects.
     """
     index = Page(INDEX, "Manual", "", "", text_of(INDEX))
     served = {"/docs": _html(index, below="docs/"), "/docs/": _html(index, below="")}
@@ -49,9 +49,15 @@ def site() -> Mapping[str, StaticFile]:
             (page.topic, page.title, each.title, each.anchor, each.text, "" if each.anchor else page.about)
             for each in sections(tokens)
         ]
+    for old, new in redirects().items():
+        if "#" not in old:
+            page = next(each for each in pages() if each.topic == new.partition("#")[0])
+            notice = f"# Page moved\n\nSee [{page.title}]({new}).\n"
+            served[f"/docs/{old}"] = _html(Page(old, page.title, "", "", notice), below="")
+            served[f"/docs/{old}.md"] = served[f"/docs/{page.topic}.md"]
     served["/docs/search.json"] = _file("json", json.dumps(found, ensure_ascii=False, separators=(",", ":")))
-    for folder in (files(__name__.rpartition(".")[0]).joinpath("static"), files("hivemind").joinpath("docs")):
-        for file in folder.iterdir():
+    for name in ("manual/static", "docs", "docs/guide"):
+        for file in files("hivemind").joinpath(name).iterdir():
             suffix = file.name.rpartition(".")[2]
             if suffix in ("css", "js", "png", "json", "yaml"):
                 served[f"/docs/{file.name}"] = StaticFile(file.read_bytes(), _TYPES[suffix])
@@ -73,6 +79,7 @@ def _html(page: Page, *, below: str, tokens: Sequence[Token] | None = None) -> S
     content = content.replace("<table>", '<div class="scroll"><table>').replace("</table>", "</table></div>")
     content = re.sub(r'(<img src=")(?!https?:)', rf"\g<1>{below}", content)
     title = "Hivemind manual" if page.topic == INDEX else f"{escape(page.title)} – Hivemind manual"
+    moved = {old.partition("#")[2]: new for old, new in redirects().items() if old.partition("#")[0] == page.topic}
     return _file(
         "html",
         f"""<!doctype html>
@@ -85,7 +92,7 @@ def _html(page: Page, *, below: str, tokens: Sequence[Token] | None = None) -> S
 <link rel="stylesheet" href="{below}manual.css">
 <script type="module" src="{below}manual.js"></script>
 </head>
-<body>
+<body data-redirects="{escape(json.dumps(moved))}">
 <a class="skip" href="#content">Skip to content</a>
 <header>
 <a class="home" href="{below or "./"}">Hivemind manual</a>

@@ -46,7 +46,7 @@ def generated() -> dict[Path, str]:
         "hivemind/client": {"named_paths.py": python_named_paths(routes)},
         "hivemind/client/_async": python_operation_files(routes),
         "hivemind/cli": cli_files(),
-        "hivemind/docs": manual_files(_ROOT / "hivemind/docs"),
+        "hivemind/docs/reference": manual_files(_ROOT / "hivemind/docs/reference"),
         ".": manual_files(_ROOT),
     }
     return {_ROOT / folder / name: text for folder, files in folders.items() for name, text in files.items()}

@@ -63,5 +63,5 @@ async def test_the_openapi_document_and_the_manual_agree(admin: Client) -> None:
             each["name"] != "Idempotency-Key" or each["description"] == "ignored" for each in operation["parameters"]
         )
     }
-    page = (Path(hivemind.__file__).parent / "docs" / "idempotency.md").read_text()
+    page = (Path(hivemind.__file__).parent / "docs/reference/idempotency.md").read_text()
     assert set(re.findall(r"`(POST /\S+)`", page)) == without

@@ -101,7 +101,7 @@ async def test_the_document_and_its_page_need_no_login_and_no_external_files(wor
 
 
 def test_every_websocket_is_in_the_document_and_the_manual() -> None:
-    page = (Path(__file__).parents[2] / "hivemind/docs/websockets.md").read_text()
+    page = (Path(__file__).parents[2] / "hivemind/docs/reference/websockets.md").read_text()
     for socket in all_sockets():
         described = DOCUMENT["x-websockets"][socket.path]
         assert not described["description"].startswith("None"), "its handler needs a docstring"

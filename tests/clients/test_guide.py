@@ -19,7 +19,7 @@ COMMANDS = {"python": "python -c {}\n", "go": "printf %s {} > main.go\n"}
 
 
 def read_page(topic, heading=None):
-    text = (ROOT / f"hivemind/docs/{topic}.md").read_text()
+    text = (ROOT / f"hivemind/docs/reference/{topic}.md").read_text()
     return text if heading is None else text.split(f"\n## {heading}\n")[1].partition("\n## ")[0]
 
 

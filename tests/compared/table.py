@@ -6,7 +6,7 @@ from pathlib import Path
 
 from tests.compared.project import read_projects
 
-PAGE = Path(__file__).parents[2] / "hivemind/docs/compose-behaviour.md"
+PAGE = Path(__file__).parents[2] / "hivemind/docs/reference/compose-behaviour.md"
 _PAGE = """# Behaviour beside docker compose
 
 Of {all} behaviours that were compared, {same} are the same under docker compose and on a cluster of one node. These are

@@ -9,12 +9,13 @@ from pathlib import Path
 
 import pytest
 
+from tests.hivemind.manual.followed import pages
 from tests.lab.debian import Machine, why_no_debian
 
 ROOT = Path(__file__).parents[2]
 VERSION = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
 TOPICS = ("install", "machines", "recovery", "requirements", "service", "upgrading")
-PAGES = [(ROOT / name).read_text() for name in ("README.md", *(f"hivemind/docs/{topic}.md" for topic in TOPICS))]
+PAGES = [page.read_text() for page in pages(["README", *TOPICS])]
 
 
 def typed(machine: Machine, command: str, **words: str) -> str:

@@ -72,7 +72,7 @@ def test_replicas_with_their_nodes_network_are_reached_everywhere_and_updated(cl
 
 
 def test_names_with_other_resolver_settings(cluster: LabCluster) -> None:
-    """As docs/networking.md says."""
+    """As docs/reference/networking.md says."""
     (web,) = cluster.deploy(1, "web", 1, ports=[{"container_port": 80}])
     expected = {
         "searching": ({"dns_search": ["corp.example"]}, "web", True),

@@ -184,7 +184,7 @@ def test_doctor_sees_the_closed_ports_until_the_commands_of_the_manual_open_them
     with pytest.raises(LabError):
         run(["curl", "-sS", "--noproxy", "*", "--connect-timeout", "5", f"http://{machine.address}:4483/api/health"])
 
-    page = (ROOT / "hivemind/docs/requirements.md").read_text()
+    page = (ROOT / "hivemind/docs/reference/requirements.md").read_text()
     (commands,) = re.findall(rf"```sh\n({node.setup.program} .*?)```", page, re.DOTALL)
     machine.shell("set -e\n" + commands.replace("10.0.0.0/24", f"{machine.address.rpartition('.')[0]}.0/24"))
     # The rules admit only some addresses, and a single machine does not know who will connect.

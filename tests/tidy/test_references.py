@@ -9,7 +9,7 @@ import pytest
 
 from tests.tidy.sources import PACKAGES, ROOT, lines
 
-PAGES = (ROOT / "README.md", ROOT / "CHANGELOG.md", *sorted((ROOT / "hivemind" / "docs").glob("*.md")))
+PAGES = (ROOT / "README.md", ROOT / "CHANGELOG.md", *sorted((ROOT / "hivemind" / "docs").rglob("*.md")))
 OTHER_PROJECTS = frozenset({"PROTOCOL.md", "config.md", "task_model.md", "instructions.md"})
 """Public pages of graphql-ws, the OCI image specification and SwarmKit, and those of Dokploy's templates."""
 _TICKET = re.compile(r"\b(?:issues?|bars?) #?\d", re.IGNORECASE)

@@ -39,5 +39,5 @@ def test_changes_that_scripts_notice_stand_first() -> None:
 
 
 def test_the_manual_installs_this_version() -> None:
-    manual = "".join(page.read_text() for page in (ROOT / "hivemind" / "docs").glob("*.md"))
+    manual = "".join(page.read_text() for page in (ROOT / "hivemind" / "docs").rglob("*.md"))
     assert set(re.findall(r"\bhivemind[-_](\d+\.\d+\.\d+)", manual)) == {VERSION}

@@ -1,4 +1,4 @@
-// Searches all pages. The data is loaded from this node when somebody begins to search.
+// Follows redirects, and searches all pages. The search data is loaded from this node on first use.
 
 const MOST = 20;
 const AROUND = 70; // Characters of text before the first word found.
@@ -8,6 +8,14 @@ const input = form.querySelector("input");
 const results = document.getElementById("results");
 const below = form.dataset.pages;
 let sections;
+
+// The keys are this page's former anchors. The key "" exists if the whole page was merged into another one.
+function redirect() {
+  const moved = new Map(Object.entries(JSON.parse(document.body.dataset.redirects)));
+  const anchor = location.hash.slice(1);
+  if (moved.has(anchor)) location.replace(below + moved.get(anchor));
+  else if (moved.has("")) location.replace(`${below}${moved.get("").split("#")[0]}#${anchor}`);
+}
 
 function load() {
   sections ??= fetch(`${below}search.json`).then((answer) => {
@@ -100,6 +108,8 @@ async function search() {
   results.hidden = false;
 }
 
+redirect();
+window.addEventListener("hashchange", redirect);
 form.hidden = false;
 input.addEventListener("focus", () => load().catch(() => { sections = undefined; }));
 input.addEventListener("input", search);

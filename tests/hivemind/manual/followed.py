@@ -128,11 +128,12 @@ NOT_TYPED = {
     "uv tool install": "as ./scripts/install",
 }
 """Commands that begin so are typed on no page, for these reasons."""
+_FILES = {path.stem: path for path in (ROOT / "hivemind/docs").glob("*/*.md")}
 
 
 def pages(topics: Iterable[str]) -> list[Path]:
     """The files of `topics`; ``README`` is that of the project."""
-    return [ROOT / "README.md" if topic == "README" else ROOT / f"hivemind/docs/{topic}.md" for topic in topics]
+    return [ROOT / "README.md" if topic == "README" else _FILES[topic] for topic in topics]
 
 
 def split_example(page: Path) -> tuple[str, str]:

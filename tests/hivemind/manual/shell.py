@@ -14,7 +14,7 @@ from markdown_it.token import Token
 from hivemind.manual.markdown import parsed
 
 ROOT = Path(__file__).parents[3]
-PAGES = (ROOT / "README.md", ROOT / "CHANGELOG.md", *sorted((ROOT / "hivemind" / "docs").glob("*.md")))
+PAGES = (ROOT / "README.md", ROOT / "CHANGELOG.md", *sorted((ROOT / "hivemind" / "docs").rglob("*.md")))
 _PROMPT = re.compile(r"[\w-]*([$#]) +")
 _SUBSTITUTION = re.compile(r"\$\(([^()]*)\)")
 

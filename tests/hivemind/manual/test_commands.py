@@ -115,7 +115,7 @@ def test_flags_in_the_text() -> None:
 
 def habits() -> Iterator[str]:
     """The commands of other tools that work the same here, as the tables say."""
-    for line in (ROOT / "hivemind/docs/commands.md").read_text().splitlines():
+    for line in (ROOT / "hivemind/docs/reference/commands.md").read_text().splitlines():
         typed, _, here = line.strip("| ").partition(" | ")
         if here.startswith("the same"):
             yield from re.findall(r"`(?:docker|kubectl|nomad) ([^`]+)`", typed)

@@ -14,7 +14,7 @@ import trio
 from tests.hivemind.manual.shell import ROOT
 from tests.tidy.sources import PACKAGES
 
-PAGE = ROOT / "hivemind" / "docs" / "troubleshooting.md"
+PAGE = ROOT / "hivemind" / "docs/reference/troubleshooting.md"
 MESSAGES = [line.split("`")[1] for line in PAGE.read_text().splitlines() if line.startswith("| `")]
 
 

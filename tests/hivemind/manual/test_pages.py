@@ -15,8 +15,7 @@ DOCS = ROOT / "hivemind" / "docs"
 
 
 def anchors(page: Path) -> set[str]:
-    renamed = set(re.findall(r'^<div id="([^"]+)"></div>$', page.read_text(), re.MULTILINE))
-    return renamed | {str(token.attrGet("id")) for token in parse_page(page) if token.type == "heading_open"}
+    return {str(token.attrGet("id")) for token in parse_page(page) if token.type == "heading_open"}
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
@@ -31,7 +30,7 @@ def test_links_lead_to_files_and_their_headings(page: Path) -> None:
 
 
 def test_the_index_has_all_pages_with_their_titles() -> None:
-    assert {page.topic for page in pages()} == {path.stem for path in DOCS.glob("*.md")} - {INDEX}
+    assert sorted([INDEX, *(page.topic for page in pages())]) == sorted(path.stem for path in DOCS.rglob("*.md"))
     wrong = [page.topic for page in pages() if not page.text.startswith(f"# {page.title}\n")]
     assert not wrong, f"hivemind/docs/{INDEX}.md has other titles for {', '.join(wrong)}"
 

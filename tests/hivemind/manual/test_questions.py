@@ -17,5 +17,7 @@ def test_links_lead_to_the_answer(question):
     pages = [ROOT / name for name in ("README.md", *question["path"])]
     assert len(pages) <= 3
     for page, following in itertools.pairwise(pages):
-        assert following in {page.parent / target for target in re.findall(r"\]\(([^)#]+)", page.read_text())}
+        assert following in {
+            (page.parent / target).resolve() for target in re.findall(r"\]\(([^)#]+)", page.read_text())
+        }
     assert question["quote"] in " ".join(pages[-1].read_text().split())

@@ -180,7 +180,7 @@ def test_a_link_in_a_volume_mounts_nothing_outside(repository, tmp_path):
 def test_the_documented_format_is_enough_to_read_a_point(repository):
     point, names = store(repository, 1), {}
     Path("passphrase.txt").write_text(PASSPHRASE)
-    page = (Path(__file__).parents[3] / "hivemind/docs/backup-repository.md").read_text()
+    page = (Path(__file__).parents[3] / "hivemind/docs/reference/backup-repository.md").read_text()
     exec(re.findall(r"```python\n(.*?)```", page, re.DOTALL)[0].replace("256 << 20", "8192"), names)
     assert names["manifest"]["id"] == point.id
     blocks = names["decrypt"](Path("backups/clusters/first/data/shop", point.volumes[0].data.sources[0].name))

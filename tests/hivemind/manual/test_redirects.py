@@ -1,0 +1,68 @@
+"""The help topics and web addresses of released versions still lead to a page and a heading."""
+
+from pathlib import Path
+from urllib.parse import urlsplit
+
+import pytest
+from click.testing import CliRunner
+
+from hivemind.cli.main import cli
+from hivemind.manual.markdown import parsed, sections
+from hivemind.manual.pages import pages, redirects
+from hivemind.manual.site import site
+
+RELEASED = Path(__file__).with_name("released.txt").read_text().split()
+"""Every ``TOPIC`` and ``TOPIC#ANCHOR`` of version 0.5.0."""
+
+
+@pytest.fixture(scope="module")
+def addresses():
+    return {f"{page.topic}#{each.anchor}".rstrip("#") for page in pages() for each in sections(parsed(page.text))}
+
+
+def resolve(address):
+    topic, mark, anchor = address.partition("#")
+    return redirects().get(address) or redirects().get(topic, topic).partition("#")[0] + mark + anchor
+
+
+def test_released_addresses_resolve(addresses):
+    broken = [address for address in RELEASED if resolve(address) not in addresses]
+    assert not broken, "hivemind/docs/redirects.txt needs lines for:\n" + "\n".join(broken)
+
+
+def test_redirects_lead_from_former_addresses_to_current_ones(addresses):
+    assert [f"{old} {new}" for old, new in redirects().items() if old in addresses or new not in addresses] == []
+
+
+def test_help_shows_the_page_that_replaced_a_topic():
+    titles = {page.topic: page.title for page in pages()}
+    for topic in {address for address in RELEASED if "#" not in address} - set(titles):
+        text = CliRunner().invoke(cli, ["help", "--manual", topic]).output
+        assert text.startswith(f"{titles[resolve(topic).partition('#')[0]]}\n"), topic
+
+
+@pytest.mark.browser
+def test_browsers_follow_redirects():
+    # The quick tests of this module need no Playwright.
+    from tests.support.browser import chromium
+
+    files = site()
+
+    def serve(route):
+        if file := files.get(urlsplit(route.request.url).path):
+            route.fulfill(body=file.body, content_type=file.content_type)
+        else:
+            route.fulfill(status=404)
+
+    def kind(old):
+        topic = old.partition("#")[0]
+        return "#" in old, old in redirects(), topic in redirects(), topic == resolve(old).partition("#")[0]
+
+    samples = {kind(old): old for old in RELEASED if resolve(old) != old}
+    assert samples
+    with chromium() as browser:
+        for old in samples.values():
+            page = browser.new_page()
+            page.route("**/*", serve)
+            page.goto(f"http://127.0.0.1/docs/{old}", wait_until="commit")
+            page.wait_for_url(f"http://127.0.0.1/docs/{resolve(old)}")
