@@ -679,8 +679,9 @@ def _admission(target: RouteTarget, ticket: str, lists: Iterable[str], surroundi
         yield from holding.write_wait(target, ticket, surroundings.folder)
     # Policies depend on the replicas, so they are checked after the wait.
     yield from _policy_rules(lists, surroundings)
-    if surroundings.relayed and route.redirect is None:
-        # A relay has accepted the connection before it knows whether the replica does.
+    if (surroundings.relayed or route.durable_responses) and route.redirect is None:
+        # A relay has accepted the connection before it knows whether the replica does, and an idle connection may lead
+        # to a lost node. Other routes save the buffer that each repeatable request takes.
         yield "retry-on conn-failure empty-response"
         yield "http-request disable-l7-retry unless { method GET HEAD OPTIONS }"
     if route.sticky:
@@ -771,7 +772,10 @@ def list_servers(
         name, replicas = forward_auth.name_backend(target), [Replica(each, 1) for each in verifier.backends]
         servers[name] = _servers(replicas, verifier.scheme, addresses.get(name, {}))
     if target.route.durable_responses:
-        servers[durable.name_backend(target)] = servers[target.name]
+        servers[durable.name_backend(target)] = {
+            name: replace(server, options=server.options + durable.SERVER_OPTIONS)
+            for name, server in servers[target.name].items()
+        }
     return servers
 
 

@@ -22,6 +22,8 @@ SOCKET = "relays/durable"
 """Within the proxy's folder."""
 TIMEOUT_S = 55
 """How long a response waits for the daemon, which may be restarting."""
+SERVER_OPTIONS = " pool-max-conn 0"
+"""Each write opens a connection. On an idle one to a lost node it would fail, since it may not be repeated."""
 _SUFFIX = ":writes"
 _TAIL_BYTES = 16384
 _LUA = """

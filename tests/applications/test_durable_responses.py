@@ -42,6 +42,7 @@ class Faults:
         self.applications[1].run_installer()
         for application in self.applications:
             application.visitor.timeout = 150
+            application.visitor.keep_alive()
 
     def enable_durable_responses(self):
         self._wait_protected()
@@ -79,6 +80,7 @@ class Faults:
         with self._keep_visiting() as failures:
             self._wait_for_writes()
             role = "leader" if cluster.leader(site.door) == victim else "follower"
+            silenced = [name for name in VOLUMES if self._find_web(name) == cluster.node(victim).name]
             began_s = time.monotonic()
             if is_cut:
                 site.cut_power(victim)
@@ -86,14 +88,23 @@ class Faults:
             else:
                 cluster.lab.partition([victim], survivors)
                 repairs.callback(cluster.lab.unpartition)
+            struck_s = time.monotonic()
             self._wait_for_copies(lambda copies: copies["writer"] != cluster.node(victim).name)
             self._wait_for_writes()
             took_s = time.monotonic() - began_s
         for name, at_s, duration_s, error in failures[:10]:
             print(f"  {name}, sent at {at_s - began_s:+.1f} s, failed after {duration_s:.1f} s: {str(error)[:120]!r}")
-        if refused := sum(is_refusal(error) for *_, error in failures):
-            self.problems.append(f"{refused} requests failed without reaching a replica")
-        return f" of a {role}: {took_s:.0f} s, {len(failures)} failed requests ({refused} refused by the proxy)"
+        unserved = sum(
+            has_status(error, 503) or (name.split()[0] in silenced and at_s > struck_s and not has_status(error, 500))
+            for name, at_s, _, error in failures
+        )
+        if unserved:
+            self.problems.append(f"{unserved} requests failed without reaching a replica")
+        return f" of a {role}: {took_s:.0f} s, {len(failures)} failed requests ({unserved} have reached no replica)"
+
+    def _find_web(self, stack):
+        containers = self.site.call("GET", f"/containers?namespace={stack}&app=web")["containers"]
+        return next(each["node_id"] for each in containers if each["status"] == "running")
 
     def _boot(self, number):
         with self.platform.trust_registry():
@@ -172,9 +183,9 @@ class Faults:
                 client.result()
 
 
-def is_refusal(error):
-    """The proxy responds with 503 only to a request that it has passed to no replica."""
-    return "'503 " in str(error) or "error: 503" in str(error)
+def has_status(error, status):
+    """The proxy responds with 503 only to a request that it has passed to no replica, and never with 500."""
+    return f"'{status} " in str(error) or f"error: {status}" in str(error)
 
 
 def test_acknowledged_writes_are_lost_only_without_the_option(tmp_path):

@@ -33,6 +33,7 @@ def keep_reading(application, hosts, waits_s):
 
     def read(host):
         with Visitor(application.visitor.domain, host.address, application.visitor.ca) as visitor:
+            visitor.keep_alive()
             while not stop.wait(random.uniform(0, 2 * len(hosts))):
                 began_s = time.monotonic()
                 try:

@@ -19,11 +19,15 @@ class Visitor(httpx2.Client):
         # Like a browser, it waits for longer than the proxy holds a request.
         super().__init__(base_url=f"https://{domain}", transport=_Transport(self), trust_env=False, timeout=90)
 
+    def keep_alive(self) -> None:
+        """Reuse connections from now on, as most clients do. The proxy then reuses those to the replicas, too."""
+        self._transport = _Transport(self, idle_connections=10)
+
 
 class _Transport(httpx2.HTTPTransport):
-    def __init__(self, visitor: Visitor) -> None:
+    def __init__(self, visitor: Visitor, idle_connections: int = 0) -> None:
         # A rebooted host does not close its connections, and unlike browsers, httpx does not retry on a new one.
-        super().__init__(verify=visitor.tls, limits=httpx2.Limits(max_keepalive_connections=0))
+        super().__init__(verify=visitor.tls, limits=httpx2.Limits(max_keepalive_connections=idle_connections))
         self._visitor = visitor
 
     def handle_request(self, request: httpx2.Request) -> httpx2.Response:

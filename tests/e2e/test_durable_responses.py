@@ -30,7 +30,7 @@ def test_acknowledged_writes_survive_a_power_cut(tmp_path):
         def write(number):
             with connect(site, number) as client:
                 for path in (f"/{number}-{count}" for count in itertools.count()):
-                    # A request on an open connection to the lost replica fails.
+                    # A request that has reached the lost replica fails.
                     with suppress(httpx2.HTTPError):
                         client.put(path, content=path).raise_for_status()
                         acknowledged.append(path)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import socket
+import struct
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 
@@ -22,7 +23,8 @@ from consensus.model.forward_auth import ForwardAuth
 from consensus.model.http_route import NO_TIMEOUT
 from consensus.model.route_login import RouteLogin
 from consensus.model.task import Health
-from runtime.proxy import drain, driver, holding
+from runtime.proxy import assembly, drain, driver, holding
+from runtime.proxy.config import Surroundings
 from runtime.proxy.gate import ResponseGate
 from runtime.proxy.plan import Hold
 from runtime.proxy.workers import list_streams
@@ -226,6 +228,41 @@ async def test_a_request_whose_connection_never_opened_waits_too(open_net):
             await site.wait_for_open(2)
         await site.start()
         assert (await read_status(post), len(site.received)) == (200, 1)
+
+
+@pytest.mark.parametrize("body", ["", "x"], ids=["read", "write"])
+async def test_a_durable_route_loses_no_request_on_an_idle_connection_to_a_lost_replica(open_net, monkeypatch, body):
+    """The lost replica gets nothing. The node resets the connections to it once it has noticed the loss."""
+
+    async def confirm(namespace, began_s):
+        pass
+
+    async def serve(stream):
+        async with stream:
+            await read_message(stream)
+            await stream.send_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n")
+            with suppress(trio.BrokenResourceError):
+                await read_message(stream)
+            await is_noticed.wait()
+            stream.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+
+    # As with an overlay. Routes through relays repeat reads in any case.
+    monkeypatch.setattr(assembly, "Surroundings", lambda **fields: Surroundings(**fields | {"relayed": False}))
+    async with open_net() as net:
+        is_noticed, net.gate = trio.Event(), ResponseGate(confirm).serve
+        (listener,) = await trio.open_tcp_listeners(0, host=net.container_address)
+        site = await Site(net).deploy(listener.socket.getsockname()[1], durable_responses=True)
+        client = await site.request(body=body)
+        async with listener:
+            net.nursery.start_soon(serve, await listener.accept())
+        assert await read_status(client) == 200
+        await site.request(body=body, stream=client)
+        await site.wait_for_open(1)
+        await site.interrupt()
+        is_noticed.set()
+        await site.wait_for_open(2)
+        await site.start()
+        assert (await read_status(client), len(site.received)) == (200, 1)
 
 
 @pytest.mark.parametrize("end", ["stopped", "broken"])
