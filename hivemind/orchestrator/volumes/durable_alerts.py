@@ -29,3 +29,9 @@ def list_unconfirmed(state: State) -> Iterator[tuple[str, Problem]]:
                 )
                 yield namespace, Problem(severity, f"volume/{group.volumes[0]}", message)
                 break
+
+
+def has_lone_copy(state: State, namespace: str) -> bool:
+    """Return whether the namespace has this alert because a node is down, or gets it at the end of a failover."""
+    groups = list_gated_groups(state, namespace)
+    return any(sum(not is_away(state, each) for each in (group.writer, *group.mirror_ids)) == 1 for group in groups)

@@ -38,6 +38,7 @@ from consensus.store import lookups
 from consensus.store.state import State
 from hivemind.orchestrator.scheduler.capacity import ReservedCache
 from hivemind.orchestrator.volumes import handovers
+from hivemind.orchestrator.volumes.durable_alerts import has_lone_copy
 from hivemind.orchestrator.volumes.hosts import Hosts
 from runtime.supervision.containment import contained
 
@@ -267,12 +268,15 @@ class _Planner:
                 self._outages[self._state.volumes[policy.volume].namespace][policy.volume] = away
 
     def merge_outages(self) -> None:
-        """Leave one shortage for the groups of a namespace whose mirrors are down."""
+        """Leave at most one shortage for the groups of a namespace whose mirrors are down."""
         for namespace, down in self._outages.items():
-            if len(names := sorted(down)) == 1:
+            names, has_other_alert = sorted(down), has_lone_copy(self._state, namespace)
+            if len(names) == 1 and not has_other_alert:
                 continue
             for name in names:
                 del self.plan.shortages[name]
+            if has_other_alert:
+                continue
             # Groups fail over one after another, and a new subject would notify the receivers again.
             subject = max(names, key=lambda name: AlertKind.COPY_MISSING.id_of(name) in self._state.alerts)
             more = f" and {len(names) - _MOST_NAMED} more" if names[_MOST_NAMED:] else ""

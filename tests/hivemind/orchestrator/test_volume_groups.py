@@ -9,7 +9,9 @@ from api.views.replication_progress import make_progress
 from consensus import commands as c
 from consensus.commands.volume_group import GroupPlan
 from consensus.model.alert import AlertKind, Severity
+from consensus.model.app_spec import Port
 from consensus.model.copy_record import CopyName, is_pooled
+from consensus.model.http_route import HttpRoute
 from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
 from consensus.model.volume import Volume
@@ -22,6 +24,7 @@ from consensus.queries.volume_groups import find_group, has_lost_writer, is_in_p
 from consensus.store.indexes import rebuild_indexes
 from hivemind.orchestrator import placement, replicas, rescheduling
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
+from hivemind.orchestrator.volumes.durable_alerts import list_unconfirmed
 from hivemind.orchestrator.volumes.failover import Choice, choose_copy
 from hivemind.orchestrator.volumes.groups import make_plan
 from hivemind.orchestrator.volumes.leases import Leases
@@ -197,6 +200,33 @@ def test_the_groups_of_a_stack_share_one_alert_about_a_node_that_is_down():
     assert {make_progress(cluster.state, cluster.state.volumes[name], []).stage for name in names} == {"blocked"}
     cluster.set_status("n2", NodeStatus.READY)
     assert not cluster.plan.shortages
+
+
+@pytest.mark.parametrize("lost", ["n1", "n2"])
+def test_a_stack_with_durable_responses_gets_one_alert_during_and_after_a_failover(lost):
+    routes = [HttpRoute(domain="db.example.com", durable_responses=True)]
+    cluster = make_copied(app={"ports": [Port(80)], "routes": routes})
+    other = Volume(name="other", node_id="n3", created_at_s=1.0)
+    cluster.accepted(c.CreateVolume(other, policy=VolumePolicy(volume="", copies=3)))
+    cluster.settle()
+
+    def record_in_sync(*node_ids):
+        group = cluster.group
+        cluster.accepted(c.SetInSync(group.id, group.epoch, group.in_sync_version, node_ids))
+        cluster.settle()
+
+    record_in_sync("n2")
+    cluster.set_status(lost, NodeStatus.LOST)
+    assert not cluster.plan.shortages
+    if lost == "n1":
+        cluster.accepted(c.BeginFailover(cluster.group.id, cluster.group.epoch))
+        cluster.finish(cluster.choose(n2=11.0))
+        record_in_sync()
+    assert (cluster.plan.shortages, list(dict(list_unconfirmed(cluster.state)))) == ({}, ["default"])
+
+    cluster.accepted(c.DeleteApp("db"))
+    cluster.settle()
+    assert f"volumes data, other are missing a replica: node {lost} is down" in cluster.plan.shortages["data"]
 
 
 def test_a_lost_mirror_is_replaced_after_a_while_and_dropped_when_its_successor_is_complete():
