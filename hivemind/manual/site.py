@@ -79,7 +79,11 @@ def _html(page: Page, *, below: str, tokens: Sequence[Token] | None = None) -> S
     content = content.replace("<table>", '<div class="scroll"><table>').replace("</table>", "</table></div>")
     content = re.sub(r'(<img src=")(?!https?:)', rf"\g<1>{below}", content)
     title = "Hivemind manual" if page.topic == INDEX else f"{escape(page.title)} – Hivemind manual"
-    moved = {old.partition("#")[2]: new for old, new in redirects().items() if old.partition("#")[0] == page.topic}
+    moved = {
+        old.partition("#")[2]: new.removeprefix(INDEX)
+        for old, new in redirects().items()
+        if old.partition("#")[0] == page.topic
+    }
     return _file(
         "html",
         f"""<!doctype html>

@@ -91,9 +91,9 @@ def load_images(machine, shared):
 def test_a_site_goes_from_an_empty_server_to_three_and_survives_a_power_cut(shared):
     with open_machines(3, shared) as (lab, reader):
         first, *others = lab.machines
-        reader.follow(FIRST_SITE, end="## Describe the site")
+        reader.follow(FIRST_SITE, end="## Write the compose")
         load_images(first, shared)
-        reader.follow(FIRST_SITE, "## Describe the site", "## Clean up")
+        reader.follow(FIRST_SITE, "## Write the compose", "## Clean up")
 
         reader.words |= {**pinned(first), "hm1.l3jv…": first.shell("hivemind cluster token")}
         for machine in others:
@@ -103,10 +103,10 @@ def test_a_site_goes_from_an_empty_server_to_three_and_survives_a_power_cut(shar
             load_images(machine, shared)
         reader.follow(THREE, "## Replicate the site", "**Cut the power")
         lab.power_off(first)
-        reader.follow(THREE, "**Cut the power", "## Switch it on again")
+        reader.follow(THREE, "**Cut the power", "## Restart the failed")
         lab.power_on(first)
         add_loop_devices(first)
-        reader.follow(THREE, "## Switch it on again")
+        reader.follow(THREE, "## Restart the failed")
         reader.follow(FIRST_SITE, "## Clean up")
 
 
@@ -137,16 +137,16 @@ def test_a_project_moves_in_beside_an_old_proxy_and_back_out(shared):
         wait_until(lambda: machine.shell(create, check=False), 60, "the old database", poll_s=0.5)
         started = machine.shell("docker inspect -f '{{.State.StartedAt}} {{.State.Running}}' other")
 
-        reader.follow(FIRST_SITE, end="## Describe the site")
+        reader.follow(FIRST_SITE, end="## Write the compose")
         assert machine.shell("curl -fsS http://blog.test/hello.txt") == "Hello"
-        reader.follow(MOVE_IN, "## Install beside", "## Migrating back")
+        reader.follow(MOVE_IN, "## Install alongside", "## Migrating back")
         assert read_rows(new_psql) == ["1"]
         reader.run(1, f"{new_psql} psql -U postgres -c 'INSERT INTO posts VALUES (2)'")
         reader.run(1, "hivemind exec web -n blog -- sh -c 'echo New >/usr/share/nginx/html/new.txt'")
 
-        reader.follow(MOVE_IN, "## Migrating back", "Put your old")
+        reader.follow(MOVE_IN, "## Migrating back", "Restore your old")
         reader.save("compose.yaml", old_file)
-        reader.follow(MOVE_IN, "Put your old")
+        reader.follow(MOVE_IN, "Restore your old")
         reader.run(1, "cd ../hivemind && ./scripts/install --uninstall")
         assert read_rows(old_psql) == ["1", "2"]
         assert machine.shell("curl -fsS http://blog.test/new.txt") == "New"

@@ -106,7 +106,7 @@ def test_a_node_is_lost(tmp_path: Path) -> None:
         # Who takes the path for databases without an archive is told of it, and gets the rest.
         count = take_orders(shop)
         with without_its_node(shop):
-            *steps, start = read_guide("emergencies", "**Without a WAL archive,**", "### The machine comes back")
+            *steps, start = read_guide("emergencies", "**Without a WAL archive,**", "### If the node returns")
             printed = follow(shop, steps)
             assert shop.count_orders() == 20
             shop.wait_archived()

@@ -146,7 +146,7 @@ def test_deploying_on_push(site: Site, gitea: Gitea, tmp_path: Path) -> None:
         return [each["status"] for each in ask("/stacks/shop/previews")["previews"]]
 
     wait_until(lambda: list_previews() == ["deployed"], _RUN_S, lambda: str(ask("/stacks/shop/previews")), poll_s=0.5)
-    follow("Open a pull request against", "## Further")
+    follow("Open a pull request against", "## See also")
 
     follow("## From GitHub Actions", "## Previews of pull requests")
     step = yaml.safe_load((tmp_path / "deploy.yaml").read_text())["jobs"]["deploy"]["steps"][-1]
@@ -156,5 +156,5 @@ def test_deploying_on_push(site: Site, gitea: Gitea, tmp_path: Path) -> None:
         for name, value in step["env"].items()
     ]
     runner = shlex.join(["env", "-i", f"HOME={tmp_path / 'runner'}", *variables])
-    follow("## Further", "- [Stacks from git]", f'cd {repository.work}; {runner} "PATH=$PATH" {step["run"]}')
+    follow("## See also", "- [Stacks from git]", f'cd {repository.work}; {runner} "PATH=$PATH" {step["run"]}')
     assert site.cluster.cli(1, "exec", "web", "-n", "shop", "--", "cat", "/word").stdout == "three"

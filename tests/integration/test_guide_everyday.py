@@ -113,7 +113,7 @@ def test_using_compose(guide: Guide) -> None:
     steps = {
         "": "",
         "`stack diff` shows": "echo 'listen 8080;' > nginx.conf",
-        "## Where .env": """
+        "## Env files": """
             hivemind wait -n shop web
             hivemind exec -n shop web sh -c 'echo B > /usr/share/nginx/html/uploads/b.txt'
             hivemind stack deploy
@@ -147,7 +147,7 @@ def test_updating(guide: Guide) -> None:
         """,
         "## Run migrations": _runs("1.5"),
         "## Roll back": f"sed -i s/shop:1.6/shop:{BROKEN}/ compose.yaml",
-        "**If it runs, but is wrong**": f"""
+        "**If it runs but misbehaves**": f"""
             {_runs("1.6")}
             sed -i s/shop:{BROKEN}/shop:1.8/ compose.yaml; hivemind stack deploy
         """,
@@ -161,7 +161,7 @@ def test_looking_inside(guide: Guide) -> None:
     services = "{web: {image: nginx, x-hivemind: {routes: [shop.example.com=80]}}, db: {image: postgres}}"
     steps = {
         "": f"echo '{{name: shop, services: {services}}}' > compose.yaml; hivemind stack deploy; {_until(ONLINE)}",
-        "## My site is down": f"hivemind stop -n shop web; {_until(offline)}",
+        "## Diagnosing an outage": f"hivemind stop -n shop web; {_until(offline)}",
     }
     guide.follow(*pages(["looking-inside"]), steps)
 

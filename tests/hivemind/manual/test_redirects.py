@@ -8,7 +8,7 @@ from click.testing import CliRunner
 
 from hivemind.cli.main import cli
 from hivemind.manual.markdown import parsed, sections
-from hivemind.manual.pages import pages, redirects
+from hivemind.manual.pages import INDEX, pages, redirects, text_of
 from hivemind.manual.site import site
 
 RELEASED = Path(__file__).with_name("released.txt").read_text().split()
@@ -17,7 +17,8 @@ RELEASED = Path(__file__).with_name("released.txt").read_text().split()
 
 @pytest.fixture(scope="module")
 def addresses():
-    return {f"{page.topic}#{each.anchor}".rstrip("#") for page in pages() for each in sections(parsed(page.text))}
+    texts = {INDEX: text_of(INDEX)} | {page.topic: page.text for page in pages()}
+    return {f"{topic}#{each.anchor}".rstrip("#") for topic, text in texts.items() for each in sections(parsed(text))}
 
 
 def resolve(address):
@@ -56,7 +57,13 @@ def test_browsers_follow_redirects():
 
     def kind(old):
         topic = old.partition("#")[0]
-        return "#" in old, old in redirects(), topic in redirects(), topic == resolve(old).partition("#")[0]
+        return (
+            topic == INDEX,
+            "#" in old,
+            old in redirects(),
+            topic in redirects(),
+            topic == resolve(old).partition("#")[0],
+        )
 
     samples = {kind(old): old for old in RELEASED if resolve(old) != old}
     assert samples
@@ -64,5 +71,5 @@ def test_browsers_follow_redirects():
         for old in samples.values():
             page = browser.new_page()
             page.route("**/*", serve)
-            page.goto(f"http://127.0.0.1/docs/{old}", wait_until="commit")
-            page.wait_for_url(f"http://127.0.0.1/docs/{resolve(old)}")
+            page.goto(f"http://127.0.0.1/docs/{old.removeprefix(INDEX)}", wait_until="commit")
+            page.wait_for_url(f"http://127.0.0.1/docs/{resolve(old).removeprefix(INDEX)}")
