@@ -53,6 +53,7 @@ conda_programs='
 full trivy trivy=0.70
 full gitea gitea=1.25
 full sops go-sops=3.13 sops
+full buildx docker-buildx=0.34
 full postgres18 postgresql=18 postgres
 soak postgres14 postgresql=14 postgres
 soak traefik traefik=3.7

@@ -19,6 +19,7 @@ from consensus.replica.fingerprint import encode_row
 from tests.lab.lab import why_no_lab
 from tests.support import waiting
 from tests.support.browser import why_no_browser
+from tests.support.buildx import why_no_buildx
 from tests.support.built_once import share_builds
 from tests.support.cluster import Cluster
 from tests.support.debian_programs import link_program
@@ -92,6 +93,7 @@ def pytest_configure(config: pytest.Config) -> None:
     requirements = {
         "browser": ("Chromium", why_no_browser),
         "btrfs": ("root, btrfs and loop devices", why_no_btrfs),
+        "buildx": ("docker-buildx", why_no_buildx),
         "docker": ("a Docker engine", why_no_docker),
         "gitea": ("Gitea", why_no_gitea),
         "go": ("Go and unshare", why_no_go),

@@ -14,22 +14,29 @@ from msgspec import Struct
 
 _ANYTHING, _DIRECTORIES, _IN_ONE_NAME = _STARS = ".*", "(.*/)?", "[^/]*"
 _MAX_BACKTRACKING = 1_000_000
+_CLASS = re.compile(r"(?:\\.|[^\\])(?:\\.|[^\\\]])*\]", re.DOTALL)
+"""The rest of a character class, after its opening bracket."""
+_SPECIAL = re.compile(r"[*?\[\]\\]")
 
 
 class PatternError(ValueError):
     """A pattern is wrong; the text names it."""
 
 
-class _Pattern(Struct, frozen=True):
-    """`parts` are the regular expressions of the pattern's characters and wildcards; `whole` is all of them."""
+class Pattern(Struct, frozen=True):
+    """One line. `text` is its normalized path, without the ``!`` that `excludes` stands for.
 
+    `parts` are the regular expressions of the pattern's characters and wildcards; `whole` is all of them.
+    """
+
+    text: str
     parts: tuple[str, ...]
     whole: re.Pattern[str]
     stars: int
     excludes: bool
 
     def matches(self, places: Sequence[str]) -> bool:
-        """Whether one of `places` matches: a path, followed by its directories."""
+        """Whether one of `places` matches: a path, followed by any of its directories."""
         # The regular expression tries every way to share the path among the stars.
         if len(places) * (len(places[0]) + 1) ** min(self.stars, 20) <= _MAX_BACKTRACKING:
             return any(map(self.whole.fullmatch, places))
@@ -61,8 +68,7 @@ class PathPatterns:
 
     def __init__(self, lines: Iterable[str]) -> None:
         """Empty lines and those with ``#`` at their beginning are left out. Raises PatternError."""
-        self._patterns = [pattern for line in lines if (pattern := _pattern(line)) is not None]
-        self._excludes = any(pattern.excludes for pattern in self._patterns)
+        self._patterns = [pattern for line in lines if (pattern := parse_pattern(line)) is not None]
 
     def match(self, path: str) -> bool:
         """`path` is relative, with slashes."""
@@ -75,12 +81,9 @@ class PathPatterns:
                 matched = not pattern.excludes
         return matched
 
-    def match_all_in(self, folder: str) -> bool:
-        """Whether it is certain that everything in `folder` matches."""
-        return not self._excludes and self.match(folder)
 
-
-def _pattern(line: str) -> _Pattern | None:
+def parse_pattern(line: str) -> Pattern | None:
+    """Return None for a comment or an empty line. Raises PatternError."""
     text = line.strip()
     if not text or line.startswith("#"):
         return None
@@ -95,13 +98,16 @@ def _pattern(line: str) -> _Pattern | None:
         # Each part must be an expression by itself, too.
         for part in set(parts):
             re.compile(part)
-        return _Pattern(parts, re.compile("".join(parts), re.DOTALL), sum(part in _STARS for part in parts), excludes)
+        whole = re.compile("".join(parts), re.DOTALL)
+        return Pattern(text, parts, whole, sum(part in _STARS for part in parts), excludes)
     except re.error as error:
         raise PatternError(f"pattern {line.strip()!r}: {error}") from None
 
 
 def _translate(pattern: str) -> tuple[str, ...]:
-    """``**`` is any number of directories, ``*`` and ``?`` are within one."""
+    """``**`` is any number of directories, ``*`` and ``?`` are within one. ``**.log`` matches by the suffix."""
+    if pattern.startswith("**") and not pattern.startswith("**/") and not _SPECIAL.search(pattern, 2):
+        return (_ANYTHING, *map(re.escape, pattern[2:]))
     parts, position = [], 0
     while position < len(pattern):
         char = pattern[position]
@@ -115,9 +121,10 @@ def _translate(pattern: str) -> tuple[str, ...]:
             parts.append(_IN_ONE_NAME)
         elif char == "?":
             parts.append("[^/]")
-        elif char == "[" and (end := pattern.find("]", position + 1)) > 0:
-            parts.append(f"[{pattern[position:end]}]")
-            position = end + 1
+        elif char == "[" and (found := _CLASS.match(pattern, position)):
+            # Python reserves these characters for set operations, and warns about them.
+            parts.append("[" + re.sub(r"(\\.)|([\[&|~])", lambda match: match[1] or f"\\{match[2]}", found[0]))
+            position = found.end()
         elif char == "\\" and position < len(pattern):
             parts.append(re.escape(pattern[position]))
             position += 1

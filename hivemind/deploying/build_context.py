@@ -4,25 +4,28 @@ from __future__ import annotations
 
 import codecs
 import hashlib
-import io
 import os
+import posixpath
 import stat
 import tarfile
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from contextlib import asynccontextmanager, nullcontext, suppress
-from pathlib import Path
+from fnmatch import fnmatchcase
+from pathlib import Path, PurePosixPath
 from typing import Any, cast
 
 from msgspec import Struct
 
 from api.formats import text_files
-from consensus.model.path_patterns import PathPatterns
+from consensus.model.path_patterns import PatternError
 from hivemind.deploying.errors import InvalidInput
+from runtime.builds.added_dockerfile import add_dockerfile
+from runtime.builds.base_images import list_context_sources
+from runtime.builds.ignore_rules import IGNORE_FILE, IgnoreRules
 from runtime.folders import read_entries
 from runtime.portable_files import make_relative, translate_mode
 
 PIECE_BYTES = 256 * 1024
-_IGNORE_FILE = ".dockerignore"
 
 
 class Context(Struct, frozen=True, kw_only=True):
@@ -31,14 +34,14 @@ class Context(Struct, frozen=True, kw_only=True):
     Attributes:
         folder: the directory whose files are sent.
         dockerfile: the name of the Dockerfile in the archive.
-        added: the Dockerfile's contents, if it is not a file in `folder`.
+        added: the Dockerfile's contents, if it is not among the files of the context.
         ignored: what stays out.
     """
 
     folder: Path
     dockerfile: str
     added: bytes | None
-    ignored: PathPatterns
+    ignored: IgnoreRules
 
     def read_dockerfile(self) -> str:
         """Return the text of the Dockerfile. Raises OSError."""
@@ -46,19 +49,36 @@ class Context(Struct, frozen=True, kw_only=True):
         return data.decode("utf-8-sig", errors="surrogateescape")
 
     def list_files(self) -> Iterator[tuple[str, Path]]:
-        """Yield the files and directories to send, by their names in the archive. Raises OSError."""
+        """Yield the files and directories to send, by their names in the archive. Raises OSError.
+
+        Docker reads only what the Dockerfile uses, so other paths may be unreadable, such as a database's directory.
+        """
+        sources = list_context_sources(self.read_dockerfile())
+        withheld: set[str] = set()
+        """Ignored directories, which are sent once something in them is."""
 
         def refuse(error: OSError) -> None:
-            if not isinstance(error, FileNotFoundError) or Path(error.filename) == self.folder:
+            name = make_relative(Path(error.filename), self.folder)
+            is_ignored = self.ignored.ignores(name) and not self.ignored.has_exception_in(name)
+            is_unwanted = is_ignored or not _is_used(name, sources)
+            is_harmless = isinstance(error, FileNotFoundError) or (isinstance(error, PermissionError) and is_unwanted)
+            if name == "." or not is_harmless:
                 raise error
 
         for place, folders, names in os.walk(self.folder, onerror=refuse):
             inside = Path(place).relative_to(self.folder).as_posix()
             prefix = "" if inside == "." else f"{inside}/"
-            folders[:] = sorted(name for name in folders if not self.ignored.match_all_in(prefix + name))
+            folders[:] = sorted(name for name in folders if not self.ignored.skips(prefix + name))
+            withheld.update(prefix + name for name in folders if self.ignored.ignores(prefix + name))
             for name in sorted([*folders, *names]):
-                if prefix + name == self.dockerfile or not self.ignored.match(prefix + name):
-                    yield prefix + name, Path(place, name)
+                path, name = Path(place, name), prefix + name
+                if self.ignored.ignores(name) or (_is_unreadable(path) and not _is_used(name, sources)):
+                    continue
+                for parent in map(str, reversed(PurePosixPath(name).parents)) if withheld else ():
+                    if parent in withheld:
+                        withheld.remove(parent)
+                        yield parent, self.folder / parent
+                yield name, path
 
     def fingerprint(self) -> str:
         """Return a digest that changes with the contents, names and permissions of the files, but not with their
@@ -77,9 +97,7 @@ class Context(Struct, frozen=True, kw_only=True):
             top.type, top.mode = tarfile.DIRTYPE, 0o755
             tar.addfile(top)
             if self.added is not None:
-                entry = tarfile.TarInfo(self.dockerfile)
-                entry.size = len(self.added)
-                tar.addfile(entry, io.BytesIO(self.added))
+                add_dockerfile(tar, self.dockerfile, self.added)
             for name, path in self.list_files():
                 with suppress(FileNotFoundError):
                     _add_file(tar, name, path)
@@ -107,6 +125,27 @@ class Context(Struct, frozen=True, kw_only=True):
             nursery.start_soon(packed)
             async with receive:
                 yield receive
+
+
+def _is_used(name: str, sources: Iterable[str]) -> bool:
+    """Whether one of a Dockerfile's `sources` may be the path `name`, or a path above or below it."""
+    for source in sources:
+        for wanted, part in zip(posixpath.normpath(f"/{source}").strip("/").split("/"), name.split("/"), strict=False):
+            if not wanted or "$" in wanted or "**" in wanted:
+                return True
+            if not fnmatchcase(part, wanted.replace("[^", "[!")):
+                break
+        else:
+            return True
+    return False
+
+
+def _is_unreadable(path: Path) -> bool:
+    """Whether permissions prevent reading a file's content, or any entry's metadata."""
+    try:
+        return stat.S_ISREG(path.lstat().st_mode) and not os.access(path, os.R_OK)
+    except OSError as error:
+        return isinstance(error, PermissionError)
 
 
 def _digest_file(path: Path) -> tuple[int, bytes]:
@@ -142,28 +181,43 @@ class _Sink:
         return len(data)
 
 
+def find_dockerfile(folder: Path, dockerfile: str | None = None) -> Path:
+    """Return the path of the Dockerfile, which may not exist. Docker also accepts the usual name in lower case."""
+    path = folder / (dockerfile or "Dockerfile")
+    if path.name == "Dockerfile" and not os.path.lexists(path) and os.path.lexists(path.with_name("dockerfile")):
+        return path.with_name("dockerfile")
+    return path
+
+
 def read_context(folder: Path, dockerfile: str | None = None, *, inline: str | None = None) -> Context:
     """Return the context in `folder`. `dockerfile` is relative to it, as in compose files. Raises InvalidInput."""
     if not folder.is_dir():
         raise InvalidInput(f"{folder}: expected the directory with the files of the image")
-    added, ignore_files = None, [folder / _IGNORE_FILE]
     if inline is not None:
-        name, added = "Dockerfile.inline", inline.encode()
-    else:
-        path = folder / (dockerfile or "Dockerfile")
-        if not path.is_file():
-            raise InvalidInput(f"{path}: there is no such Dockerfile")
-        ignore_files.insert(0, path.with_name(f"{path.name}{_IGNORE_FILE}"))
-        name, data = make_relative(path, folder), path.read_bytes()
-        if name.startswith("../") or os.path.isabs(name):
-            name, added = f"{path.name}.outside", data
-        elif data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-            # Builders read UTF-8 only.
-            name, added = f"{name}.utf8", text_files.decode_file(data).encode()
-    found = next((path for path in ignore_files if path.is_file()), None)
-    try:
-        lines = [] if found is None else text_files.decode_file(found.read_bytes()).splitlines()
-        ignored = PathPatterns(lines)
-    except ValueError as error:
-        raise InvalidInput(f"{found}: {error}") from None
-    return Context(folder=folder, dockerfile=name, added=added, ignored=ignored)
+        ignored = _read_rules(folder / IGNORE_FILE)
+        return Context(folder=folder, dockerfile="Dockerfile.inline", added=inline.encode(), ignored=ignored)
+    path = find_dockerfile(folder, dockerfile)
+    if not path.is_file():
+        raise InvalidInput(f"{path}: there is no such Dockerfile")
+    ignored = _read_rules(path.with_name(f"{path.name}{IGNORE_FILE}"), folder / IGNORE_FILE)
+    # Without links, since the archive may lack their targets.
+    name, data = make_relative(path.resolve(), folder.resolve()), path.read_bytes()
+    is_outside = name.startswith("../") or os.path.isabs(name)
+    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        # Builders read UTF-8 only.
+        name, data = f"{path.name}.utf8", text_files.decode_file(data).encode()
+    elif not is_outside and not ignored.ignores(name):
+        return Context(folder=folder, dockerfile=name, added=None, ignored=ignored)
+    elif "/" in name:
+        name = f"{path.name}.outside"
+    return Context(folder=folder, dockerfile=name, added=data, ignored=ignored)
+
+
+def _read_rules(*paths: Path) -> IgnoreRules:
+    """Return the rules in the first of the files that exists. Raises InvalidInput."""
+    for path in filter(Path.is_file, paths):
+        try:
+            return IgnoreRules(path.read_bytes(), separator=os.sep)
+        except PatternError as error:
+            raise InvalidInput(f"{path}: {error}") from None
+    return IgnoreRules()

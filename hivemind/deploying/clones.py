@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from consensus.model.pipeline import is_ref
 from consensus.model.urls import without_login
-from hivemind.deploying.build_context import Context, read_context
+from hivemind.deploying.build_context import Context, find_dockerfile, read_context
 from hivemind.deploying.errors import DeployError, InvalidInput
 from hivemind.deploying.events import CloneStarted, OutputLine, Report
 from hivemind.interruptible import run_interruptible
@@ -103,7 +103,8 @@ class Clones:
         _confine(root, folder / ".dockerignore", f"{place}.context")
         dockerfile = None
         if inline is None:
-            dockerfile = _confine(root, folder / name, f"{place}.dockerfile")
+            dockerfile = find_dockerfile(folder, name)
+            _confine(root, dockerfile, f"{place}.dockerfile")
             _confine(root, Path(f"{dockerfile}.dockerignore"), f"{place}.dockerfile")
             if not dockerfile.is_file():
                 raise InvalidInput(f"{place}.dockerfile: the repository has no file {name!r} in the context")

@@ -6,5 +6,7 @@ places    pure: on which node an image is built
 shares    pure: what a step may use
 base_images  pure: the images that a Dockerfile builds on
 base_pulls   pulls the base images that the engine's builder cannot get itself
+ignore_rules pure: which paths .dockerignore keeps out of a context
+added_dockerfile  marks a Dockerfile that is in a context's archive, but not in the context
 staging   keeps a build's context on disk until a node takes it
 """

@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import takewhile
 
-from msgspec import Struct
+from msgspec import DecodeError, Struct, json
 
 from consensus.model.cluster_image import tagged
 from consensus.model.image import repository
@@ -181,6 +181,24 @@ def find_obstacle(dockerfile: str, args: Mapping[str, str | None]) -> str:
             if _REMOTE.search(source) or _MAY_BE_REMOTE.match(source):
                 return f"ADD {source[:200]}: {NO_URLS}"
     return ""
+
+
+def list_context_sources(dockerfile: str) -> list[str]:
+    """Return the paths and patterns that COPY, ADD and bind mounts take from the context, with their variables."""
+    sources = []
+    for instruction, rest in _instructions(dockerfile):
+        flags, words = _split_flags(rest)
+        if instruction in ("COPY", "ADD") and not any(flag.startswith("--from=") for flag in flags):
+            try:
+                sources += json.decode(" ".join(words), type=list[str])[:-1]
+            except DecodeError:
+                sources += _list_sources(rest)
+        for flag in flags if instruction == "RUN" else ():
+            fields = flag.translate(_QUOTES).removeprefix("--mount=").split(",")
+            mount = {key.lower(): value for key, _, value in (field.partition("=") for field in fields)}
+            if flag.startswith("--mount=") and mount.get("type", "bind") == "bind" and "from" not in mount:
+                sources.append(mount.get("source") or mount.get("src") or ".")
+    return sources
 
 
 def is_usual_frontend(image: str) -> bool:

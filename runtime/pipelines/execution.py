@@ -182,7 +182,7 @@ class Execution:
             confined=confined,
             namespace=self._pipeline.namespace,
             images=[image],
-            options=BuildOptions(dockerfile=name, args=args),
+            options=BuildOptions(dockerfile=context.name, args=args),
             bases=base_images(context.dockerfile, args),
             base_platforms=find_base_platforms(context.dockerfile, args),
         )

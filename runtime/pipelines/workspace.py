@@ -6,17 +6,21 @@ could lead out of it.
 
 from __future__ import annotations
 
+import copy
 import io
+import posixpath
 import shutil
 import tarfile
-from collections.abc import AsyncIterator, Callable, Iterator
-from pathlib import Path
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from pathlib import Path, PurePosixPath
 
 import trio
 from msgspec import Struct
 
-from consensus.model.path_patterns import PathPatterns, PatternError
+from consensus.model.path_patterns import PatternError
 from consensus.model.pipeline_run import CaseCounts
+from runtime.builds.added_dockerfile import add_dockerfile
+from runtime.builds.ignore_rules import IGNORE_FILE, IgnoreRules
 from runtime.pipelines import junit
 
 ROOT = "workspace"
@@ -24,6 +28,7 @@ ROOT = "workspace"
 PIECE_BYTES = 256 * 1024
 MOST_REPORT_BYTES = 64 * 1024 * 1024
 _TEXT_BYTES = 1024 * 1024
+_MOST_LINKS = 40
 
 
 class ContextInvalid(Exception):
@@ -31,9 +36,10 @@ class ContextInvalid(Exception):
 
 
 class BuildContext(Struct, frozen=True):
-    """What the builder gets. `dockerfile` is the text of the Dockerfile."""
+    """What the builder gets. `dockerfile` is the text of the Dockerfile, and `name` its path in the archive."""
 
     path: Path
+    name: str
     dockerfile: str
 
 
@@ -91,52 +97,63 @@ def build_context(files: Path, dockerfile: str, context: Path) -> BuildContext |
     Returns None if there is no Dockerfile. Raises ContextInvalid, OSError and TarError.
     """
     with tarfile.open(files) as source:
-        text = _text(source, dockerfile)
-        if text is None:
+        entries = {entry.name.removeprefix(ROOT).strip("/"): entry for entry in source}
+        dockerfile = posixpath.normpath(dockerfile)
+        name = _resolve(entries, dockerfile)
+        if name is None and posixpath.basename(dockerfile) == "Dockerfile":
+            dockerfile = posixpath.join(posixpath.dirname(dockerfile), "dockerfile")
+            name = _resolve(entries, dockerfile)
+        if name is None:
             return None
-        ignored = _text(source, f"{dockerfile}.dockerignore")
-        ignored = _text(source, ".dockerignore") if ignored is None else ignored
+        data = _read(source, entries[name])
+        ignore_file = _resolve(entries, f"{dockerfile}{IGNORE_FILE}") or _resolve(entries, IGNORE_FILE)
         try:
-            ignores = PathPatterns((ignored or "").removeprefix("\ufeff").splitlines())
+            rules = IgnoreRules(b"" if ignore_file is None else _read(source, entries[ignore_file]))
         except PatternError as error:
-            raise ContextInvalid(f".dockerignore: {error}") from None
+            raise ContextInvalid(f"{ignore_file}: {error}") from None
+        kept = {path for path in entries if path and not rules.ignores(path)}
+        kept |= {str(parent) for path in kept for parent in PurePosixPath(path).parents}
         with tarfile.open(context, "w", format=tarfile.PAX_FORMAT) as tar:
             # Builders look at the first header to tell an archive from a Dockerfile, and know only the simplest kind.
             top = tarfile.TarInfo("./")
             top.type, top.mode = tarfile.DIRTYPE, 0o755
             tar.addfile(top)
-            for entry in source:
-                name = _kept(entry.name, dockerfile, ignores)
-                if not name:
+            if name not in kept:
+                name = f"{posixpath.basename(name)}.outside" if "/" in name else name
+                add_dockerfile(tar, name, data)
+            for path, original in entries.items():
+                if path not in kept:
                     continue
-                data = source.extractfile(entry) if entry.isreg() else None
-                if entry.islnk():
-                    target = _kept(entry.linkname, dockerfile, ignores)
-                    if not target:
-                        # Its file is left out under the first name, so it becomes one of its own.
-                        data = source.extractfile(entry)
-                        entry.type, entry.size = tarfile.REGTYPE, source.getmember(entry.linkname).size
+                entry, target = copy.copy(original), original.linkname.removeprefix(f"{ROOT}/")
+                if entry.islnk() and target in kept:
                     entry.linkname = target
-                entry.name = name
-                entry.pax_headers = {}
-                tar.addfile(entry, data)
-    return BuildContext(context, text)
+                elif entry.islnk():
+                    # Its file is left out under the first name, so it becomes one of its own.
+                    entry.type, entry.size, entry.linkname = tarfile.REGTYPE, source.getmember(entry.linkname).size, ""
+                entry.name, entry.pax_headers = path, {}
+                # Steps may have run as any user. With Docker, the files of a context belong to root.
+                entry.uid, entry.gid, entry.uname, entry.gname = 0, 0, "", ""
+                tar.addfile(entry, source.extractfile(original) if entry.isreg() else None)
+    return BuildContext(context, name, data.decode(errors="replace"))
 
 
-def _kept(path: str, dockerfile: str, ignores: PathPatterns) -> str:
-    """The path in the context of what has `path` in the archive; "" if it is left out."""
-    name = path.removeprefix(ROOT).strip("/")
-    return "" if name != dockerfile and ignores.match(name) else name
+def _resolve(entries: Mapping[str, tarfile.TarInfo], path: str) -> str | None:
+    """Return the name of the file at `path`, following links within the archive; None if there is none."""
+    name, parts, links = "", path.split("/"), 0
+    while parts:
+        name = posixpath.normpath(posixpath.join(name, parts.pop(0)))
+        entry = entries.get(name)
+        if entry is not None and entry.issym():
+            links += 1
+            if entry.linkname.startswith("/") or links > _MOST_LINKS:
+                return None
+            name, parts = posixpath.dirname(name), [*entry.linkname.split("/"), *parts]
+    return name if name in entries and (entries[name].isreg() or entries[name].islnk()) else None
 
 
-def _text(source: tarfile.TarFile, name: str) -> str | None:
-    """The contents of a regular file; None if there is none."""
-    try:
-        entry = source.getmember(f"{ROOT}/{name}")
-    except KeyError:
-        return None
-    data = source.extractfile(entry) if entry.isreg() else None
-    return None if data is None else data.read(_TEXT_BYTES).decode(errors="replace")
+def _read(source: tarfile.TarFile, entry: tarfile.TarInfo) -> bytes:
+    data = source.extractfile(entry)
+    return b"" if data is None else data.read(_TEXT_BYTES)
 
 
 def reports(archive: bytes) -> Iterator[tuple[str, bytes]]:

@@ -28,17 +28,14 @@ from consensus.model.path_patterns import PathPatterns, PatternError
         ("\\*.txt\na+(b)", "*.txt a+(b)", "a.txt aab"),
         ("  spaces  \n\n!  kept \nkept/no", "spaces kept/no", "kept kept/yes"),
         (".", "", "a"),
+        ("**.log", "a.log a/b.log .log", "a.logs"),
+        ("[[]id]\n[&&]", "[id] &", "i"),
     ],
 )
 def test_patterns(lines: str, ignored: str, kept: str) -> None:
     patterns = PathPatterns(lines.splitlines())
     assert [path for path in ignored.split() if not patterns.match(path)] == []
     assert [path for path in kept.split() if patterns.match(path)] == []
-
-
-def test_a_directory_is_left_out_whole_unless_something_in_it_may_be_kept() -> None:
-    assert PathPatterns(["node_modules"]).match_all_in("node_modules")
-    assert not PathPatterns(["node_modules", "!node_modules/keep"]).match_all_in("node_modules")
 
 
 @pytest.mark.parametrize("line", ["!", "! ", "a[b-a]"])

@@ -11,6 +11,8 @@ import pytest
 
 from hivemind.deploying.build_context import Context, read_context
 from hivemind.deploying.errors import InvalidInput
+from runtime.builds.added_dockerfile import is_added_dockerfile
+from tests.support.unprivileged import call_unprivileged
 
 
 def _packed(context: Context) -> dict[str, tarfile.TarInfo]:
@@ -36,6 +38,7 @@ def test_the_archive_has_what_the_ignore_file_leaves(folder: Path) -> None:
     (folder / ".dockerignore").write_bytes(".git\r\ndocs/*.log\r\nDockerfile\r\n".encode("utf-16"))
     entries = _packed(read_context(folder))
     assert set(entries) == {".", "Dockerfile", ".dockerignore", "main.py", "docs", "docs/b.txt", "link"}
+    assert [name for name, entry in entries.items() if is_added_dockerfile(entry)] == ["Dockerfile"]
     assert entries["link"].linkname == "main.py"
     assert {(entry.uid, entry.uname) for entry in entries.values()} == {(0, "")}
     (folder / "Dockerfile.dockerignore").write_text("docs\nlink")
@@ -77,3 +80,63 @@ def test_what_is_missing_is_named(folder: Path) -> None:
     (folder / ".dockerignore").write_text("a\n!")
     with pytest.raises(InvalidInput, match=r"\.dockerignore: expected a pattern"):
         read_context(folder)
+
+
+@pytest.mark.parametrize("name", ["docs/Dockerfile", "linked/Dockerfile", "Dockerfile.link"])
+@pytest.mark.parametrize("ignored", ["", "docs"])
+def test_the_dockerfile_is_sent_from_ignored_folders_and_through_links(folder: Path, name: str, ignored: str) -> None:
+    (folder / "docs/Dockerfile").write_text("FROM a")
+    (folder / "linked").symlink_to("docs")
+    (folder / "Dockerfile.link").symlink_to("docs/Dockerfile")
+    (folder / ".dockerignore").write_text(ignored)
+    context = read_context(folder, name)
+    entries = _packed(context)
+    assert (entries[context.dockerfile].size, is_added_dockerfile(entries[context.dockerfile])) == (6, bool(ignored))
+    assert any(each.startswith("docs") for each in entries) != bool(ignored)
+
+
+def test_the_dockerfile_may_be_in_lower_case(folder: Path) -> None:
+    (folder / "Dockerfile").rename(folder / "dockerfile")
+    assert read_context(folder).dockerfile == "dockerfile"
+
+
+@pytest.mark.parametrize(
+    ("ignored", "step", "is_needed"),
+    [
+        ("pgdata\nacme.json\n*.md\n!README.md", "COPY . /app", False),
+        ("pgdata\nacme.json\n!**/.gitkeep", "COPY . /app", False),
+        ("pgdata\nacme.json\n!pgdata/file", "COPY . /app", True),
+        ("pgdata", "COPY . /app", True),
+        ("acme.json", "COPY --chown=1 ./ /app", True),
+        ("", "COPY main.py docs/*.txt ./", False),
+        ("", 'COPY ["main.py", "."]', False),
+        ("", "COPY --from=other . .", False),
+        ("", "RUN --mount=type=cache,target=/a --mount=source=docs,target=/b true", False),
+        ("", "RUN --mount=type=bind,target=/b true", True),
+        ("", "ADD /pg*/file .", True),
+        ("", 'COPY ["*.json", "."]', True),
+        ("", "COPY $FILES .", True),
+    ],
+)
+def test_only_what_the_build_uses_must_be_readable(folder: Path, ignored: str, step: str, is_needed: bool) -> None:
+    (folder / "Dockerfile").write_text(f"FROM a\n{step}")
+    (folder / ".dockerignore").write_text(ignored)
+    (folder / "pgdata").mkdir(mode=0)
+    (folder / "acme.json").touch(mode=0)
+    context = read_context(folder)
+    if is_needed:
+        with pytest.raises(PermissionError):
+            call_unprivileged(context.fingerprint)
+        return
+    call_unprivileged(context.fingerprint)
+    entries = call_unprivileged(lambda: _packed(context))
+    assert "main.py" in entries
+    assert "acme.json" not in entries
+    assert not ignored or "pgdata" not in entries
+
+
+def test_an_exception_brings_back_its_folders_and_nothing_that_is_ignored_in_a_kept_one(folder: Path) -> None:
+    (folder / ".dockerignore").write_bytes(b"# caf\xe9\n.git\n!.git/config\n**.log\n!docs")
+    (folder / ".git").chmod(0o700)
+    entries = _packed(read_context(folder))
+    assert (entries[".git"].mode, ".git/config" in entries, "docs/a.log" in entries) == (0o700, True, False)

@@ -44,6 +44,18 @@ def test_links_are_not_followed(tmp_path: Path) -> None:
     assert workspace.build_context(files, "Dockerfile", tmp_path / "context.tar") is None
 
 
+def test_links_within_the_repository_lead_to_the_dockerfile_and_the_ignore_file(tmp_path: Path) -> None:
+    (tmp_path / "source").mkdir()
+    (tmp_path / "source/.dockerignore").symlink_to("docker/ignored")
+    (tmp_path / "source/dockerfile").symlink_to("./docker/web")
+    files = _packed(tmp_path, {"docker/web": "FROM a", "docker/ignored": "docker\n.env", ".env": "SECRET=1"})
+    context = workspace.build_context(files, "./Dockerfile", tmp_path / "context.tar")
+    assert context is not None
+    assert context.dockerfile == "FROM a"
+    with tarfile.open(context.path) as tar:
+        assert sorted(filter(None, tar.getnames())) == [".", ".dockerignore", "dockerfile", context.name]
+
+
 def test_a_wrong_ignore_file_is_named(tmp_path: Path) -> None:
     files = _packed(tmp_path, {"Dockerfile": "FROM a", ".dockerignore": "!\n"})
     with pytest.raises(workspace.ContextInvalid, match="dockerignore: expected a pattern"):

@@ -1,0 +1,86 @@
+"""Which paths an ignore file keeps out of a build context. Pure.
+
+Source: moby/patternmatcher (`MatchesUsingParentResults`, and the package ignorefile), and filter.go of
+tonistiigi/fsutil, with which BuildKit walks a context.
+"""
+
+from __future__ import annotations
+
+import codecs
+import re
+
+from msgspec import Struct
+
+from consensus.model.path_patterns import PatternError, parse_pattern
+
+IGNORE_FILE = ".dockerignore"
+_WILDCARD = re.compile(r"[*?\[\]^\\]")
+
+
+class _Verdict(Struct, frozen=True):
+    """`applied`: the numbers of the patterns that also apply to everything below the path."""
+
+    is_ignored: bool = False
+    applied: frozenset[int] = frozenset()
+    is_skipped: bool = False
+
+
+class IgnoreRules:
+    """The rules of one ignore file. Paths are relative to the context, with slashes.
+
+    The last matching pattern decides, but a directory passes down only the patterns that changed its own result. So
+    after ``**/.env``, the exception ``!config`` does not bring back config/.env, since config was not ignored.
+    """
+
+    def __init__(self, data: bytes = b"", *, separator: str = "/") -> None:
+        """`separator`: another one that the patterns may use, as on Windows. Raises PatternError."""
+        lines = _decode(data).replace(separator, "/").split("\n")
+        self._patterns = [pattern for line in lines if (pattern := parse_pattern(line)) is not None]
+        exceptions = [each.text.removesuffix("/**").removesuffix("/*") for each in self._patterns if each.excludes]
+        self._exceptions = [f"{each}/" for each in exceptions]
+        self._has_wild_exception = any(map(_WILDCARD.search, exceptions))
+        self._folders = {"": _Verdict()}
+
+    def ignores(self, path: str) -> bool:
+        """Whether `path` stays out. An ignored directory is still sent if something below it is."""
+        return self._judge(path, self._judge_folder(path.rpartition("/")[0])).is_ignored
+
+    def skips(self, folder: str) -> bool:
+        """Whether everything in `folder` stays out, so that it need not be read."""
+        return self._judge_folder(folder).is_skipped
+
+    def has_exception_in(self, folder: str) -> bool:
+        """Whether an exception spells out `folder`, or a path below it."""
+        return any(each.startswith(f"{folder}/") for each in self._exceptions)
+
+    def _judge_folder(self, folder: str) -> _Verdict:
+        missing = []
+        while folder not in self._folders:
+            missing.append(folder)
+            folder = folder.rpartition("/")[0]
+        verdict = self._folders[folder]
+        for path in reversed(missing):
+            verdict = self._judge(path, verdict)
+            if verdict.is_ignored and not self._has_wild_exception and not self.has_exception_in(path):
+                verdict = _Verdict(is_ignored=True, is_skipped=True)
+            self._folders[path] = verdict
+        return verdict
+
+    def _judge(self, path: str, parent: _Verdict) -> _Verdict:
+        if parent.is_skipped:
+            return parent
+        is_ignored, applied = False, []
+        for number, pattern in enumerate(self._patterns):
+            if number in parent.applied or (pattern.excludes == is_ignored and pattern.matches([path])):
+                is_ignored = not pattern.excludes
+                applied.append(number)
+        return _Verdict(is_ignored, frozenset(applied))
+
+
+def _decode(data: bytes) -> str:
+    """Bytes that are not UTF-8 are allowed, as in comments. PowerShell writes UTF-16. Raises PatternError."""
+    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        return data.decode("utf-16", errors="replace")
+    if b"\0" in data:
+        raise PatternError("expected text; save the file as UTF-8, or as UTF-16 with a byte-order mark")
+    return data.decode("utf-8-sig", errors="surrogateescape")
