@@ -22,7 +22,7 @@ UNCONFIRMED_S = 15.0
 """How long commits may be unconfirmed before the alert. A move or a restart takes less."""
 STARTING_S = 120.0
 """The same for a server that is not seen to accept clients, or that makes its first database."""
-_HELP = "(`hivemind help postgres-settings`)"
+_HELP = "(`hivemind help postgres`)"
 
 
 class CommitAlerts:

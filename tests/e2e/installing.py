@@ -14,7 +14,7 @@ from tests.lab.debian import Machine, why_no_debian
 
 ROOT = Path(__file__).parents[2]
 VERSION = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
-TOPICS = ("install", "machines", "recovery", "requirements", "service", "upgrading")
+TOPICS = ("install", "machines", "recovery", "requirements", "settings", "upgrading")
 PAGES = [page.read_text() for page in pages(["README", *TOPICS])]
 
 

@@ -48,7 +48,7 @@ def test_the_exported_wal_has_the_commits_after_the_base_backup(tmp_path: Path) 
         assert found, said.stderr
         subprocess.run(["localedef", "-i", "en_US", "-f", "UTF-8", f"{scratch}/en_US.utf8"], check=True)
         subprocess.run(["chown", "-R", "nobody", scratch], check=True)
-        (script,) = re.findall(r"```sh\n(.*?)\n```", pages(["backup-export"])[0].read_text(), re.DOTALL)
+        (script,) = re.findall(r"```sh\n(cd .*?)\n```", pages(["backup-export"])[0].read_text(), re.DOTALL)
         script = re.sub("/?EXPORT", f"{scratch}/export", script.replace("volume/DATA_DIRECTORY", found[1]))
         script = script.replace("TIMELINE", found[2]).replace("postgres -D", f"exec {BIN}/postgres -D")
         script += f" -c listen_addresses= -c port=5432 -c unix_socket_directories={scratch}"

@@ -139,5 +139,5 @@ def test_the_manual_is_followed(site: Site, tmp_path: Path) -> None:
         return "failover-waits" in str(site.call("GET", "/alerts"))
 
     wait_until(waits, WAIT_S, "the alert", poll_s=0.5, errors=NOT_YET)
-    follow(lost.read_text().partition("### With copies")[2].partition("### Without copies")[0])
+    follow(lost.read_text().partition("### Replicated volume")[2].partition("### Unreplicated volume")[0])
     assert read_volume()["replication"]["last_failover"]["former_node_id"] == site.cluster.node(3).name

@@ -125,7 +125,6 @@ def test_a_shop_is_kept_backed_up_and_restored(walk: Walk) -> None:
     (restores,), (clones,) = pages(["restores"]), pages(["clones-and-rollbacks"])
     endpoint = walk.words["https://s3.example.com"]
     walk.words |= {
-        "restore STACK": "restore shop",
         "[STACK...]": "shop",
         "2026-03-01 14:00": datetime.now().isoformat(" "),
         "s3://backups/prod --passphrase-file FILE": "s3://backups/hivemind --passphrase-file passphrase.txt"

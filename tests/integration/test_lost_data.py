@@ -53,7 +53,7 @@ def test_the_machine_with_the_database_dies_and_returns(tmp_path: Path) -> None:
         (directory(third.name) / "today").touch()
         third.kill9()
         wait_until(lambda: get("/volumes/data")["status"] == "unreachable", 60, "the loss of the node")
-        follow(died.partition("### Without copies")[2])
+        follow(died.partition("### Unreplicated volume")[2])
         other = wait_until(lambda: container("running"), 60, "the database on another node")["node_id"]
         assert [path.name for path in directory(other).iterdir()] == ["yesterday"]
 

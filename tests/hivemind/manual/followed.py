@@ -27,7 +27,6 @@ PROCESS = (
     "overlay",
     "owners",
     "ports",
-    "prometheus",
     "rollouts",
     "secrets",
     "settings",
@@ -82,8 +81,8 @@ GUIDE = [
 """The pages of the guide that a test of the guide names."""
 EXAMPLES = {
     "domains": "### Example: three A records",
-    "machines": "### Example: the machine of a database",
-    "volume-backups": "## A database from start to finish",
+    "machines": "### Example: rebooting a database node",
+    "volume-backups": "## Example: dumping and restoring a database",
 }
 """Sections in which a machine goes down. `tests/e2e/test_worked_examples.py` follows them, in place of their group."""
 MACHINES = ("README", "install", "recovery", "upgrading")

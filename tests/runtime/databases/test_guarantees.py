@@ -1,4 +1,4 @@
-"""The table of `hivemind help postgres-settings`, against real servers.
+"""The supported settings of `hivemind help postgres`, against real servers.
 
 With each setting and layout, the guarantee holds, or it is withdrawn with an alert that names the cause. Commits go on
 in both cases. One version runs a sample in CI, and the soak runs all cases with the oldest and the newest version.

@@ -50,6 +50,6 @@ def test_both_the_present_value_and_the_next_one_count(source, running, in_files
 
 
 def test_the_manual_names_every_setting_that_is_checked():
-    page = (files("hivemind") / "docs/reference/postgres-settings.md").read_text()
+    page = (files("hivemind") / "docs/reference/postgres.md").read_text()
     patterns = [re.compile(each.replace("*", ".+")) for each in re.findall(r"`([a-z_]+\*?)`", page)]
     assert [name for name in NAMES if not any(each.fullmatch(name) for each in patterns)] == []
