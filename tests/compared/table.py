@@ -7,25 +7,22 @@ from pathlib import Path
 from tests.compared.project import read_projects
 
 PAGE = Path(__file__).parents[2] / "hivemind/docs/reference/compose-behaviour.md"
-_PAGE = """# Behaviour beside docker compose
+_PAGE = """# Compose compatibility
 
-Of {all} behaviours that were compared, {same} are the same under docker compose and on a cluster of one node. These are
-the others. A deploy and `stack diff` state each of them before anything changes.
+Of {all} tested behaviours, {same} are the same under Docker Compose and on a one-node cluster. A deploy and `stack diff` report
+the others before anything changes. Several nodes add [more differences](compose.md#differences-from-docker-compose).
 
-| what works under docker compose | on the cluster |
+| Docker Compose | Hivemind |
 | --- | --- |
 {rows}
 
-[Compose files](compose.md#differences-from-docker-compose) has the differences that come with several nodes.
-
 ## Method
 
-The same projects run under both, through a first deploy, changes, a restart and a power cut. A test compares what their
-containers see and keep. The projects are in `tests/compared/projects`, and name each behaviour:
+The projects in `tests/compared/projects` run under both, through a deploy, changes, a restart and a power cut:
 
 {projects}
 
-`./scripts/test --soak tests/compared` runs the test, and `python -m tests.compared.table` writes this page.
+`./scripts/test --soak tests/compared` compares them, and `python -m tests.compared.table` writes this page.
 """
 
 

@@ -30,7 +30,6 @@ PROCESS = (
     "rollouts",
     "secrets",
     "settings",
-    "several-networks",
     "site-health",
     "storage-pool",
     "tenants",
