@@ -38,19 +38,17 @@ _NO_DOMAINS: frozenset[str] = frozenset()
 
 
 class Port(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A port of the container; with `host_port` it is published on every node and balanced over the replicas.
+    """A container port. With `host_port`, it is published on every node and load-balanced over the replicas.
 
     Attributes:
-        container_port: the port at which the container listens.
-        host_port: the port of every node that leads to it; by default none.
+        container_port: the port on which the container listens.
+        host_port: the published port.
         protocol: ``tcp`` or ``udp``.
-        name: for checks, ports of services, and SRV records such as ``_http._tcp.web``.
-        service: the service that has this port, by default that of the app. It is created if it does not exist.
-        service_port: the port of the service's virtual address, by default `container_port`.
-        host_address: publish `host_port` only at this address, such as ``127.0.0.1``, on the nodes that have it.
-            ``0.0.0.0`` publishes it without IPv6.
-        mode: with `host`, a node leads `host_port` only to its own replicas, which then see the client's address. Nodes
-            without a replica refuse connections.
+        name: for checks, service ports, and SRV records such as ``_http._tcp.web``.
+        service: the port's service, which is created if missing; by default the app's.
+        service_port: the port on the service's virtual address; by default `container_port`.
+        host_address: publishes only on this address, such as ``127.0.0.1``. ``0.0.0.0`` excludes IPv6.
+        mode: with ``host``, each node forwards only to its own replicas, which see the client's address.
     """
 
     container_port: PortNumber
@@ -95,13 +93,13 @@ class VirtualPort(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
 
 
 class VirtualService(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A service of the app that behaves as a Service of Kubernetes.
+    """A service that behaves like a Kubernetes Service: its name resolves to a virtual address for the ready replicas.
 
     Attributes:
         name: the app's own service, or one that its ports name.
         ports: the ports that `service_links` announces.
-        headless: whether the name leads to the replicas' addresses instead, and is not announced.
-        includes_unready: whether replicas get connections as soon as they run, as with `publishNotReadyAddresses`.
+        headless: resolves to the replicas' addresses instead, and gets no `service_links` variables.
+        includes_unready: includes all running replicas, like ``publishNotReadyAddresses``.
     """
 
     name: Name
@@ -115,40 +113,37 @@ class AppSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     """The body of ``POST /deploy``, stored and returned as it was given.
 
     Attributes:
-        mode: `global` runs one replica on each node that fits; `replicas` is then the number of these nodes.
-        service: the name of the app's service; by default that of the app.
-        replicas: how many run.
-        ports: the ports at which containers listen.
+        mode: ``global`` runs one replica on each eligible node, and `replicas` then counts those nodes.
+        service: the name of the app's service; by default the app's name.
+        replicas: the number of replicas.
+        ports: the ports on which containers listen.
         health_check: decides which replicas get requests, and which are restarted; by default the image's HEALTHCHECK.
-        restart: what happens when a container ends or is unhealthy.
-        drain_timeout: how long a replica keeps running after it was removed from the endpoints. Unless this is 0,
-            its open requests to domains are then awaited, too.
+        restart: what happens when a container exits or is unhealthy.
+        drain_timeout: how long a replica keeps running after it leaves the endpoints. Unless this is 0, in-flight
+            requests to its domains then finish, too.
         depends_on: the apps that must be up before the first replica starts.
-        min_available: how many replicas (a number or percents) are enough while a node drains without room for their
-            successors, and for apps that depend on this one. By default all of them. If replicas must not run twice, a
-            drain may stop all of them by default.
-        reschedule_after: how long replicas on a lost node are awaited before they start on other nodes. By default not
-            at all, and 5 minutes for a replica that is global, or writes to an anonymous volume or a path of its node.
-            A replica that is the only writer of a network volume waits until its node is back or removed.
+        min_available: how many replicas (a number or percentage) suffice for dependent apps, and in a drain without
+            room for successors; by default all. If replicas must not run twice, a drain may stop all by default.
+        reschedule_after: how long to wait for a lost node before replacing its replicas. The default is 0, or 5 minutes
+            for global replicas and those that write to an anonymous volume or host path. A network volume's only writer
+            waits until its node returns or is removed.
         update_strategy: how new versions replace old ones.
         rebalance: whether replicas may move to nodes with less load.
-        autoscale: scales the app by its CPU use, beginning with `replicas`.
-        stable_names: whether replicas have host names ``web-0``, ``web-1`` …, which their successors keep. Others find
-            them as ``web-0.web``, also before they get requests, as clustered software needs to.
-        aliases: more names under which containers find the replicas: each is a service with the ports of the app's own.
-        routes: the domains under which every node leads HTTP clients to the replicas.
-        image_volumes: `keep` makes each `VOLUME` of the images an anonymous volume, unless something else is mounted
-            there. With `discard`, the data is deleted with its container, as in Kubernetes.
-        endpoint_mode: with `vip`, the app's names lead to an address that outlives the replicas, on all ports; with
-            `dnsrr`, to the replicas' addresses. With both, replicas have the names before they are healthy. Stacks have
-            `vip` by default; the names of other apps lead to their healthy replicas.
-        virtual_services: services whose names lead to their virtual addresses, and these only to ready replicas, as in
-            Kubernetes.
-        image_updates: whether a new digest of an image's tag is reported or rolled out; by default nobody looks.
-        database: `postgres` if the app is a PostgreSQL server. Its commits are then confirmed by a copy of its volume,
-            and its backups can go back to any second.
-        without_copy: what such a database, or a route with `durable_responses`, does while no replica can confirm
-            writes: `continue` with an alert and without automatic failover, or `wait`.
+        autoscale: scales by CPU usage, starting from `replicas`.
+        stable_names: gives replicas the persistent host names ``web-0``, ``web-1`` …, which resolve as ``web-0.web``
+            even before they are ready.
+        aliases: additional DNS names, each a service with the app's ports.
+        routes: the domains that every node proxies to the replicas.
+        image_volumes: ``keep`` makes each unmounted ``VOLUME`` of the images an anonymous volume. ``discard`` deletes
+            its data with the container, as in Kubernetes.
+        endpoint_mode: ``vip``, the default in stacks, resolves the app's names to a stable virtual address, and
+            ``dnsrr`` to the replicas, both even before they are healthy. If unset, names resolve to the healthy
+            replicas.
+        virtual_services: services that behave like Kubernetes Services.
+        image_updates: reports or rolls out new digests of the image tags; off by default.
+        database: ``postgres`` enables synchronous replication and point-in-time recovery.
+        without_copy: what a `database` or a route with `durable_responses` does without a synchronous standby:
+            ``continue`` with an alert and no automatic failover, or ``wait``.
     """
 
     mode: Literal["replicated", "global"] = "replicated"

@@ -16,14 +16,11 @@ class Autoscale(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
     """Keeps the mean CPU use of an app's replicas near `cpu_target`, with `min` to `max` replicas.
 
     Attributes:
-        min, max: the bounds of the number of replicas.
-        cpu_target: percent of the CPU that a replica requests (`resources.cpu`), or of one core if it requests none.
-        tolerance: the number stays while the use differs from the target by less than this share of it. The default is
-            that of Kubernetes.
-        up_window: the number rises only to the lowest recommendation of this period, so that short peaks change
-            nothing.
-        down_window: the number falls only to the highest recommendation of this period. The default is that of
-            Kubernetes.
+        min, max: the replica count's bounds.
+        cpu_target: a percentage of the replica's CPU request, or of one core without a request.
+        tolerance: the relative deviation from the target that causes no scaling, as in Kubernetes.
+        up_window: scales up only to the lowest recommendation in this period, to ignore short peaks.
+        down_window: scales down only to the highest recommendation in this period, as in Kubernetes.
     """
 
     min: Bound

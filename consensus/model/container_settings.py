@@ -61,44 +61,40 @@ class ContainerSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields
 
     Attributes:
         entrypoint: replaces the image's entrypoint. `command` then replaces the image's command, as in Docker.
-        working_dir: the working directory of the container's processes.
-        user: a name or number, also with a group: ``999:999``.
-        group_add: more groups of the container's processes.
-        read_only: whether the root file system is read-only.
-        cap_add, cap_drop: capabilities beyond the engine's defaults, and without them: ``NET_ADMIN``, ``ALL``.
-        privileged: whether the container has full access to its node.
+        working_dir: the working directory.
+        user: a name or ID, optionally with a group: ``999:999``.
+        group_add: supplementary groups.
+        read_only: makes the root file system read-only.
+        cap_add, cap_drop: capabilities to add or drop, such as ``NET_ADMIN`` or ``ALL``.
+        privileged: grants full access to the node.
         security_opt: ``no-new-privileges``, ``seccomp=unconfined``, ``apparmor=PROFILE`` or ``label=…``.
-        devices: devices of the node, such as ``/dev/fuse`` or ``/dev/ttyUSB0:/dev/modem:rw``, or by their CDI names,
-            such as ``nvidia.com/gpu=0``. No two replicas get the same named device, unless one names ``=all``.
-        gpus: how many GPUs the container gets for itself, or ``all`` to share all GPUs of its node.
-        gpu_vendor: whose `gpus` these must be, such as ``nvidia.com``; by default any vendor's.
-        ulimits: resource limits of the processes by name, such as ``nofile``. A number is both soft and hard limit; -1
-            is unlimited.
-        pids_limit: the most processes that the container may have.
+        devices: host devices, such as ``/dev/fuse`` or ``/dev/ttyUSB0:/dev/modem:rw``, or CDI names, such as
+            ``nvidia.com/gpu=0``, which are exclusive unless they end in ``=all``.
+        gpus: the number of dedicated GPUs, or ``all`` to share the node's GPUs.
+        gpu_vendor: the required vendor of `gpus`, such as ``nvidia.com``.
+        ulimits: resource limits by name, such as ``nofile``. A number sets both limits; -1 is unlimited.
+        pids_limit: the maximum number of processes.
         shm_size: the size of ``/dev/shm``.
         memswap_limit: memory and swap together. By default, a container with a memory limit does not swap.
-        cpuset: the processors that the container may use, such as ``0-3`` or ``0,2``.
-        oom_score_adj: from -1000 to 1000: those with higher numbers are killed first if the node lacks memory.
-        stdin_open: whether standard input stays open, so that a shell waits for input and does not end at once.
-        init: whether process 1 is a small init that reaps zombies and forwards signals.
-        logging: when the engine starts a new log file.
-        pull_policy: when a node pulls the image: if it does not have it (missing), before each new container (always)
-            or never.
-        env_fields: variables with facts about the replica: ``{"POD_IP": "address"}``. ``$(POD_IP)`` in `env`, `command`
-            and `args` is replaced by the value. `address` is the replica's own address, `node` the name of its node,
-            and `slot` its number in the app, from 1.
-        binds: files and directories of the node.
+        cpuset: the allowed CPUs, such as ``0-3`` or ``0,2``.
+        oom_score_adj: from -1000 to 1000; higher values are killed first when memory runs out.
+        stdin_open: keeps stdin open, so that a shell does not exit.
+        init: runs an init process that reaps zombies and forwards signals.
+        logging: log rotation.
+        pull_policy: when a node pulls the image; ``always`` means before each new container.
+        env_fields: variables with replica metadata, as in ``{"POD_IP": "address"}``, also expanded as ``$(POD_IP)`` in
+            `env`, `command` and `args`. ``slot`` is the replica's number, from 1.
+        binds: host paths.
         scratch: empty directories.
-        anonymous_volumes: paths at which each replica has a volume of its own, with a generated name. It starts with
-            the image's files, and the replica's successors find it again. For a job, it is deleted with the attempt.
+        anonymous_volumes: paths at which each replica gets its own volume, initialised from the image and passed to its
+            successors. A job's is deleted with the attempt.
         secrets, configs: secrets and config files, as files or variables.
-        data_directories: directories that have only the files of `secrets` and `configs`, and not those of the image.
-        startup_check: until it has passed, the other checks do not run. Too many failures restart the container.
-        readiness_check: while it fails, the container gets no requests; it is not restarted. `health_check` then only
-            decides about restarts.
-        post_start: runs after each start, and must succeed before the container gets requests. If it fails, the
-            container is stopped, and restarted as the restart policy says.
-        pre_stop: runs before the container gets its stop signal, within the time of `stop_grace_period`.
+        data_directories: directories in which `secrets` and `configs` hide the image's files.
+        startup_check: delays the other checks until it passes. Too many failures restart the container.
+        readiness_check: while it fails, the container gets no requests. `health_check` then controls only restarts.
+        post_start: runs after each start, before the container gets requests. If it fails, the container is stopped and
+            the restart policy applies.
+        pre_stop: runs before the stop signal, within `stop_grace_period`.
     """
 
     entrypoint: list[str] | None = None

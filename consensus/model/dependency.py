@@ -14,10 +14,10 @@ class Dependency(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, 
     """An app that must run before this one starts.
 
     Attributes:
-        app: the app that must run first.
-        condition: all of its replicas, or `min_available` of them, must be healthy, or only started, or have completed
-            with exit code 0.
-        restart: whether this app restarts after an update or a user's restart of the other one.
+        app: the app's name.
+        condition: the state that all of its replicas, or `min_available`, must reach. ``completed`` requires exit code
+            0.
+        restart: restarts this app after the other is updated or manually restarted.
     """
 
     app: Reference

@@ -73,21 +73,21 @@ class AuthServer(Struct, frozen=True, kw_only=True):
 
 
 class ForwardAuth(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A server of the cluster that gets the headers of each request first. Only a status of 2xx lets the request pass.
+    """An auth server in the cluster that checks each request's headers. Only a 2xx response admits the request.
 
     Attributes:
-        url: at a service, such as ``http://authelia:9091/api/authz/forward-auth``, or at a domain of the cluster;
-            ``$host`` is the domain of the request. The app's containers must be allowed to connect to the server.
-        style: with `traefik`, the server gets ``X-Forwarded-Uri``, and clients get its refusals as they are. With
-            `nginx`, it gets ``X-Original-URL``, and clients get only 401, 403 or else 500.
-        method: of the request to the server; `original` for the client's.
+        url: a service URL, such as ``http://authelia:9091/api/authz/forward-auth``, or a cluster domain; ``$host`` is
+            the request's domain. The app must be allowed to connect to it.
+        style: ``traefik`` sends ``X-Forwarded-Uri`` and passes refusals to the client. ``nginx`` sends
+            ``X-Original-URL`` and returns only 401, 403 or 500.
+        method: the auth request's method; ``original`` uses the client's.
         request_headers: the client's headers that the server gets; by default all.
-        response_headers: the server's headers that replicas get, such as ``Remote-User``. Clients cannot send them. A
-            final ``*`` stands for any ending.
+        response_headers: the server's headers that replicas get and clients cannot send, such as ``Remote-User``. A
+            trailing ``*`` is a wildcard.
         cookies: the server's cookies that clients get with the replica's response; ``*`` for all.
         signin: where clients are redirected after a 401. It may have ``$scheme``, ``$host``, ``$http_host``,
             ``$request_method``, ``$request_uri`` and ``$escaped_request_uri``.
-        keep_location: leave a redirect to a path as it is, instead of leading it to the host of `url`.
+        keep_location: leave a relative redirect unchanged, instead of resolving it against `url`.
     """
 
     url: Annotated[str, Meta(max_length=2048)]

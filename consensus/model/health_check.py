@@ -44,11 +44,11 @@ class HttpProbe(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
     """A GET request from the replica's node. Redirects are not followed.
 
     Attributes:
-        path: with its query.
-        port: a container port or the name of one; by default the app's first.
+        path: the path and query.
+        port: a container port or its name; by default the first.
         scheme: certificates are not verified.
-        status: the good statuses: ``204``, ``200-399`` or ``200,301``.
-        headers: of the request.
+        status: the accepted statuses: ``204``, ``200-399`` or ``200,301``.
+        headers: request headers.
     """
 
     path: Annotated[str, Meta(pattern=r"^/[^\s]*$", max_length=2048)] = "/"
@@ -59,21 +59,21 @@ class HttpProbe(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
 
 
 class TcpProbe(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A connection from the replica's node, which must be accepted.
+    """A TCP connection from the replica's node.
 
     Attributes:
-        port: a container port or the name of one; by default the app's first.
+        port: a container port or its name; by default the first.
     """
 
     port: ProbePort | None = None
 
 
 class GrpcProbe(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A request to the gRPC health service of the replica, without TLS. The answer must be SERVING.
+    """A request to the replica's gRPC health service, without TLS. The response must be SERVING.
 
     Attributes:
-        port: a container port or the name of one; by default the app's first.
-        service: the service to ask about; by default the whole server.
+        port: a container port or its name; by default the first.
+        service: the service to check; by default the whole server.
     """
 
     port: ProbePort | None = None
@@ -84,18 +84,15 @@ class HealthCheck(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True,
     """How a container is probed. Exactly one of `command`, `http`, `tcp`, `grpc` and `disable` is set.
 
     Attributes:
-        command: run in the container, a string by its shell and a list directly. Exit code 0 means healthy, as for
-            Docker's HEALTHCHECK.
+        command: a shell string or an argument list, run in the container. Exit code 0 means healthy.
         http: a GET request.
-        tcp: a connection.
-        grpc: a request to its gRPC health service.
-        disable: whether to ignore the image's HEALTHCHECK, which is used if an app has no health check.
+        tcp: a TCP connection.
+        grpc: a gRPC health request.
+        disable: ignores the image's HEALTHCHECK.
         interval: the time between two checks.
-        timeout: for one check.
-        retries: the number of consecutive failures that make a container unhealthy. It is then restarted according to
-            the app's restart policy, or gets no requests if this is the readiness check. A Docker-style check waits 30
-            minutes before it restarts a container that has data or has not passed yet.
-        start_period: the time after the start of a container in which failures do not count until a probe has passed.
+        timeout: the limit for one check.
+        retries: the consecutive failures that make a container unhealthy.
+        start_period: the startup time in which failures do not count, until a probe passes.
     """
 
     command: Command | None = None
@@ -143,7 +140,7 @@ class LifecycleAction(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     """A command in the container, or a GET request to it. Exactly one of `command` and `http` is set.
 
     Attributes:
-        command: a string is run by the container's shell, a list directly. Exit code 0 means success.
+        command: a shell string or an argument list. Exit code 0 means success.
         http: after a start, the request is repeated until the server accepts connections.
         timeout: by default 30 seconds for `post_start`, and `stop_grace_period` for `pre_stop`.
     """

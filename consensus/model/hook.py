@@ -14,17 +14,17 @@ from consensus.model.run import RunPolicy
 
 
 class Hook(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A command that runs in its own container, with the environment and volumes of the app's new spec (for `rollback`:
-    of its old one). It runs beside the app's replicas and writes to the same volumes.
+    """A command in its own container, alongside the replicas, with the new spec's environment and volumes. A `rollback`
+    hook uses the old spec.
 
     Attributes:
-        command: a string is run by the shell, a list directly.
+        command: a shell string or an argument list.
         image: by default the app's new image; for `rollback`, its old one.
         image_digest: the digest of `image`, as for an app.
         image_architectures: the architectures of `image`, as for an app.
-        env: more variables than the app's.
+        env: additional environment variables.
         timeout: for all attempts together; by default there is no limit.
-        retries: how many more attempts are made after a failure.
+        retries: the number of retries.
     """
 
     command: Annotated[str, Meta(min_length=1)] | Annotated[list[str], Meta(min_length=1)]

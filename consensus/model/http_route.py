@@ -50,14 +50,13 @@ _OF_REPLICAS = (
 
 
 class Redirect(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Where clients are redirected, and how. A text instead is short for `to`.
+    """An HTTP redirect. A string is short for `to`.
 
     Attributes:
         to: an address such as ``https://www.example.com``.
-        status: 301 or 308 for a permanent redirect, which clients remember; 302, 303 or 307 for a temporary one. After
-            307 and 308, clients repeat a POST request; after the others, they send a GET request instead.
-        keep_path: append path and query of the request; only the query if the route is `exact` and `to` has a path. If
-            false, all requests are redirected to `to` itself, which may have a query.
+        status: 301 or 308 (permanent); 302, 303 or 307 (temporary). Only 307 and 308 preserve a POST.
+        keep_path: append the request's path and query; only the query if the route is `exact` and `to` has a path. If
+            false, `to` is used unchanged, and may have a query.
     """
 
     to: Annotated[str, Meta(max_length=1024)]
@@ -70,33 +69,31 @@ class Redirect(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, om
 
 
 class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A domain, or a path of it, whose requests every node leads to the app's replicas.
+    """A domain or path that every node proxies to the app's replicas.
 
     Attributes:
         domain: such as ``shop.example.com``, or ``*.example.com`` for all names one level below. It is stored in lower
             case, and with international names in ASCII.
-        path: the route has the requests to this path and those below it. Of several routes, the longest path wins.
-        exact: the route has only the requests to `path` itself, before all other routes.
+        path: the path prefix. The longest match wins.
+        exact: match only `path` itself, before all other routes.
         port: a container port or the name of one, by default the app's only TCP port.
         scheme: the protocol that the replicas speak; h2c is HTTP/2 without TLS, as for gRPC. Their certificates are not
             verified.
-        tls: ``auto`` for a certificate by ACME, ``off`` for plain HTTP only, else the name of a stored certificate.
-        keep_http: answer plain HTTP, too, instead of redirecting it to HTTPS.
-        strip_path: replicas get the path without that of the route.
-        redirect: answer with a redirect to this address instead of a replica. Path and query are appended; only the
-            query if the route is `exact` and the address has a path.
-        basic_auth: a secret with lines of ``htpasswd``, whose users and passwords have access.
-        allow_from: the ranges of client addresses that have access, such as ``10.0.0.0/8``; by default all.
-        timeout: how long a replica may be silent, before or within its answer. Tunnels, such as WebSockets, may be idle
-            for this long, and at least for an hour.
-        max_body: the size of the largest request, such as ``10M``; by default there is no limit.
-        sticky: a cookie keeps each client at the same replica.
+        tls: ``auto`` for an ACME certificate, ``off`` for plain HTTP, or a custom certificate's name.
+        keep_http: also serve plain HTTP, instead of redirecting it to HTTPS.
+        strip_path: remove `path` before forwarding.
+        redirect: redirect to this URL instead of proxying.
+        basic_auth: a secret in ``htpasswd`` format.
+        allow_from: the allowed client address ranges, such as ``10.0.0.0/8``; by default all.
+        timeout: how long a replica may be silent before or during a response. WebSockets may be idle for this long, and
+            at least an hour.
+        max_body: the request size limit, such as ``10M``; none by default.
+        sticky: keep each client on one replica, with a cookie.
         login: clients must log in first. Replicas get the user's name in the header ``Remote-User``.
         compress: compress text with gzip, for clients that accept it, unless the replica has done so.
-        hsts: how long browsers use only HTTPS for the domain after a visit, such as ``180d``. ``0s`` takes that back.
-        probe: the path that each node requests now and then to see whether the route works, by default `path`. ``off``
-            leaves only the requests of visitors.
-        strip_prefix: replicas get the path without this beginning of `path`, such as ``/api`` of ``/api/v1``.
+        hsts: how long browsers use only HTTPS after a visit, such as ``180d``. ``0s`` revokes it.
+        probe: the path for uptime checks; by default `path`. ``off`` disables them.
+        strip_prefix: remove only this prefix of `path`, such as ``/api`` of ``/api/v1``.
         durable_responses: delay the successful response to a write until the replicated volumes of the namespace have
             that write on a second node, so that a failover cannot lose it.
         hold_timeout: how long a request waits while the app, or a service that it depends on, is being updated,

@@ -14,11 +14,11 @@ LEAST_INTERVAL_S = 10.0
 
 
 class ImageUpdates(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """What happens when the tag of one of an app's images has a new digest.
+    """What happens when an image tag gets a new digest.
 
     Attributes:
-        mode: `notify` raises an alert; `auto` rolls the image out by the app's `update_strategy`.
-        interval: how often the registry is asked. Docker Hub may count each question as a pull.
+        mode: ``notify`` raises an alert; ``auto`` rolls the image out.
+        interval: how often the registry is checked. Docker Hub may count each check as a pull.
     """
 
     mode: Literal["notify", "auto"]

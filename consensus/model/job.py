@@ -24,7 +24,7 @@ class KeptRuns(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, om
     """How many finished runs are kept, with their logs.
 
     Attributes:
-        succeeded, failed: the newest of these. Stopped runs count as failed.
+        succeeded, failed: how many of the newest are kept. Stopped runs count as failed.
     """
 
     succeeded: Kept = 3
@@ -36,21 +36,20 @@ class JobSpec(WorkloadSpec, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
     Attributes:
         kind: only `job`.
-        schedule: five fields of cron, six with seconds first, or @hourly, @daily, @weekly, @monthly, @yearly.
+        schedule: a cron expression with five fields, or six with seconds first, or a shortcut such as ``@daily``.
         time_zone: the IANA name of the schedule's time zone.
-        concurrency_policy: what happens when a run is due while another one is running: both run (allow), the new one
-            is skipped (forbid), or it replaces the other one (replace). With forbid and replace, a run starts its first
-            container when those of earlier runs have ended.
-        starting_deadline: runs that are later than this, because there was no leader, are skipped.
-        suspended: whether no runs start.
+        concurrency_policy: if the previous run is unfinished, ``allow`` runs both, ``forbid`` skips the new one, and
+            ``replace`` stops the old one. The last two never overlap containers of different runs.
+        starting_deadline: runs that are delayed for longer than this are skipped.
+        suspended: prevents new runs.
         completions: how many containers must succeed.
-        parallelism: how many of them run at a time.
+        parallelism: how many containers run at a time.
         backoff_limit: how many failed attempts a run may have.
-        retry_delay: the pause before the first retry. It doubles with each one.
-        timeout: for the whole run with its retries, without the time in which it waits for earlier runs.
+        retry_delay: the delay before the first retry, doubled for each further one.
+        timeout: the limit for a run and its retries, excluding the wait for earlier runs.
         history: how many finished runs are kept.
-        depends_on: the apps that must be up before a new version of the job runs for the first time, such as a
-            migration. A run that is due meanwhile starts afterwards.
+        depends_on: the apps that must be up before a new version first runs. A run that is due meanwhile starts
+            afterwards.
     """
 
     kind: Literal["job"] = "job"

@@ -27,16 +27,14 @@ class VolumeMount(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
     """A volume in the container.
 
     Attributes:
-        name: of the volume. It is created if it does not exist.
+        name: the volume, which is created if missing.
         mount_path: in the container.
-        read_only: whether the container may only read.
-        shared: whether several replicas may write to the volume at once, which includes an old replica and its
-            successor. By default they may if the app has more than one replica.
-        sub_path: mount this directory or file of the volume, not the whole volume.
-        per_replica: whether each replica has a volume of its own, which its successors find again: replica 2 of an app
-            with volume `data` mounts `data-2`.
-        no_copy: whether an empty volume stays empty. By default it gets the files that the image has at `mount_path`.
-        policy: with `per_replica`, the copies that each replica's volume is created with.
+        read_only: mounts it read-only.
+        shared: allows concurrent writers, including a replica and its successor; by default true with several replicas.
+        sub_path: mounts only this directory or file of the volume.
+        per_replica: gives each replica its own persistent volume: replica 2 mounts ``data`` as ``data-2``.
+        no_copy: leaves an empty volume empty, instead of copying the image's files into it.
+        policy: with `per_replica`, the replication settings of new volumes.
     """
 
     name: Reference
@@ -61,13 +59,13 @@ class VolumeMount(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
 
 
 class BindMount(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A file or directory of the node in the container. It must exist on the node.
+    """A host path, which must exist on the node.
 
     Attributes:
         host_path: on the node.
         mount_path: in the container.
-        read_only: whether the container may only read.
-        shared: as for a volume: whether several replicas may write to it at once.
+        read_only: mounts it read-only.
+        shared: allows concurrent writers, as for a volume.
     """
 
     host_path: AbsolutePath
@@ -86,13 +84,12 @@ class ScratchMount(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
     Attributes:
         mount_path: in the container.
-        name: containers of a replica that mount scratch directories of the same name share the directory.
-        memory: whether the directory is in memory (a tmpfs), and not on the node's disk. It is emptied when its
-            containers stop.
-        size: the limit of a directory in memory.
-        executable: whether programs can run from a directory in memory without a name. From all others, they can.
-        mode: the permissions of a directory in memory without a name, as an octal number; by default ``1777``.
-        uid, gid: its owner and its group; by default root.
+        name: shares the directory among the replica's containers that use this name.
+        memory: uses a tmpfs, which is emptied when its containers stop.
+        size: the tmpfs size limit.
+        executable: allows running programs from an unnamed tmpfs. Other scratch directories always do.
+        mode: the octal permissions of an unnamed tmpfs; by default ``1777``.
+        uid, gid: the owner and group; by default root.
     """
 
     mount_path: AbsolutePath
@@ -110,20 +107,19 @@ class ScratchMount(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
 
 class DataMount(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A secret or a config in a container: a file, or with `env` an environment variable.
+    """A secret or config file, as a file or an environment variable.
 
     Attributes:
-        name: of the secret or config file.
-        version: by default the newest one at the time of the deployment.
+        name: the secret or config file.
+        version: pins a version; by default the newest at deploy time.
         target: the path of the file; by default ``/run/secrets/NAME`` for a secret and ``/NAME`` for a config.
-        env: the variable that gets the value. There is no file then.
-        mode: the permissions of the file as an octal number, such as ``0440``.
-        uid, gid: the owner and the group of the file; by default root.
-        writable: whether the container may change the file. Each replica has its own copy in its node's memory, whose
-            changes are lost when the replica is replaced, the machine restarts, or the file gets a new version.
-        on_change: what happens when the secret or config gets a new version, unless `version` is set: the replicas are
-            replaced by the app's update strategy (roll), the file is replaced and the container gets `signal` (signal),
-            only the file is replaced (write), or the next deployment uses the new version (none).
+        env: sets this variable instead of creating a file.
+        mode: the file's octal permissions.
+        uid, gid: the file's owner and group; by default root.
+        writable: gives each replica a writable in-memory copy. Changes are lost with a new replica, a reboot or a new
+            version.
+        on_change: the effect of a new version, unless `version` is set: ``roll`` replaces the replicas, ``write``
+            replaces the file, ``signal`` also sends `signal`, and ``none`` waits for the next deploy.
         signal: for `on_change: signal`.
         pinned: the version that the deployment found where `version` is not set. Only the cluster sets it.
     """
@@ -162,7 +158,7 @@ class DataDirectory(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
     Attributes:
         mount_path: in the container.
-        empty: the relative paths of its empty files, and with a final slash those of its empty directories.
+        empty: relative paths of empty files, or with a trailing slash of empty directories.
     """
 
     mount_path: AbsolutePath

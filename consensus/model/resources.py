@@ -13,12 +13,12 @@ N = TypeVar("N", int, float)
 
 
 class Resources(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """The requests of one replica, which placement reserves, and its limits, which the engine enforces.
+    """A replica's requests, which the scheduler reserves, and its limits, which the engine enforces.
 
     Attributes:
-        cpu: the cores that placement reserves, such as 0.5.
-        memory: the memory that placement reserves, such as ``256M``.
-        cpu_limit, memory_limit: what the engine allows; by default all that the node has.
+        cpu: requested cores, such as 0.5.
+        memory: requested memory, such as ``256M``.
+        cpu_limit, memory_limit: the limit; none by default.
     """
 
     cpu: Annotated[float, Meta(ge=0, le=1024)] = 0.0

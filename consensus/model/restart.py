@@ -11,15 +11,14 @@ from consensus.model.quantity import Duration, duration_problems, duration_s
 
 
 class RestartPolicy(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Decides whether and when a replica's container is started again, on the same node.
+    """Whether and when a container is restarted on its node.
 
     Attributes:
         policy: `on-failure` does not restart after exit code 0. With `no`, unhealthy replicas keep running, too.
-        max_attempts: the number of restarts after which the replica has failed for good; by default there is no limit.
+        max_attempts: the restarts after which the replica has failed permanently; unlimited by default.
         window: the period in which `max_attempts` counts; by default the replica's whole life.
-        backoff: the pause before the first restart. It doubles with each restart, and starts over after a run of 10
-            seconds. The defaults of both pauses are Docker's.
-        max_backoff: the longest pause.
+        backoff: the delay before the first restart. It doubles each time, and resets after a 10 s run, as in Docker.
+        max_backoff: the longest delay.
     """
 
     policy: Literal["always", "on-failure", "no"] = "always"

@@ -14,11 +14,11 @@ _GROUP = re.compile(r"[a-z0-9]([a-z0-9._-]{0,61}[a-z0-9])?")
 
 
 class RouteLogin(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """The login that clients of a route must pass.
+    """The authentication that a route requires.
 
     Attributes:
-        groups: the groups of the cluster whose members have access. They log in at the domain in `domains.api`.
-        forward: another server that decides instead of the cluster's login.
+        groups: the groups whose members have access. They log in at ``domains.api``.
+        forward: an auth server to use instead of the cluster's login.
     """
 
     groups: Annotated[tuple[str, ...], Meta(max_length=100)] = ()

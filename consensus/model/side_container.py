@@ -17,13 +17,11 @@ from consensus.model.resources import Resources
 
 
 class SideContainer(ContainerSettings, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A container beside the main one. All containers of a replica share an address, `localhost` and a host name.
-
-    The fields have the same meanings as those of an app. Checks need a port.
+    """A sidecar or init container. It shares the replica's address, `localhost` and host name. Its checks need a port.
 
     Attributes:
         name: for `logs -c NAME`, and `exec`.
-        image: of this container.
+        image: the container's image.
         image_digest, image_architectures, command, args, resources, env, volumes, health_check, stop_signal: as those
             of an app.
     """

@@ -134,13 +134,12 @@ class RollingUpdate(BaseStrategy, frozen=True, tag_field="type", tag="rolling-up
     """Replaces replicas in batches.
 
     Attributes:
-        max_surge, max_unavailable: how many replicas more, and fewer, than wanted run meanwhile: a number or percents.
-            By default 25% more, or with order `stop-first` 25% fewer.
-        order: whether new replicas start before old ones stop; by default `start-first`, except where replicas must not
-            run twice.
-        batch_delay: the pause between two batches.
-        monitor: how long all replicas must serve before the update is complete. By default they are watched for the
-            daemon's `deploy_watch`, 10 s, and the new spec is the app's after 2 s.
+        max_surge, max_unavailable: how many replicas may be extra or missing, as a number or percentage; by default 25%
+            extra, or 25% missing with ``stop-first``.
+        order: by default ``start-first``, unless replicas must not run twice.
+        batch_delay: the delay between batches.
+        monitor: how long all replicas must serve before the update is complete. By default they are monitored for the
+            daemon's ``deploy_watch`` (10 s), and the new spec is committed after 2 s.
     """
 
     max_unavailable: Amount | None = None
@@ -210,12 +209,12 @@ class RollingUpdate(BaseStrategy, frozen=True, tag_field="type", tag="rolling-up
 
 
 class BlueGreen(BaseStrategy, frozen=True, tag_field="type", tag="blue-green"):
-    """Starts a complete second set of replicas without requests, then switches all requests to it in one commit.
+    """Starts a complete second set of replicas, then switches all requests to it atomically.
 
     Attributes:
-        verification_timeout: another name for `progress_deadline`, by default 5 minutes.
+        verification_timeout: an alias of `progress_deadline`; by default 5 minutes.
         keep_old: how long the old replicas keep running for an instant rollback; by default 1 minute.
-        promotion: `manual`: a user switches the requests; by default it happens when all new replicas are healthy.
+        promotion: by default, requests switch when all new replicas are healthy.
     """
 
     verification_timeout: Duration | None = None
@@ -250,12 +249,10 @@ class BlueGreen(BaseStrategy, frozen=True, tag_field="type", tag="blue-green"):
 
 
 class Canary(BaseStrategy, frozen=True, tag_field="type", tag="canary"):
-    """Replaces some replicas first, then the others in steps.
-
-    After each step it pauses for `interval` or until a user promotes it.
+    """Replaces replicas in steps, pausing after each for `interval` or until a user promotes it.
 
     Attributes:
-        percentage: of the replicas in the first step; by default 10.
+        percentage: the share of replicas in the first step; by default 10.
         steps: the percentages of all steps, or a number of equal steps.
         interval: the pause after each step; by default 1 minute.
         promotion: `manual`: only a user starts the next step.
@@ -310,9 +307,9 @@ class Variant(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omi
     """An image of an A/B test.
 
     Attributes:
-        image: that these replicas run.
-        image_digest, image_architectures: as those of an app.
-        percentage: of the replicas.
+        image: the variant's image.
+        image_digest, image_architectures: as for an app.
+        percentage: its share of the replicas.
         name: by default a letter.
     """
 
@@ -324,9 +321,8 @@ class Variant(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omi
 
 
 class ABTesting(BaseStrategy, frozen=True, tag_field="type", tag="ab-testing"):
-    """Runs several images side by side for `duration` or until a user promotes it, then replaces all by the winner.
-
-    Replicas beyond the variants' percentages keep the old image. An image that is given beside the variants is ignored.
+    """Runs several images side by side for `duration` or until a promotion, then rolls out the winner. Replicas beyond
+    the variants' percentages keep the old image. An image outside the variants is ignored.
 
     Attributes:
         variants: the images.

@@ -70,13 +70,13 @@ class VolumePolicy(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class PolicyRequest(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """The copies and the failover of a local volume. Fields that are left out have the cluster's defaults.
+    """A local volume's replication and failover settings. Omitted fields use the cluster's defaults.
 
     Attributes:
-        copies: how many nodes have the data, with the writer.
-        pooled: whether the data belongs in the storage pool although it has no further copies.
-        max_loss: the greatest lag at which a copy takes over by itself.
-        failover: `manual` if a copy takes over only when a user promotes it.
+        copies: how many nodes have the data, including the writer.
+        pooled: uses the storage pool even without replication.
+        max_loss: the maximum replication lag for an automatic failover.
+        failover: ``manual`` requires a user to promote a copy.
     """
 
     copies: Annotated[int, Meta(ge=1, le=MOST_COPIES)] | None = None

@@ -37,12 +37,12 @@ PortNumber = Annotated[int, Meta(ge=1, le=65535)]
 
 
 class Toleration(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A taint that the app tolerates. Without `key` it matches every taint, without `effect` every effect.
+    """A node taint that the app tolerates.
 
     Attributes:
-        key: of the taint; by default any.
+        key: the taint's key; by default any.
         operator: `Exists` ignores the value.
-        value: of the taint.
+        value: the taint's value.
         effect: by default any.
     """
 
@@ -71,46 +71,44 @@ class WorkloadSpec(ContainerSettings, frozen=True, kw_only=True, forbid_unknown_
     """The common fields of apps and jobs.
 
     Attributes:
-        name: unique in its namespace. ``shop/db`` also names the namespace.
-        namespace: of the app or job, and of all that it names.
+        name: unique in its namespace; ``shop/db`` also sets the namespace.
+        namespace: the namespace of the workload and everything that it references.
         image: such as ``nginx:1.27`` or ``ghcr.io/team/web``.
-        image_digest: of `image` in its registry, ``sha256:…``; by default read from there. All containers run exactly
-            this image.
-        image_architectures: of `image`, such as ``amd64``; by default read from the registry. Only such nodes are
-            chosen.
-        resolve_image: false: each node resolves the image's name by itself.
+        image_digest: pins the image, as ``sha256:…``; by default read from the registry.
+        image_architectures: restricts placement, as in ``amd64``; by default read from the registry.
+        resolve_image: if false, each node resolves the tag independently.
         command, args: replace the image's entrypoint and its arguments. With `entrypoint`, both replace its arguments.
-        resources: what a replica reserves, and its limits.
+        resources: requests and limits.
         env: environment variables.
         labels: for filters, affinities and network policies.
-        volumes: volumes of the cluster.
-        node_affinity: the labels of suitable nodes: ``zone in (a, b), disk != hdd``. `node.id` and `node.arch` are
+        volumes: named volumes.
+        node_affinity: a node label selector, such as ``zone in (a, b), disk != hdd``. ``node.id`` and ``node.arch`` are
             built in.
-        tolerations: taints of nodes that do not keep replicas away.
-        spread: a label of nodes, such as ``topology.zone``: replicas are spread over its values first, then over nodes.
+        tolerations: node taints that the replicas tolerate.
+        spread: a node label, such as ``topology.zone``, over whose values replicas are spread first.
         service_affinity: prefer nodes with replicas that have these labels.
-        priority_class: decides who is placed first, and who gives way where room is short.
+        priority_class: decides placement order and preemption.
         stop_signal: by default the image's, else ``SIGTERM``.
         stop_grace_period: how long a container may run after the stop signal.
-        keep_lost: replicas must not run twice: they wait for a lost node, and stop before their successors start,
-            unless the update strategy says otherwise. A fenced replica fails over with its volumes all the same.
+        keep_lost: replicas must not run twice: they wait for a lost node, and stop before their successors start unless
+            the update strategy overrides that. A fenced replica still fails over with its volumes.
         hostname: by default the engine's choice.
-        extra_hosts: more entries of `/etc/hosts`: name → address, or `host-gateway` for the node's address.
-        dns: resolvers instead of the cluster's, which finds services by name.
-        dns_search: more domains for short names.
-        dns_opt: options of the resolver, such as ``ndots:2``.
-        sysctls: kernel parameters of the replica's own namespaces, such as ``net.core.somaxconn``.
-        networks: with networks, a container accepts connections only from containers that share one of them, and from
-            those of its namespace that have none. Published ports are open to all.
-        internal: whether containers reach nothing outside of the cluster.
-        network_mode: `host` gives the replica the node's own network, and `none` only a loopback interface.
-        pid: `host` shows the containers all processes of the node.
-        ipc: `host` gives the containers the node's shared memory.
-        fs_group: the group that may write to the replica's volumes and scratch directories; its processes belong to it.
-        init_containers: run one after the other, each to its end, before the other containers start.
+        extra_hosts: additional ``/etc/hosts`` entries: name → address, or ``host-gateway`` for the node.
+        dns: DNS servers that replace the cluster's service discovery.
+        dns_search: additional search domains.
+        dns_opt: resolver options, such as ``ndots:2``.
+        sysctls: namespaced kernel parameters, such as ``net.core.somaxconn``.
+        networks: limits incoming connections to containers that share a network, or have none and are in the same
+            namespace. Published ports stay open.
+        internal: blocks traffic that leaves the cluster.
+        network_mode: ``host`` uses the node's network, and ``none`` only loopback.
+        pid: ``host`` shares the node's PID namespace.
+        ipc: ``host`` shares the node's IPC namespace.
+        fs_group: a supplementary group that may write to the volumes and scratch directories.
+        init_containers: run sequentially to completion before the other containers start.
         sidecars: start in this order before the main container, and stop after it.
-        service_links: whether new containers get variables such as `DB_SERVICE_HOST` for the `virtual_services` of
-            their namespace, as in Kubernetes.
+        service_links: sets variables such as ``DB_SERVICE_HOST`` for the namespace's `virtual_services`, as in
+            Kubernetes.
     """
 
     name: Reference

@@ -18,10 +18,14 @@ from api.events.reference import EVENTS
 from consensus.model.app_spec import AppSpec
 from consensus.model.container_settings import ContainerSettings
 from consensus.model.forward_auth import ForwardAuth
+from consensus.model.health_check import GrpcProbe, HttpProbe, TcpProbe
 from consensus.model.http_route import HttpRoute
-from consensus.model.job import JobSpec
+from consensus.model.job import JobSpec, KeptRuns
+from consensus.model.mounts import DataMount
 from consensus.model.route_login import RouteLogin
+from consensus.model.side_container import SideContainer
 from consensus.model.strategy import ABTesting, BaseStrategy, BlueGreen
+from consensus.model.volume_group import PolicyRequest
 from consensus.model.workload import WorkloadSpec
 from consensus.rights.access import NAMESPACED, RESOURCES, VERBS
 from hivemind.cli.main import cli
@@ -41,8 +45,15 @@ _TITLES = {
     BlueGreen: "Blue-green",
     ABTesting: "A/B testing",
     HttpRoute: "Route",
-    RouteLogin: "Login of a route",
-    ForwardAuth: "Login server of a route",
+    RouteLogin: "Route login",
+    ForwardAuth: "Forward authentication",
+    SideContainer: "Sidecar or init container",
+    DataMount: "Secret or config mount",
+    PolicyRequest: "Replication policy",
+    KeptRuns: "Run history",
+    HttpProbe: "HTTP probe",
+    TcpProbe: "TCP probe",
+    GrpcProbe: "gRPC probe",
 }
 _JSON_TYPES: dict[type[inspect.Type], str] = {
     inspect.IntType: "integer",
@@ -120,7 +131,7 @@ def _title(kind: type[Struct]) -> str:
 
 def _link(kind: type[Struct]) -> str:
     title = _title(kind)
-    return f"[{title[0].lower()}{title[1:]}](#{anchor(title)})"
+    return f"[{title}](#{anchor(title)})"
 
 
 def _bases(kind: type[Struct]) -> list[type[Struct]]:
@@ -137,7 +148,7 @@ def _section(kind: type[Struct]) -> Iterator[str]:
     yield f"## {_title(kind)}"
     yield ""
     tag = info(kind).tag
-    also = "".join(f" It also has the fields of {_link(base)}." for base in _bases(kind))
+    also = "".join(f" Inherits from {_link(base)}." for base in _bases(kind))
     text = f"{'' if tag is None else f'`type: {tag}`. '}{'' if kind in (AppSpec, JobSpec) else _code(doc.text)}{also}"
     if text.strip():
         yield from (text.strip(), "")
@@ -180,15 +191,15 @@ def _name(kind: inspect.Type) -> str:
         case inspect.ListType() | inspect.VarTupleType():
             return f"list of {_type(kind.item_type)}"
         case inspect.DictType():
-            return f"mapping to {_type(kind.value_type)}"
+            return f"map of {_type(kind.value_type)}"
         case inspect.LiteralType():
             return ", ".join(f"`{value}`" for value in kind.values)
         case inspect.BoolType():
-            return "true, false"
+            return "boolean"
         case inspect.IntType() | inspect.FloatType():
             return "number"
         case inspect.StrType():
-            return "text"
+            return "string"
     raise TypeError(kind)
 
 

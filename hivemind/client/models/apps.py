@@ -10,13 +10,13 @@ from msgspec import Struct, field
 
 
 class Resources(Struct, frozen=True, kw_only=True):
-    """The requests of one replica, which placement reserves, and its limits, which the engine enforces.
+    """A replica's requests, which the scheduler reserves, and its limits, which the engine enforces.
 
     Attributes:
-        cpu: the cores that placement reserves, such as 0.5.
-        memory: the memory that placement reserves, such as ``256M``.
-        cpu_limit: what the engine allows; by default all that the node has.
-        memory_limit: what the engine allows; by default all that the node has.
+        cpu: requested cores, such as 0.5.
+        memory: requested memory, such as ``256M``.
+        cpu_limit: the limit; none by default.
+        memory_limit: the limit; none by default.
     """
 
     cpu: float = 0.0

@@ -74,61 +74,57 @@ type Deployment struct {
 	InitContainers     []SideContainer   `json:"init_containers,omitempty"`
 	Sidecars           []SideContainer   `json:"sidecars,omitempty"`
 	ServiceLinks       bool              `json:"service_links,omitempty"`
-	// Mode: global runs one replica on each node that fits; Replicas is then the number of these nodes.
+	// Mode: global runs one replica on each eligible node, and Replicas then counts those nodes.
 	Mode string `json:"mode,omitempty"`
-	// Service: the name of the app's service; by default that of the app.
+	// Service: the name of the app's service; by default the app's name.
 	Service string `json:"service,omitempty"`
-	// Replicas: how many run.
+	// Replicas: the number of replicas.
 	Replicas int `json:"replicas,omitempty"`
-	// Ports: the ports at which containers listen.
+	// Ports: the ports on which containers listen.
 	Ports []Port `json:"ports,omitempty"`
 	// HealthCheck: decides which replicas get requests, and which are restarted; by default the image's HEALTHCHECK.
 	HealthCheck *HealthCheck `json:"health_check,omitempty"`
-	// Restart: what happens when a container ends or is unhealthy.
+	// Restart: what happens when a container exits or is unhealthy.
 	Restart *Restart `json:"restart,omitempty"`
-	// DrainTimeout: how long a replica keeps running after it was removed from the endpoints. Unless this is 0, its
-	// open requests to domains are then awaited, too.
+	// DrainTimeout: how long a replica keeps running after it leaves the endpoints. Unless this is 0, in-flight
+	// requests to its domains then finish, too.
 	DrainTimeout Quantity `json:"drain_timeout,omitempty"`
 	// DependsOn: the apps that must be up before the first replica starts.
 	DependsOn []Dependency `json:"depends_on,omitempty"`
-	// MinAvailable: how many replicas (a number or percents) are enough while a node drains without room for their
-	// successors, and for apps that depend on this one. By default all of them. If replicas must not run twice, a drain
-	// may stop all of them by default.
+	// MinAvailable: how many replicas (a number or percentage) suffice for dependent apps, and in a drain without room
+	// for successors; by default all. If replicas must not run twice, a drain may stop all by default.
 	MinAvailable Quantity `json:"min_available,omitempty"`
-	// RescheduleAfter: how long replicas on a lost node are awaited before they start on other nodes. By default not at
-	// all, and 5 minutes for a replica that is global, or writes to an anonymous volume or a path of its node. A
-	// replica that is the only writer of a network volume waits until its node is back or removed.
+	// RescheduleAfter: how long to wait for a lost node before replacing its replicas. The default is 0, or 5 minutes
+	// for global replicas and those that write to an anonymous volume or host path. A network volume's only writer
+	// waits until its node returns or is removed.
 	RescheduleAfter Quantity `json:"reschedule_after,omitempty"`
 	// UpdateStrategy: how new versions replace old ones.
 	UpdateStrategy *Strategy `json:"update_strategy,omitempty"`
 	// Rebalance: whether replicas may move to nodes with less load.
 	Rebalance *bool `json:"rebalance,omitempty"`
-	// Autoscale: scales the app by its CPU use, beginning with Replicas.
+	// Autoscale: scales by CPU usage, starting from Replicas.
 	Autoscale *Autoscale `json:"autoscale,omitempty"`
-	// StableNames: whether replicas have host names web-0, web-1 …, which their successors keep. Others find them as
-	// web-0.web, also before they get requests, as clustered software needs to.
+	// StableNames: gives replicas the persistent host names web-0, web-1 …, which resolve as web-0.web even before they
+	// are ready.
 	StableNames bool `json:"stable_names,omitempty"`
-	// Aliases: more names under which containers find the replicas: each is a service with the ports of the app's own.
+	// Aliases: additional DNS names, each a service with the app's ports.
 	Aliases []string `json:"aliases,omitempty"`
-	// Routes: the domains under which every node leads HTTP clients to the replicas.
+	// Routes: the domains that every node proxies to the replicas.
 	Routes []HttpRoute `json:"routes,omitempty"`
-	// ImageVolumes: keep makes each VOLUME of the images an anonymous volume, unless something else is mounted there.
-	// With discard, the data is deleted with its container, as in Kubernetes.
+	// ImageVolumes: keep makes each unmounted VOLUME of the images an anonymous volume. discard deletes its data with
+	// the container, as in Kubernetes.
 	ImageVolumes string `json:"image_volumes,omitempty"`
-	// EndpointMode: with vip, the app's names lead to an address that outlives the replicas, on all ports; with dnsrr,
-	// to the replicas' addresses. With both, replicas have the names before they are healthy. Stacks have vip by
-	// default; the names of other apps lead to their healthy replicas.
+	// EndpointMode: vip, the default in stacks, resolves the app's names to a stable virtual address, and dnsrr to the
+	// replicas, both even before they are healthy. If unset, names resolve to the healthy replicas.
 	EndpointMode string `json:"endpoint_mode,omitempty"`
-	// VirtualServices: services whose names lead to their virtual addresses, and these only to ready replicas, as in
-	// Kubernetes.
+	// VirtualServices: services that behave like Kubernetes Services.
 	VirtualServices []VirtualService `json:"virtual_services,omitempty"`
-	// ImageUpdates: whether a new digest of an image's tag is reported or rolled out; by default nobody looks.
+	// ImageUpdates: reports or rolls out new digests of the image tags; off by default.
 	ImageUpdates *ImageUpdates `json:"image_updates,omitempty"`
-	// Database: postgres if the app is a PostgreSQL server. Its commits are then confirmed by a copy of its volume, and
-	// its backups can go back to any second.
+	// Database: postgres enables synchronous replication and point-in-time recovery.
 	Database string `json:"database,omitempty"`
-	// WithoutCopy: what such a database, or a route with durable_responses, does while no replica can confirm writes:
-	// continue with an alert and without automatic failover, or wait.
+	// WithoutCopy: what a Database or a route with durable_responses does without a synchronous standby: continue with
+	// an alert and no automatic failover, or wait.
 	WithoutCopy string `json:"without_copy,omitempty"`
 
 	rest string // of a newer server
@@ -154,15 +150,15 @@ type LogRotation struct {
 	rest string // of a newer server
 }
 
-// BindMount is a file or directory of the node in the container. It must exist on the node.
+// BindMount is a host path, which must exist on the node.
 type BindMount struct {
 	// HostPath: on the node.
 	HostPath string `json:"host_path"`
 	// MountPath: in the container.
 	MountPath string `json:"mount_path"`
-	// ReadOnly: whether the container may only read.
+	// ReadOnly: mounts it read-only.
 	ReadOnly bool `json:"read_only,omitempty"`
-	// Shared: as for a volume: whether several replicas may write to it at once.
+	// Shared: allows concurrent writers, as for a volume.
 	Shared *bool `json:"shared,omitempty"`
 
 	rest string // of a newer server
@@ -172,51 +168,49 @@ type BindMount struct {
 type ScratchMount struct {
 	// MountPath: in the container.
 	MountPath string `json:"mount_path"`
-	// Name: containers of a replica that mount scratch directories of the same name share the directory.
+	// Name: shares the directory among the replica's containers that use this name.
 	Name string `json:"name,omitempty"`
-	// Memory: whether the directory is in memory (a tmpfs), and not on the node's disk. It is emptied when its
-	// containers stop.
+	// Memory: uses a tmpfs, which is emptied when its containers stop.
 	Memory bool `json:"memory,omitempty"`
-	// Size: the limit of a directory in memory.
+	// Size: the tmpfs size limit.
 	Size Quantity `json:"size,omitempty"`
-	// Executable: whether programs can run from a directory in memory without a name. From all others, they can.
+	// Executable: allows running programs from an unnamed tmpfs. Other scratch directories always do.
 	Executable bool `json:"executable,omitempty"`
-	// Mode: the permissions of a directory in memory without a name, as an octal number; by default 1777.
+	// Mode: the octal permissions of an unnamed tmpfs; by default 1777.
 	Mode string `json:"mode,omitempty"`
-	// Uid: its owner and its group; by default root.
+	// Uid: the owner and group; by default root.
 	Uid *int `json:"uid,omitempty"`
-	// Gid: its owner and its group; by default root.
+	// Gid: the owner and group; by default root.
 	Gid *int `json:"gid,omitempty"`
 
 	rest string // of a newer server
 }
 
-// DataMount is a secret or a config in a container: a file, or with Env an environment variable.
+// DataMount is a secret or config file, as a file or an environment variable.
 type DataMount struct {
-	// Name: of the secret or config file.
+	// Name: the secret or config file.
 	Name string `json:"name"`
-	// Version: by default the newest one at the time of the deployment.
+	// Version: pins a version; by default the newest at deploy time.
 	Version *int `json:"version,omitempty"`
 	// Target: the path of the file; by default /run/secrets/NAME for a secret and /NAME for a config.
 	Target string `json:"target,omitempty"`
-	// Env: the variable that gets the value. There is no file then.
+	// Env: sets this variable instead of creating a file.
 	Env string `json:"env,omitempty"`
-	// Mode: the permissions of the file as an octal number, such as 0440.
+	// Mode: the file's octal permissions.
 	Mode string `json:"mode,omitempty"`
-	// Uid: the owner and the group of the file; by default root.
+	// Uid: the file's owner and group; by default root.
 	Uid *int `json:"uid,omitempty"`
-	// Gid: the owner and the group of the file; by default root.
+	// Gid: the file's owner and group; by default root.
 	Gid *int `json:"gid,omitempty"`
-	// OnChange: what happens when the secret or config gets a new version, unless Version is set: the replicas are
-	// replaced by the app's update strategy (roll), the file is replaced and the container gets Signal (signal), only
-	// the file is replaced (write), or the next deployment uses the new version (none).
+	// OnChange: the effect of a new version, unless Version is set: roll replaces the replicas, write replaces the
+	// file, signal also sends Signal, and none waits for the next deploy.
 	OnChange string `json:"on_change,omitempty"`
 	// Signal: for on_change: signal.
 	Signal string `json:"signal,omitempty"`
 	// Pinned: the version that the deployment found where Version is not set. Only the cluster sets it.
 	Pinned int `json:"pinned,omitempty"`
-	// Writable: whether the container may change the file. Each replica has its own copy in its node's memory, whose
-	// changes are lost when the replica is replaced, the machine restarts, or the file gets a new version.
+	// Writable: gives each replica a writable in-memory copy. Changes are lost with a new replica, a reboot or a new
+	// version.
 	Writable bool `json:"writable,omitempty"`
 
 	rest string // of a newer server
@@ -224,26 +218,23 @@ type DataMount struct {
 
 // HealthCheck is how a container is probed. Exactly one of Command, HTTP, TCP, Grpc and Disable is set.
 type HealthCheck struct {
-	// Command: run in the container, a string by its shell and a list directly. Exit code 0 means healthy, as for
-	// Docker's HEALTHCHECK.
+	// Command: a shell string or an argument list, run in the container. Exit code 0 means healthy.
 	Command string `json:"command,omitempty"`
 	// HTTP: a GET request.
 	HTTP *HTTPProbe `json:"http,omitempty"`
-	// TCP: a connection.
+	// TCP: a TCP connection.
 	TCP *TCPProbe `json:"tcp,omitempty"`
-	// Grpc: a request to its gRPC health service.
+	// Grpc: a gRPC health request.
 	Grpc *GrpcProbe `json:"grpc,omitempty"`
-	// Disable: whether to ignore the image's HEALTHCHECK, which is used if an app has no health check.
+	// Disable: ignores the image's HEALTHCHECK.
 	Disable bool `json:"disable,omitempty"`
 	// Interval: the time between two checks.
 	Interval Quantity `json:"interval,omitempty"`
-	// Timeout: for one check.
+	// Timeout: the limit for one check.
 	Timeout Quantity `json:"timeout,omitempty"`
-	// Retries: the number of consecutive failures that make a container unhealthy. It is then restarted according to
-	// the app's restart policy, or gets no requests if this is the readiness check. A Docker-style check waits 30
-	// minutes before it restarts a container that has data or has not passed yet.
+	// Retries: the consecutive failures that make a container unhealthy.
 	Retries int `json:"retries,omitempty"`
-	// StartPeriod: the time after the start of a container in which failures do not count until a probe has passed.
+	// StartPeriod: the startup time in which failures do not count, until a probe passes.
 	StartPeriod Quantity `json:"start_period,omitempty"`
 
 	rest string // of a newer server
@@ -251,33 +242,33 @@ type HealthCheck struct {
 
 // HTTPProbe is a GET request from the replica's node. Redirects are not followed.
 type HTTPProbe struct {
-	// Path: with its query.
+	// Path: the path and query.
 	Path string `json:"path,omitempty"`
-	// Port: a container port or the name of one; by default the app's first.
+	// Port: a container port or its name; by default the first.
 	Port int `json:"port,omitempty"`
 	// Scheme: certificates are not verified.
 	Scheme string `json:"scheme,omitempty"`
-	// Status: the good statuses: 204, 200-399 or 200,301.
+	// Status: the accepted statuses: 204, 200-399 or 200,301.
 	Status Quantity `json:"status,omitempty"`
-	// Headers: of the request.
+	// Headers: request headers.
 	Headers map[string]string `json:"headers,omitempty"`
 
 	rest string // of a newer server
 }
 
-// TCPProbe is a connection from the replica's node, which must be accepted.
+// TCPProbe is a TCP connection from the replica's node.
 type TCPProbe struct {
-	// Port: a container port or the name of one; by default the app's first.
+	// Port: a container port or its name; by default the first.
 	Port int `json:"port,omitempty"`
 
 	rest string // of a newer server
 }
 
-// GrpcProbe is a request to the gRPC health service of the replica, without TLS. The answer must be SERVING.
+// GrpcProbe is a request to the replica's gRPC health service, without TLS. The response must be SERVING.
 type GrpcProbe struct {
-	// Port: a container port or the name of one; by default the app's first.
+	// Port: a container port or its name; by default the first.
 	Port Quantity `json:"port,omitempty"`
-	// Service: the service to ask about; by default the whole server.
+	// Service: the service to check; by default the whole server.
 	Service string `json:"service,omitempty"`
 
 	rest string // of a newer server
@@ -285,7 +276,7 @@ type GrpcProbe struct {
 
 // LifecycleAction is a command in the container, or a GET request to it. Exactly one of Command and HTTP is set.
 type LifecycleAction struct {
-	// Command: a string is run by the container's shell, a list directly. Exit code 0 means success.
+	// Command: a shell string or an argument list. Exit code 0 means success.
 	Command any `json:"command,omitempty"`
 	// HTTP: after a start, the request is repeated until the server accepts connections.
 	HTTP *HTTPProbe `json:"http,omitempty"`
@@ -300,21 +291,21 @@ type LifecycleAction struct {
 type DataDirectory struct {
 	// MountPath: in the container.
 	MountPath string `json:"mount_path"`
-	// Empty: the relative paths of its empty files, and with a final slash those of its empty directories.
+	// Empty: relative paths of empty files, or with a trailing slash of empty directories.
 	Empty []string `json:"empty,omitempty"`
 
 	rest string // of a newer server
 }
 
-// Resources is the requests of one replica, which placement reserves, and its limits, which the engine enforces.
+// Resources is a replica's requests, which the scheduler reserves, and its limits, which the engine enforces.
 type Resources struct {
-	// CPU: the cores that placement reserves, such as 0.5.
+	// CPU: requested cores, such as 0.5.
 	CPU float64 `json:"cpu,omitempty"`
-	// Memory: the memory that placement reserves, such as 256M.
+	// Memory: requested memory, such as 256M.
 	Memory Quantity `json:"memory,omitempty"`
-	// CPULimit: what the engine allows; by default all that the node has.
+	// CPULimit: the limit; none by default.
 	CPULimit float64 `json:"cpu_limit,omitempty"`
-	// MemLimit: what the engine allows; by default all that the node has.
+	// MemLimit: the limit; none by default.
 	MemLimit Quantity `json:"memory_limit,omitempty"`
 
 	rest string // of a newer server
@@ -322,49 +313,47 @@ type Resources struct {
 
 // Volume is a volume in the container.
 type Volume struct {
-	// Name: of the volume. It is created if it does not exist.
+	// Name: the volume, which is created if missing.
 	Name string `json:"name"`
 	// MountPath: in the container.
 	MountPath string `json:"mount_path"`
-	// ReadOnly: whether the container may only read.
+	// ReadOnly: mounts it read-only.
 	ReadOnly bool `json:"read_only,omitempty"`
-	// Shared: whether several replicas may write to the volume at once, which includes an old replica and its
-	// successor. By default they may if the app has more than one replica.
+	// Shared: allows concurrent writers, including a replica and its successor; by default true with several replicas.
 	Shared *bool `json:"shared,omitempty"`
-	// SubPath: mount this directory or file of the volume, not the whole volume.
+	// SubPath: mounts only this directory or file of the volume.
 	SubPath string `json:"sub_path,omitempty"`
-	// PerReplica: whether each replica has a volume of its own, which its successors find again: replica 2 of an app
-	// with volume data mounts data-2.
+	// PerReplica: gives each replica its own persistent volume: replica 2 mounts data as data-2.
 	PerReplica bool `json:"per_replica,omitempty"`
-	// NoCopy: whether an empty volume stays empty. By default it gets the files that the image has at MountPath.
+	// NoCopy: leaves an empty volume empty, instead of copying the image's files into it.
 	NoCopy bool `json:"no_copy,omitempty"`
-	// Policy: with PerReplica, the copies that each replica's volume is created with.
+	// Policy: with PerReplica, the replication settings of new volumes.
 	Policy *PolicyRequest `json:"policy,omitempty"`
 
 	rest string // of a newer server
 }
 
-// PolicyRequest is the copies and the failover of a local volume. Fields that are left out have the cluster's defaults.
+// PolicyRequest is a local volume's replication and failover settings. Omitted fields use the cluster's defaults.
 type PolicyRequest struct {
-	// Copies: how many nodes have the data, with the writer.
+	// Copies: how many nodes have the data, including the writer.
 	Copies *int `json:"copies,omitempty"`
-	// Pooled: whether the data belongs in the storage pool although it has no further copies.
+	// Pooled: uses the storage pool even without replication.
 	Pooled *bool `json:"pooled,omitempty"`
-	// MaxLoss: the greatest lag at which a copy takes over by itself.
+	// MaxLoss: the maximum replication lag for an automatic failover.
 	MaxLoss Quantity `json:"max_loss,omitempty"`
-	// Failover: manual if a copy takes over only when a user promotes it.
+	// Failover: manual requires a user to promote a copy.
 	Failover string `json:"failover,omitempty"`
 
 	rest string // of a newer server
 }
 
-// Toleration is a taint that the app tolerates. Without Key it matches every taint, without Effect every effect.
+// Toleration is a node taint that the app tolerates.
 type Toleration struct {
-	// Key: of the taint; by default any.
+	// Key: the taint's key; by default any.
 	Key string `json:"key,omitempty"`
 	// Operator: Exists ignores the value.
 	Operator string `json:"operator,omitempty"`
-	// Value: of the taint.
+	// Value: the taint's value.
 	Value string `json:"value,omitempty"`
 	// Effect: by default any.
 	Effect string `json:"effect,omitempty"`
@@ -372,8 +361,8 @@ type Toleration struct {
 	rest string // of a newer server
 }
 
-// SideContainer is a container beside the main one. All containers of a replica share an address, localhost and a host
-// name. The fields have the same meanings as those of an app. Checks need a port.
+// SideContainer is a sidecar or init container. It shares the replica's address, localhost and host name. Its checks
+// need a port.
 type SideContainer struct {
 	Entrypoint       []string          `json:"entrypoint,omitempty"`
 	WorkingDir       string            `json:"working_dir,omitempty"`
@@ -410,7 +399,7 @@ type SideContainer struct {
 	GpuVendor        string            `json:"gpu_vendor,omitempty"`
 	// Name: for logs -c NAME, and exec.
 	Name string `json:"name"`
-	// Image: of this container.
+	// Image: the container's image.
 	Image string `json:"image"`
 	// ImageDigest: as those of an app.
 	ImageDigest string `json:"image_digest,omitempty"`
@@ -434,25 +423,23 @@ type SideContainer struct {
 	rest string // of a newer server
 }
 
-// Port is a port of the container; with HostPort it is published on every node and balanced over the replicas.
+// Port is a container port. With HostPort, it is published on every node and load-balanced over the replicas.
 type Port struct {
-	// ContainerPort: the port at which the container listens.
+	// ContainerPort: the port on which the container listens.
 	ContainerPort int `json:"container_port"`
-	// HostPort: the port of every node that leads to it; by default none.
+	// HostPort: the published port.
 	HostPort int `json:"host_port,omitempty"`
 	// Protocol: tcp or udp.
 	Protocol string `json:"protocol,omitempty"`
-	// Name: for checks, ports of services, and SRV records such as _http._tcp.web.
+	// Name: for checks, service ports, and SRV records such as _http._tcp.web.
 	Name string `json:"name,omitempty"`
-	// Service: the service that has this port, by default that of the app. It is created if it does not exist.
+	// Service: the port's service, which is created if missing; by default the app's.
 	Service string `json:"service,omitempty"`
-	// ServicePort: the port of the service's virtual address, by default ContainerPort.
+	// ServicePort: the port on the service's virtual address; by default ContainerPort.
 	ServicePort *int `json:"service_port,omitempty"`
-	// HostAddress: publish HostPort only at this address, such as 127.0.0.1, on the nodes that have it. 0.0.0.0
-	// publishes it without IPv6.
+	// HostAddress: publishes only on this address, such as 127.0.0.1. 0.0.0.0 excludes IPv6.
 	HostAddress string `json:"host_address,omitempty"`
-	// Mode: with host, a node leads HostPort only to its own replicas, which then see the client's address. Nodes
-	// without a replica refuse connections.
+	// Mode: with host, each node forwards only to its own replicas, which see the client's address.
 	Mode string `json:"mode,omitempty"`
 	// NodePort: the port at the container's ip_address, once it runs.
 	NodePort int `json:"node_port,omitempty"`
@@ -460,19 +447,17 @@ type Port struct {
 	rest string // of a newer server
 }
 
-// Restart is part of what POST /deploy takes. Decides whether and when a replica's container is started again, on the
-// same node.
+// Restart is part of what POST /deploy takes. Whether and when a container is restarted on its node.
 type Restart struct {
 	// Policy: on-failure does not restart after exit code 0. With no, unhealthy replicas keep running, too.
 	Policy string `json:"policy,omitempty"`
-	// MaxAttempts: the number of restarts after which the replica has failed for good; by default there is no limit.
+	// MaxAttempts: the restarts after which the replica has failed permanently; unlimited by default.
 	MaxAttempts int `json:"max_attempts,omitempty"`
 	// Window: the period in which MaxAttempts counts; by default the replica's whole life.
 	Window Quantity `json:"window,omitempty"`
-	// Backoff: the pause before the first restart. It doubles with each restart, and starts over after a run of 10
-	// seconds. The defaults of both pauses are Docker's.
+	// Backoff: the delay before the first restart. It doubles each time, and resets after a 10 s run, as in Docker.
 	Backoff Quantity `json:"backoff,omitempty"`
-	// MaxBackoff: the longest pause.
+	// MaxBackoff: the longest delay.
 	MaxBackoff Quantity `json:"max_backoff,omitempty"`
 
 	rest string // of a newer server
@@ -480,12 +465,11 @@ type Restart struct {
 
 // Dependency is an app that must run before this one starts.
 type Dependency struct {
-	// App: the app that must run first.
+	// App: the app's name.
 	App string `json:"app"`
-	// Condition: all of its replicas, or min_available of them, must be healthy, or only started, or have completed
-	// with exit code 0.
+	// Condition: the state that all of its replicas, or min_available, must reach. completed requires exit code 0.
 	Condition string `json:"condition,omitempty"`
-	// Restart: whether this app restarts after an update or a user's restart of the other one.
+	// Restart: restarts this app after the other is updated or manually restarted.
 	Restart bool `json:"restart,omitempty"`
 
 	rest string // of a newer server
@@ -494,13 +478,10 @@ type Dependency struct {
 // Strategy is part of what POST /deploy takes.
 //   - simple: Stops all old replicas before the new ones start, for apps that must not run twice.
 //   - rolling-update: Replaces replicas in batches.
-//   - blue-green: Starts a complete second set of replicas without requests, then switches all requests to it in one
-//     commit.
-//   - canary: Replaces some replicas first, then the others in steps. After each step it pauses for Interval or until a
-//     user promotes it.
-//   - ab-testing: Runs several images side by side for Duration or until a user promotes it, then replaces all by the
-//     winner. Replicas beyond the variants' percentages keep the old image. An image that is given beside the variants
-//     is ignored.
+//   - blue-green: Starts a complete second set of replicas, then switches all requests to it atomically.
+//   - canary: Replaces replicas in steps, pausing after each for Interval or until a user promotes it.
+//   - ab-testing: Runs several images side by side for Duration or until a promotion, then rolls out the winner.
+//     Replicas beyond the variants' percentages keep the old image. An image outside the variants is ignored.
 type Strategy struct {
 	Type             string   `json:"type"`
 	MinHealthy       Quantity `json:"min_healthy,omitempty"`
@@ -508,27 +489,26 @@ type Strategy struct {
 	MaxFailureRatio  *float64 `json:"max_failure_ratio,omitempty"`
 	OnFailure        string   `json:"on_failure,omitempty"`
 	Hooks            *Hooks   `json:"hooks,omitempty"`
-	// MaxUnavailable: how many replicas more, and fewer, than wanted run meanwhile: a number or percents. By default
-	// 25% more, or with order stop-first 25% fewer.
+	// MaxUnavailable: how many replicas may be extra or missing, as a number or percentage; by default 25% extra, or
+	// 25% missing with stop-first.
 	MaxUnavailable Quantity `json:"max_unavailable,omitempty"`
-	// MaxSurge: how many replicas more, and fewer, than wanted run meanwhile: a number or percents. By default 25%
-	// more, or with order stop-first 25% fewer.
+	// MaxSurge: how many replicas may be extra or missing, as a number or percentage; by default 25% extra, or 25%
+	// missing with stop-first.
 	MaxSurge Quantity `json:"max_surge,omitempty"`
-	// Order: whether new replicas start before old ones stop; by default start-first, except where replicas must not
-	// run twice.
+	// Order: by default start-first, unless replicas must not run twice.
 	Order string `json:"order,omitempty"`
-	// BatchDelay: the pause between two batches.
+	// BatchDelay: the delay between batches.
 	BatchDelay Quantity `json:"batch_delay,omitempty"`
-	// Monitor: how long all replicas must serve before the update is complete. By default they are watched for the
-	// daemon's deploy_watch, 10 s, and the new spec is the app's after 2 s.
+	// Monitor: how long all replicas must serve before the update is complete. By default they are monitored for the
+	// daemon's deploy_watch (10 s), and the new spec is committed after 2 s.
 	Monitor Quantity `json:"monitor,omitempty"`
-	// VerificationTimeout: another name for ProgressDeadline, by default 5 minutes.
+	// VerificationTimeout: an alias of ProgressDeadline; by default 5 minutes.
 	VerificationTimeout Quantity `json:"verification_timeout,omitempty"`
 	// KeepOld: how long the old replicas keep running for an instant rollback; by default 1 minute.
 	KeepOld Quantity `json:"keep_old,omitempty"`
 	// Promotion: manual: only a user starts the next step.
 	Promotion string `json:"promotion,omitempty"`
-	// Percentage: of the replicas in the first step; by default 10.
+	// Percentage: the share of replicas in the first step; by default 10.
 	Percentage *int `json:"percentage,omitempty"`
 	// Steps: the percentages of all steps, or a number of equal steps.
 	Steps any `json:"steps,omitempty"`
@@ -557,10 +537,10 @@ type Hooks struct {
 	rest string // of a newer server
 }
 
-// Hook is a command that runs in its own container, with the environment and volumes of the app's new spec (for
-// rollback: of its old one). It runs beside the app's replicas and writes to the same volumes.
+// Hook is a command in its own container, alongside the replicas, with the new spec's environment and volumes. A
+// rollback hook uses the old spec.
 type Hook struct {
-	// Command: a string is run by the shell, a list directly.
+	// Command: a shell string or an argument list.
 	Command any `json:"command"`
 	// Image: by default the app's new image; for rollback, its old one.
 	Image string `json:"image,omitempty"`
@@ -568,11 +548,11 @@ type Hook struct {
 	ImageDigest string `json:"image_digest,omitempty"`
 	// ImageArchitectures: the architectures of Image, as for an app.
 	ImageArchitectures []string `json:"image_architectures,omitempty"`
-	// Env: more variables than the app's.
+	// Env: additional environment variables.
 	Env map[string]string `json:"env,omitempty"`
 	// Timeout: for all attempts together; by default there is no limit.
 	Timeout Quantity `json:"timeout,omitempty"`
-	// Retries: how many more attempts are made after a failure.
+	// Retries: the number of retries.
 	Retries int `json:"retries,omitempty"`
 
 	rest string // of a newer server
@@ -580,13 +560,13 @@ type Hook struct {
 
 // Variant is an image of an A/B test.
 type Variant struct {
-	// Image: that these replicas run.
+	// Image: the variant's image.
 	Image string `json:"image"`
-	// ImageDigest: as those of an app.
+	// ImageDigest: as for an app.
 	ImageDigest string `json:"image_digest,omitempty"`
-	// ImageArchitectures: as those of an app.
+	// ImageArchitectures: as for an app.
 	ImageArchitectures []string `json:"image_architectures,omitempty"`
-	// Percentage: of the replicas.
+	// Percentage: its share of the replicas.
 	Percentage int `json:"percentage"`
 	// Name: by default a letter.
 	Name string `json:"name,omitempty"`
@@ -597,19 +577,17 @@ type Variant struct {
 // Autoscale is part of what POST /deploy takes. Keeps the mean CPU use of an app's replicas near CPUTarget, with Min to
 // Max replicas.
 type Autoscale struct {
-	// Min: the bounds of the number of replicas.
+	// Min: the replica count's bounds.
 	Min int `json:"min"`
-	// Max: the bounds of the number of replicas.
+	// Max: the replica count's bounds.
 	Max int `json:"max"`
-	// CPUTarget: percent of the CPU that a replica requests (resources.cpu), or of one core if it requests none.
+	// CPUTarget: a percentage of the replica's CPU request, or of one core without a request.
 	CPUTarget int `json:"cpu_target"`
-	// Tolerance: the number stays while the use differs from the target by less than this share of it. The default is
-	// that of Kubernetes.
+	// Tolerance: the relative deviation from the target that causes no scaling, as in Kubernetes.
 	Tolerance *float64 `json:"tolerance,omitempty"`
-	// UpWindow: the number rises only to the lowest recommendation of this period, so that short peaks change nothing.
+	// UpWindow: scales up only to the lowest recommendation in this period, to ignore short peaks.
 	UpWindow Quantity `json:"up_window,omitempty"`
-	// DownWindow: the number falls only to the highest recommendation of this period. The default is that of
-	// Kubernetes.
+	// DownWindow: scales down only to the highest recommendation in this period, as in Kubernetes.
 	DownWindow Quantity `json:"down_window,omitempty"`
 	// Last: the last change that it made.
 	Last *Autoscaled `json:"last,omitempty"`
@@ -617,50 +595,48 @@ type Autoscale struct {
 	rest string // of a newer server
 }
 
-// HttpRoute is a domain, or a path of it, whose requests every node leads to the app's replicas.
+// HttpRoute is a domain or path that every node proxies to the app's replicas.
 type HttpRoute struct {
 	// Domain: such as shop.example.com, or *.example.com for all names one level below. It is stored in lower case, and
 	// with international names in ASCII.
 	Domain string `json:"domain"`
-	// Path: the route has the requests to this path and those below it. Of several routes, the longest path wins.
+	// Path: the path prefix. The longest match wins.
 	Path string `json:"path,omitempty"`
-	// Exact: the route has only the requests to Path itself, before all other routes.
+	// Exact: match only Path itself, before all other routes.
 	Exact bool `json:"exact,omitempty"`
 	// Port: a container port or the name of one, by default the app's only TCP port.
 	Port Quantity `json:"port,omitempty"`
 	// Scheme: the protocol that the replicas speak; h2c is HTTP/2 without TLS, as for gRPC. Their certificates are not
 	// verified.
 	Scheme string `json:"scheme,omitempty"`
-	// Tls: auto for a certificate by ACME, off for plain HTTP only, else the name of a stored certificate.
+	// Tls: auto for an ACME certificate, off for plain HTTP, or a custom certificate's name.
 	Tls string `json:"tls,omitempty"`
-	// KeepHTTP: answer plain HTTP, too, instead of redirecting it to HTTPS.
+	// KeepHTTP: also serve plain HTTP, instead of redirecting it to HTTPS.
 	KeepHTTP bool `json:"keep_http,omitempty"`
-	// StripPath: replicas get the path without that of the route.
+	// StripPath: remove Path before forwarding.
 	StripPath bool `json:"strip_path,omitempty"`
-	// Redirect: answer with a redirect to this address instead of a replica. Path and query are appended; only the
-	// query if the route is Exact and the address has a path.
+	// Redirect: redirect to this URL instead of proxying.
 	Redirect any `json:"redirect,omitempty"`
-	// BasicAuth: a secret with lines of htpasswd, whose users and passwords have access.
+	// BasicAuth: a secret in htpasswd format.
 	BasicAuth string `json:"basic_auth,omitempty"`
-	// AllowFrom: the ranges of client addresses that have access, such as 10.0.0.0/8; by default all.
+	// AllowFrom: the allowed client address ranges, such as 10.0.0.0/8; by default all.
 	AllowFrom []string `json:"allow_from,omitempty"`
-	// Timeout: how long a replica may be silent, before or within its answer. Tunnels, such as WebSockets, may be idle
-	// for this long, and at least for an hour.
+	// Timeout: how long a replica may be silent before or during a response. WebSockets may be idle for this long, and
+	// at least an hour.
 	Timeout Quantity `json:"timeout,omitempty"`
-	// MaxBody: the size of the largest request, such as 10M; by default there is no limit.
+	// MaxBody: the request size limit, such as 10M; none by default.
 	MaxBody Quantity `json:"max_body,omitempty"`
-	// Sticky: a cookie keeps each client at the same replica.
+	// Sticky: keep each client on one replica, with a cookie.
 	Sticky bool `json:"sticky,omitempty"`
 	// Login: clients must log in first. Replicas get the user's name in the header Remote-User.
 	Login *RouteLogin `json:"login,omitempty"`
 	// Compress: compress text with gzip, for clients that accept it, unless the replica has done so.
 	Compress bool `json:"compress,omitempty"`
-	// Hsts: how long browsers use only HTTPS for the domain after a visit, such as 180d. 0s takes that back.
+	// Hsts: how long browsers use only HTTPS after a visit, such as 180d. 0s revokes it.
 	Hsts Quantity `json:"hsts,omitempty"`
-	// Probe: the path that each node requests now and then to see whether the route works, by default Path. off leaves
-	// only the requests of visitors.
+	// Probe: the path for uptime checks; by default Path. off disables them.
 	Probe string `json:"probe,omitempty"`
-	// StripPrefix: replicas get the path without this beginning of Path, such as /api of /api/v1.
+	// StripPrefix: remove only this prefix of Path, such as /api of /api/v1.
 	StripPrefix string `json:"strip_prefix,omitempty"`
 	// DurableResponses: delay the successful response to a write until the replicated volumes of the namespace have
 	// that write on a second node, so that a failover cannot lose it.
@@ -672,66 +648,66 @@ type HttpRoute struct {
 	rest string // of a newer server
 }
 
-// Redirect is part of what POST /deploy takes. Where clients are redirected, and how. A text instead is short for To.
+// Redirect is an HTTP redirect. A string is short for To.
 type Redirect struct {
 	// To: an address such as https://www.example.com.
 	To string `json:"to"`
-	// Status: 301 or 308 for a permanent redirect, which clients remember; 302, 303 or 307 for a temporary one. After
-	// 307 and 308, clients repeat a POST request; after the others, they send a GET request instead.
+	// Status: 301 or 308 (permanent); 302, 303 or 307 (temporary). Only 307 and 308 preserve a POST.
 	Status *int `json:"status,omitempty"`
-	// KeepPath: append path and query of the request; only the query if the route is exact and To has a path. If false,
-	// all requests are redirected to To itself, which may have a query.
+	// KeepPath: append the request's path and query; only the query if the route is exact and To has a path. If false,
+	// To is used unchanged, and may have a query.
 	KeepPath *bool `json:"keep_path,omitempty"`
 
 	rest string // of a newer server
 }
 
-// RouteLogin is the login that clients of a route must pass.
+// RouteLogin is the authentication that a route requires.
 type RouteLogin struct {
-	// Groups: the groups of the cluster whose members have access. They log in at the domain in domains.api.
+	// Groups: the groups whose members have access. They log in at domains.api.
 	Groups []string `json:"groups,omitempty"`
-	// Forward: another server that decides instead of the cluster's login.
+	// Forward: an auth server to use instead of the cluster's login.
 	Forward *ForwardAuth `json:"forward,omitempty"`
 
 	rest string // of a newer server
 }
 
-// ForwardAuth is a server of the cluster that gets the headers of each request first. Only a status of 2xx lets the
-// request pass.
+// ForwardAuth is an auth server in the cluster that checks each request's headers. Only a 2xx response admits the
+// request.
 type ForwardAuth struct {
-	// URL: at a service, such as http://authelia:9091/api/authz/forward-auth, or at a domain of the cluster; $host is
-	// the domain of the request. The app's containers must be allowed to connect to the server.
+	// URL: a service URL, such as http://authelia:9091/api/authz/forward-auth, or a cluster domain; $host is the
+	// request's domain. The app must be allowed to connect to it.
 	URL string `json:"url"`
-	// Style: with traefik, the server gets X-Forwarded-Uri, and clients get its refusals as they are. With nginx, it
-	// gets X-Original-URL, and clients get only 401, 403 or else 500.
+	// Style: traefik sends X-Forwarded-Uri and passes refusals to the client. nginx sends X-Original-URL and returns
+	// only 401, 403 or 500.
 	Style string `json:"style,omitempty"`
-	// Method: of the request to the server; original for the client's.
+	// Method: the auth request's method; original uses the client's.
 	Method string `json:"method,omitempty"`
 	// RequestHeaders: the client's headers that the server gets; by default all.
 	RequestHeaders []string `json:"request_headers,omitempty"`
-	// ResponseHeaders: the server's headers that replicas get, such as Remote-User. Clients cannot send them. A final *
-	// stands for any ending.
+	// ResponseHeaders: the server's headers that replicas get and clients cannot send, such as Remote-User. A trailing
+	// * is a wildcard.
 	ResponseHeaders []string `json:"response_headers,omitempty"`
 	// Cookies: the server's cookies that clients get with the replica's response; * for all.
 	Cookies []string `json:"cookies,omitempty"`
 	// Signin: where clients are redirected after a 401. It may have $scheme, $host, $http_host, $request_method,
 	// $request_uri and $escaped_request_uri.
 	Signin string `json:"signin,omitempty"`
-	// KeepLocation: leave a redirect to a path as it is, instead of leading it to the host of URL.
+	// KeepLocation: leave a relative redirect unchanged, instead of resolving it against URL.
 	KeepLocation bool `json:"keep_location,omitempty"`
 
 	rest string // of a newer server
 }
 
-// VirtualService is a service of the app that behaves as a Service of Kubernetes.
+// VirtualService is a service that behaves like a Kubernetes Service: its name resolves to a virtual address for the
+// ready replicas.
 type VirtualService struct {
 	// Name: the app's own service, or one that its ports name.
 	Name string `json:"name"`
 	// Ports: the ports that service_links announces.
 	Ports []VirtualPort `json:"ports,omitempty"`
-	// Headless: whether the name leads to the replicas' addresses instead, and is not announced.
+	// Headless: resolves to the replicas' addresses instead, and gets no service_links variables.
 	Headless bool `json:"headless,omitempty"`
-	// IncludesUnready: whether replicas get connections as soon as they run, as with publishNotReadyAddresses.
+	// IncludesUnready: includes all running replicas, like publishNotReadyAddresses.
 	IncludesUnready bool `json:"includes_unready,omitempty"`
 
 	rest string // of a newer server
@@ -749,12 +725,11 @@ type VirtualPort struct {
 	rest string // of a newer server
 }
 
-// ImageUpdates is part of what POST /deploy takes. What happens when the tag of one of an app's images has a new
-// digest.
+// ImageUpdates is part of what POST /deploy takes. What happens when an image tag gets a new digest.
 type ImageUpdates struct {
-	// Mode: notify raises an alert; auto rolls the image out by the app's update_strategy.
+	// Mode: notify raises an alert; auto rolls the image out.
 	Mode string `json:"mode"`
-	// Interval: how often the registry is asked. Docker Hub may count each question as a pull.
+	// Interval: how often the registry is checked. Docker Hub may count each check as a pull.
 	Interval Quantity `json:"interval,omitempty"`
 
 	rest string // of a newer server

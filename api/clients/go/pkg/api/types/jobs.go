@@ -104,32 +104,31 @@ type JobSpec struct {
 	ServiceLinks       bool              `json:"service_links,omitempty"`
 	// Kind: only job.
 	Kind string `json:"kind,omitempty"`
-	// Schedule: five fields of cron, six with seconds first, or @hourly, @daily, @weekly, @monthly, @yearly.
+	// Schedule: a cron expression with five fields, or six with seconds first, or a shortcut such as @daily.
 	Schedule string `json:"schedule,omitempty"`
 	// TimeZone: the IANA name of the schedule's time zone.
 	TimeZone string `json:"time_zone,omitempty"`
-	// ConcurrencyPolicy: what happens when a run is due while another one is running: both run (allow), the new one is
-	// skipped (forbid), or it replaces the other one (replace). With forbid and replace, a run starts its first
-	// container when those of earlier runs have ended.
+	// ConcurrencyPolicy: if the previous run is unfinished, allow runs both, forbid skips the new one, and replace
+	// stops the old one. The last two never overlap containers of different runs.
 	ConcurrencyPolicy string `json:"concurrency_policy,omitempty"`
-	// StartingDeadline: runs that are later than this, because there was no leader, are skipped.
+	// StartingDeadline: runs that are delayed for longer than this are skipped.
 	StartingDeadline string `json:"starting_deadline,omitempty"`
-	// Suspended: whether no runs start.
+	// Suspended: prevents new runs.
 	Suspended bool `json:"suspended,omitempty"`
 	// Completions: how many containers must succeed.
 	Completions int `json:"completions,omitempty"`
-	// Parallelism: how many of them run at a time.
+	// Parallelism: how many containers run at a time.
 	Parallelism int `json:"parallelism,omitempty"`
 	// BackoffLimit: how many failed attempts a run may have.
 	BackoffLimit *int `json:"backoff_limit,omitempty"`
-	// RetryDelay: the pause before the first retry. It doubles with each one.
+	// RetryDelay: the delay before the first retry, doubled for each further one.
 	RetryDelay string `json:"retry_delay,omitempty"`
-	// Timeout: for the whole run with its retries, without the time in which it waits for earlier runs.
+	// Timeout: the limit for a run and its retries, excluding the wait for earlier runs.
 	Timeout string `json:"timeout,omitempty"`
 	// History: how many finished runs are kept.
 	History *JobHistory `json:"history,omitempty"`
-	// DependsOn: the apps that must be up before a new version of the job runs for the first time, such as a migration.
-	// A run that is due meanwhile starts afterwards.
+	// DependsOn: the apps that must be up before a new version first runs. A run that is due meanwhile starts
+	// afterwards.
 	DependsOn []Dependency `json:"depends_on,omitempty"`
 
 	rest string // of a newer server
@@ -137,9 +136,9 @@ type JobSpec struct {
 
 // JobHistory is how many finished runs are kept, with their logs.
 type JobHistory struct {
-	// Succeeded: the newest of these. Stopped runs count as failed.
+	// Succeeded: how many of the newest are kept. Stopped runs count as failed.
 	Succeeded *int `json:"succeeded,omitempty"`
-	// Failed: the newest of these. Stopped runs count as failed.
+	// Failed: how many of the newest are kept. Stopped runs count as failed.
 	Failed *int `json:"failed,omitempty"`
 
 	rest string // of a newer server
