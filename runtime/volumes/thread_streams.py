@@ -5,6 +5,7 @@ from __future__ import annotations
 import io
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Iterator
 from contextlib import asynccontextmanager
+from functools import partial
 from typing import IO, Any
 
 import trio
@@ -13,30 +14,57 @@ from runtime.waiting import open_plain_nursery
 
 _QUEUED_PIECES = 4
 _BUFFER_BYTES = 64 * 1024
+_GATHERED_BYTES = 1 << 20
 
 
 class ThreadReader:
-    """A blocking reader for a worker thread, whose data comes from an async iterator in the event loop."""
+    """A blocking reader for a worker thread, whose data comes from an async iterator in the event loop.
 
-    def __init__(self, pieces: AsyncIterator[bytes]) -> None:
+    Each call into the event loop costs two switches of threads. So with `gathers`, it waits for as much as it has read
+    so far, up to a mebibyte: a short read stays quick, and a long one is not limited by those switches.
+    """
+
+    def __init__(self, pieces: AsyncIterator[bytes], *, gathers: bool = False) -> None:
         self._pieces = pieces
-        self._ahead = b""
+        self._most_gathered_bytes = _GATHERED_BYTES if gathers else 0
+        self._received_bytes = 0
+        self._ahead = memoryview(b"")
         self._ended = False
+        self._failure: Exception | None = None
 
     def read(self, size: int = -1) -> bytes:
-        while not self._ahead and not self._ended:
-            try:
-                self._ahead = trio.from_thread.run(self._pieces.__anext__)
-            except StopAsyncIteration:
-                self._ended = True
-        data, self._ahead = (self._ahead, b"") if size < 0 else (self._ahead[:size], self._ahead[size:])
-        return data
+        if not self._ahead and not self._ended:
+            self._ahead = memoryview(trio.from_thread.run(self._receive))
+        if not self._ahead and self._failure is not None:
+            raise self._failure
+        size = len(self._ahead) if size < 0 else size
+        data, self._ahead = self._ahead[:size], self._ahead[size:]
+        return bytes(data)
+
+    async def _receive(self) -> bytes:
+        gathered, end = [], self._received_bytes + max(1, min(self._received_bytes, self._most_gathered_bytes))
+        try:
+            while self._received_bytes < end:
+                gathered.append(await anext(self._pieces))
+                self._received_bytes += len(gathered[-1])
+        except StopAsyncIteration:
+            self._ended = True
+        except Exception as error:
+            # `read` raises it after the data before it.
+            self._ended, self._failure = True, error
+        return b"".join(gathered)
 
 
 async def in_turn(pieces: Iterator[bytes]) -> AsyncGenerator[bytes, None]:
-    """Reads `pieces` in a thread."""
-    while piece := await trio.to_thread.run_sync(next, pieces, b""):
+    """Reads `pieces` in a thread. Empty ones are left out."""
+    filled = filter(None, pieces)
+    while piece := await trio.to_thread.run_sync(next, filled, b""):
         yield piece
+
+
+def join_pieces(pieces: Iterable[bytes], size: int) -> Iterator[bytes]:
+    """Return the same bytes in pieces of `size`. A piece costs each hop about the same, whatever its size."""
+    return iter(partial(open_pieces(pieces).read, size), b"")
 
 
 @asynccontextmanager

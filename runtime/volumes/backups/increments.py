@@ -163,8 +163,9 @@ class Increments:
 
 async def _rebuild(pieces: Iterator[bytes]) -> AsyncGenerator[bytes, None]:
     try:
-        while piece := await trio.to_thread.run_sync(next, pieces, b""):
-            yield piece
+        async with aclosing(in_turn(pieces)) as rebuilt:
+            async for piece in rebuilt:
+                yield piece
     except ArchiveError as error:
         raise ArchiveRefused(str(error)) from error
 

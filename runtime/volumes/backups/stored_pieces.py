@@ -12,7 +12,7 @@ import trio
 from runtime.volumes import sealing
 from runtime.volumes.backups.store import BackupStore, StoreError
 from runtime.volumes.results import ArchiveRefused, BackupStoreFailed
-from runtime.volumes.thread_streams import ThreadReader
+from runtime.volumes.thread_streams import ThreadReader, in_turn
 
 Secret = bytes | sealing.Key | None
 """A passphrase, or a key from it; None for backups without encryption."""
@@ -112,8 +112,9 @@ async def _unsealed(
 
     async def each() -> AsyncGenerator[bytes, None]:
         try:
-            while piece := await trio.to_thread.run_sync(next, plain, b""):
-                yield piece
+            async with aclosing(in_turn(plain)) as opened:
+                async for piece in opened:
+                    yield piece
         except sealing.SealBroken as error:
             raise ArchiveRefused(str(error)) from error
         except sealing.KeyUnavailable as error:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import os
 import tarfile
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -101,3 +102,34 @@ async def test_targets(hivemind: Hivemind, files: Path, source: str, target: str
 async def test_refusals(hivemind: Hivemind, files: Path, source: str, target: str, code: Exit, words: str) -> None:
     done = await hivemind("cp", source, target)
     assert (done.exit_code, words in done.output) == (code, True), done.output
+
+
+@pytest.mark.parametrize(
+    ("source", "target", "made"),
+    [
+        ("dir", "web-1:/new", "inside/new"),
+        ("web-1:/dir", "new", "here/new"),
+        ("web-1:/dir", "web-1:/new", "inside/new"),
+    ],
+)
+async def test_files_of_all_sizes_arrive(hivemind: Hivemind, files: Path, source: str, target: str, made: str) -> None:
+    """Files of whole blocks have no padding in the archive, and that empty piece must not end it."""
+    contents = {f"{size}.data": os.urandom(size) for size in (0, 1, 511, 512, 513, 4096, 256 << 10)}
+    for name, data in contents.items():
+        (files / ("inside" if source.startswith("web") else "here") / "dir" / name).write_bytes(data)
+    done = await hivemind("cp", source, target)
+    assert done.exit_code == 0, done.output
+    assert {path.name: path.read_bytes() for path in (files / made).glob("*.data")} == contents
+
+
+async def test_small_files_travel_in_large_pieces(hivemind: Hivemind, files: Path, world: Any) -> None:
+    sizes = []
+
+    async def count_pieces(task: Any, path: str, pieces: AsyncIterator[bytes], *, container: str = "") -> None:
+        sizes.extend([len(piece) async for piece in pieces])
+
+    world.containers.write_files = count_pieces
+    for number in range(100):
+        (files / f"here/dir/{number}").write_text("small")
+    assert (await hivemind("cp", "dir", "web-1:/new")).exit_code == 0
+    assert sum(sizes) / len(sizes) > 16 << 10

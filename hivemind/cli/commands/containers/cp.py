@@ -7,7 +7,7 @@ import posixpath
 import re
 import sys
 import tarfile
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, cast
@@ -120,7 +120,7 @@ async def _open_archive(
     if options.follow:
         path = (await _follow_links(client, _Remote(place.container, path), options))[0]
     async with client.read_files(place.container, path, container=options.container) as pieces:
-        reader = cast(Any, ThreadReader(aiter(pieces)))
+        reader = cast(Any, ThreadReader(aiter(pieces), gathers=True))
 
         def begin() -> tuple[tarfile.TarFile, tarfile.TarInfo | None]:
             archive = tarfile.open(fileobj=reader, mode="r|")  # noqa: SIM115
@@ -195,18 +195,25 @@ def _check_new(target: str, exists: bool, is_directory: bool) -> None:
 
 async def _copy_in(client: Client, source: str, target: _Remote, options: _Options) -> None:
     from hivemind.cli.commands.containers import tar_stream
-    from runtime.volumes.thread_streams import in_turn
 
     if source == "-":
         pieces = iter(lambda: sys.stdin.buffer.read(tar_stream.PIECE_BYTES), b"")
         folder, _ = await _follow_links(client, target, options)
-        await client.write_files(target.container, folder, in_turn(pieces), container=options.container)
+        await _upload(client, target.container, folder, pieces, options)
         return
     follow = options.follow or source.endswith(("/", "/."))
     is_directory, name = _resolve_local_source(source, follow)
     folder, name = await _resolve_remote_target(client, name, target, is_directory, options)
     pieces = tar_stream.pack(Path(source), name, follow=follow, owners=options.owners)
-    await client.write_files(target.container, folder, in_turn(pieces), container=options.container)
+    await _upload(client, target.container, folder, pieces, options)
+
+
+async def _upload(client: Client, container: str, folder: str, pieces: Iterator[bytes], options: _Options) -> None:
+    from hivemind.cli.commands.containers import tar_stream
+    from runtime.volumes.thread_streams import in_turn, join_pieces
+
+    joined = in_turn(join_pieces(pieces, tar_stream.PIECE_BYTES))
+    await client.write_files(container, folder, joined, container=options.container)
 
 
 def _resolve_local_source(source: str, follow: bool) -> tuple[bool, str]:
@@ -225,14 +232,13 @@ def _choose_name(path: str, absolute: str) -> str:
 
 async def _copy_between(client: Client, source: _Remote, target: _Remote, options: _Options) -> None:
     from hivemind.cli.commands.containers import tar_stream
-    from runtime.volumes.thread_streams import in_turn
 
     async with _open_archive(client, source, options) as (archive, root):
         folder, name = await _resolve_remote_target(
             client, _choose_name(source.path, source.path), target, root.isdir(), options
         )
         pieces = tar_stream.repack(archive, root, name)
-        await client.write_files(target.container, folder, in_turn(pieces), container=options.container)
+        await _upload(client, target.container, folder, pieces, options)
 
 
 async def _resolve_remote_target(
