@@ -51,6 +51,12 @@ _BUFFER_BYTES, _RESERVED_BYTES = 65536, 4096
 """All headers of a message must fit into one buffer, beside a reserve for those that the proxy adds."""
 _MAX_HEADERS = 500
 """Over HTTP/2, each cookie counts as a header."""
+_H2_WINDOW = (".if version_before(3.1)", f"tune.h2.initial-window-size {1 << 20}", ".endif")
+"""An upload sends one window per round trip. This is Traefik's size; HAProxy 3.1 chooses a larger one without it.
+
+It costs no buffers in HAProxy, because unread data stays in the socket. But there it delays the later requests of the
+connection while the replica reads slowly, so it is no larger.
+"""
 _MAX_WEIGHT = 256
 _WORDS = 50
 """How many values a line has. HAProxy takes 64 words."""
@@ -441,6 +447,7 @@ def _global(surroundings: Surroundings, scripts: Iterable[str], variables: Itera
             f"tune.bufsize {_BUFFER_BYTES}",
             f"tune.maxrewrite {_RESERVED_BYTES}",
             f"tune.http.maxhdr {_MAX_HEADERS}",
+            *_H2_WINDOW,
             "ssl-default-bind-options ssl-min-ver TLSv1.2",
             "tune.ssl.default-dh-param 2048",
             *holding.with_lua(*_LUA_SETTINGS, f"lua-load-per-thread {surroundings.folder}/{holding.FILE}"),
@@ -725,6 +732,7 @@ def _backend(target: RouteTarget, access: Access | None, checks: Sequence[str]) 
         yield from body_limit.rules(route.max_body_bytes)
     if route.compress:
         yield from ("filter compression", "compression algo gzip", f"compression type {_COMPRESSED}")
+        yield from cut_responses.if_needed(cut_responses.BEFORE_COMPRESSION)
     if route.stripped:
         yield f"http-request set-header X-Forwarded-Prefix {literal(route.stripped)}"
         # Other spellings of the same path have another length.

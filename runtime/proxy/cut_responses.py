@@ -16,10 +16,15 @@ FILE = "cut_responses.lua"
 RULES = (
     "filter lua.cut_responses",
     "http-response lua.watch_response if { fc_http_major eq 2 } !{ res.fhdr(content-length) -m found } !{ status 101 }"
-    # `durable` aborts responses on purpose, and compression removes their length after this rule.
-    " || { fc_http_major eq 2 } { var(txn.durable_confirmed) -m found }",
+    # gRPC clients miss the trailers. They would take a second head for an error of the whole connection.
+    " !{ res.fhdr(content-type) -m beg application/grpc }"
+    # `durable` aborts responses on purpose.
+    " || { fc_http_major eq 2 } { var(txn.durable_confirmed) -m found }"
+    " || { fc_http_major eq 2 } { var(txn.may_lose_length) -m found }",
 )
 """The lines of a frontend with HTTP/2. No `http-response` rule may follow them."""
+BEFORE_COMPRESSION = "http-response set-var(txn.may_lose_length) bool(true)"
+"""The line of a backend with compression, which removes the length of a response after `RULES`."""
 SCRIPT = """\
 local Watch = {id = "cut responses", flags = filter.FLT_CFG_FL_HTX}
 local Covered = {http_headers = false, end_analyze = false}

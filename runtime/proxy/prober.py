@@ -72,7 +72,13 @@ class Prober:
         try:
             while waiting:
                 request = waiting.popleft()
-                note(request, await self._send(request, streams))
+                is_reused = request.port in streams
+                probe = await self._send(request, streams)
+                if probe is None and is_reused:
+                    # If a replica resets a request, HAProxy sends its 502 only on a new connection. It closes a used
+                    # one, and expects the client to retry (RFC 9112, §9.3.1).
+                    probe = await self._send(request, streams)
+                note(request, probe)
         finally:
             for stream in streams.values():
                 await trio.aclose_forcefully(stream)

@@ -87,7 +87,7 @@ class Visitor:
 
     def get_during_slow_upload(self) -> float:
         upload = self._request("slow", "-T", self._large_file, "--parallel", "--parallel-max", "2", "-w", "\n")
-        return statistics.mean(self._run(upload, self._request("100?[1-25]"))[1:])
+        return statistics.mean(self._run(upload, self._request("100?[1-50]"))[1:])
 
     def _request(self, path: str, *options: str) -> list[str]:
         output = ["-o", os.devnull, "-w", "%{time_total}\n", "--no-progress-meter"]
@@ -202,7 +202,9 @@ def run(options: argparse.Namespace) -> None:
 
         def compare_row(title: str, version: str, visit: Callable[[Visitor], float]) -> None:
             if options.only in title:
-                compare(title, addresses, options.rounds, lambda address: visit(Visitor(address, version, large)))
+                # The slow upload takes seconds, and is the mean of many requests already.
+                rounds = 1 if visit is Visitor.get_during_slow_upload else options.rounds
+                compare(title, addresses, rounds, lambda address: visit(Visitor(address, version, large)))
 
         if options.only in (title := "requests per second"):
             compare(title, addresses, options.rounds, measure_rate)

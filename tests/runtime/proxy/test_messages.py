@@ -37,6 +37,7 @@ FORGED = (
     *("For", "Host", "Method", "Port", "Prefix", "Proto", "Scheme", "Server", "Uri", "User"),
     *("Tls-Client-Cert", "Tls-Client-Cert-Info"),
 )
+TIMEOUTS = {"/patient": NO_TIMEOUT, "/hasty": "1s"}
 ABANDONED = queue.Queue()
 
 
@@ -63,7 +64,7 @@ class Replica(traefik.Quiet):
             "close": ("connection: close", "ab", "cd"),
         }[framing]
         self.close_connection = True
-        self.wfile.write(f"HTTP/1.1 200 OK\r\n{header}\r\n\r\n{first}".encode())
+        self.wfile.write(f"HTTP/1.1 200 OK\r\ncontent-type: text/plain\r\n{header}\r\n\r\n{first}".encode())
         if end in ("silence", "abandoned"):
             with suppress(ConnectionResetError):
                 self.connection.recv(1)
@@ -95,6 +96,7 @@ def ours(replica, tmp_path_factory):
     staff = target(path="/staff", basic_auth="users", **common)
     targets = [target(timeout=NO_TIMEOUT, **common), target(path="/hasty", timeout="1s", **common), staff]
     targets.append(target(path="/usual", **common))
+    targets += [target(path=f"/gzip{path}", compress=True, timeout=limit, **common) for path, limit in TIMEOUTS.items()]
     served, access = {each.name: "own.pem" for each in targets}, {staff.name: Access(users_of(_USERS))}
     with proxy(folder, targets, served=served, access=access, trusted_proxies=(BALANCER,)) as address:
         yield address
@@ -201,6 +203,21 @@ def test_a_response_that_breaks_off_is_an_error(ours, way, framing, end):
         # The client's library passes on the errors of HTTP/2 as they are.
         with pytest.raises((httpx2.TransportError, ProtocolError)):
             next(parts)
+
+
+@pytest.mark.parametrize("way", ["tls", "h2"])
+@pytest.mark.parametrize("framing", ["chunks", "length"])
+@pytest.mark.parametrize("end", ["exit", "reset", "silence"])
+def test_a_compressed_response_that_breaks_off_is_an_error(ours, way, framing, end):
+    assert get(ours, way, f"/gzip/patient?framing={framing}&end=0").text == "abcd"
+    with request(
+        ours, way, f"/gzip/{'hasty' if end == 'silence' else 'patient'}?framing={framing}&end={end}"
+    ) as answer:
+        assert answer.headers["content-encoding"] == "gzip"
+        if end != "silence":
+            GOT_FIRST_PART.release()
+        with pytest.raises((httpx2.TransportError, ProtocolError)):
+            list(answer.iter_raw())
 
 
 def test_responses_that_break_off_are_errors_among_others(ours):
