@@ -70,7 +70,7 @@ def run_script(script, folder, environment):
 
 
 def test_deploying_with_curl(follow):
-    follow(read_page("api").partition("## Values that are refused")[0])
+    follow(read_page("api"))
 
 
 def test_following_and_resuming_events(follow):
