@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import AsyncIterator
 from typing import Literal
 
 import msgspec
@@ -24,14 +25,16 @@ from api.resources.route import Route
 from consensus.commands import RemoveImageName
 from consensus.encoding.timestamp import format_utc
 from consensus.model.cluster_image import ClusterImage, tagged
+from consensus.model.container_settings import ContainerSettings
 from consensus.model.container_values import host_address, host_name
 from consensus.model.namespace import DEFAULT, Name
 from consensus.model.node import NodeStatus
 from consensus.rights.access import Access, Need
 from consensus.store.state import State
-from runtime.engine.image_build import BuildEvent, BuildOptions, BuildRequest, ImageName
+from runtime.engine.image_build import BuildCredentials, BuildEvent, BuildOptions, BuildRequest, ImageName
 
 EVENTS = "application/x-ndjson"
+_MAX_CREDENTIALS_BYTES = 2 * 1024**2
 
 
 class ClusterImageItem(Struct, frozen=True, kw_only=True):
@@ -107,6 +110,9 @@ async def build(call: Call) -> Stream:
     """Build an image from a tar archive with a Dockerfile, and store it in the cluster.
 
     Each line of the answer is a JSON document: `log`, a line of the build's output, or at the end `digest` or `error`.
+
+    With the option `has_credentials`, a line of JSON precedes the archive: `secrets` has a value for each ID, and
+    `ssh_keys` a list of private keys, all in base64. For each name in the option `contexts`, another archive follows.
     """
     builder = call.deps.builder
     fields = {
@@ -128,8 +134,37 @@ async def build(call: Call) -> Stream:
     for image in request.images:
         authorise_image(call.state, author, request.namespace, image)
     request = msgspec.structs.replace(request, confined=not author.reach.everywhere)
+    pieces = call.pieces
+    if request.options.has_credentials:
+        pieces = _Body(pieces)
+        request = msgspec.structs.replace(request, credentials=await pieces.read_credentials())
     call.note(f"build of {', '.join(request.images)}")
-    return Stream(LongBody(builder.build(request, call.pieces), _line, call.services.closing), EVENTS)
+    return Stream(LongBody(builder.build(request, pieces), _line, call.services.closing), EVENTS)
+
+
+class _Body(AsyncIterator[bytes]):
+    """The pieces after the line with the credentials. These are not parameters, because URLs end up in logs."""
+
+    def __init__(self, pieces: AsyncIterator[bytes]) -> None:
+        self._pieces = pieces
+        self._unread = b""
+
+    async def read_credentials(self) -> BuildCredentials:
+        line, end = bytearray(), b""
+        while not end:
+            piece = await anext(self._pieces, None)
+            start, end, self._unread = (piece or b"").partition(b"\n")
+            line += start
+            if piece is None or len(line) > _MAX_CREDENTIALS_BYTES:
+                raise InvalidRequest("body: expected the credentials in its first line, with at most 2 MiB")
+        try:
+            return msgspec.json.decode(line, type=BuildCredentials)
+        except (msgspec.MsgspecError, UnicodeDecodeError) as error:
+            raise InvalidRequest(f"body: the credentials are invalid: {error}") from None
+
+    async def __anext__(self) -> bytes:
+        piece, self._unread = self._unread, b""
+        return piece or await anext(self._pieces)
 
 
 def _options(text: str) -> BuildOptions:
@@ -137,7 +172,9 @@ def _options(text: str) -> BuildOptions:
         options = msgspec.json.decode(text, type=BuildOptions)
     except msgspec.MsgspecError as error:
         raise InvalidRequest(f"parameter 'options': {explain(str(error), BuildOptions)}") from None
-    if "," in options.platform:
+    for name, problem in ContainerSettings(ulimits=options.ulimits).problems():
+        raise InvalidRequest(f"parameter 'options': {name}: {problem}")
+    if "," in options.platform + "".join(options.platforms):
         raise InvalidRequest(
             f"parameter 'options': platform: expected one platform, got {options.platform[:200]!r};"
             " build for several with `docker buildx`, and push the image to the cluster"

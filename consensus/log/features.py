@@ -217,6 +217,7 @@ from consensus.model.backup import BackupSpec, S3Target
 from consensus.model.certificate import Certificate
 from consensus.model.cloud_machine import CloudMachine
 from consensus.model.cluster import Cluster
+from consensus.model.cluster_image import ImageVersion
 from consensus.model.container_settings import ContainerSettings
 from consensus.model.copy_record import FoundCopy
 from consensus.model.dependency import Dependency
@@ -306,6 +307,8 @@ GIT_STACKS = 4
 PATIENT_ROLLOUTS = 6
 """Rollouts record the progress that their deadline needs, hooks have no default timeout, and the single replica of a
 compose service that listens on no port stops before its successor starts."""
+BUILD_AFFINITY = 6
+"""Images record the node that built them, which then builds their next version."""
 GROWING_PROTECTION = 6
 """Policies record whether Hivemind chose the number of copies, and the leader adds replicas to such volumes."""
 COMPARED_FAILOVERS = 6
@@ -579,6 +582,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (UpdateConfigFile, "author_rights"): INPUT_AUTHORS,
     (UpdateSecret, "approve"): INPUT_AUTHORS,
     (UpdateConfigFile, "approve"): INPUT_AUTHORS,
+    (ImageVersion, "built_by"): BUILD_AFFINITY,
     (JobSpec, "depends_on"): SCHEDULED_SERVICES,
     (AppSpec, "autoscale"): 2,
     (AppSpec, "stable_names"): 3,

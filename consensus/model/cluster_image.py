@@ -10,7 +10,7 @@ from consensus.model.image import digest_in, repository
 
 _HUB = "docker.io/"
 CONTEXT_LABEL = "hivemind.context"
-"""The label of images with `ImageVersion.made_from`."""
+"""The label by which a build tells `ImageVersion.made_from`. Only images that version 0.5 or older built have it."""
 
 
 class ImageVersion(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -23,6 +23,7 @@ class ImageVersion(Struct, frozen=True, kw_only=True, omit_defaults=True):
         blobs: the digests of all that belongs to it, its manifests included.
         holders: the nodes that have all blobs.
         made_from: the fingerprint of the files that it was built from, if its builder says so.
+        built_by: the node that built it for a stack, and so has its layers in the cache.
         replaced_at_s: when the name was given to another image, or removed; 0 while the name means this one.
     """
 
@@ -34,6 +35,7 @@ class ImageVersion(Struct, frozen=True, kw_only=True, omit_defaults=True):
     made_from: str = ""
     pushed_at_s: float = 0.0
     replaced_at_s: float = 0.0
+    built_by: str = ""
 
 
 class ClusterImage(Struct, frozen=True, kw_only=True, omit_defaults=True):

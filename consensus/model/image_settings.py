@@ -25,6 +25,9 @@ class ImageSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             description="the free share of a node's disk below which unused images are removed earlier, oldest first",
         ),
     ] = 0.15
+    max_build_cache: Annotated[
+        float, Meta(ge=0, le=0.9, description="the share of a node's disk that the build cache may keep after a build")
+    ] = 0.1
     prune_foreign: Annotated[
         bool, Meta(description="whether nodes also remove unused images that Hivemind did not pull")
     ] = False

@@ -42,6 +42,7 @@ SECTIONS: Mapping[str, type[Struct]] = types.MappingProxyType(
 )
 _LEVELS = {
     "images": 3,
+    "images.max_build_cache": 6,
     "metrics": 3,
     "tracing": 3,
     "logging": 3,

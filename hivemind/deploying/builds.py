@@ -6,7 +6,7 @@ import hashlib
 import json
 import re
 from collections import deque
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
@@ -17,36 +17,19 @@ from msgspec.structs import replace
 
 from api.formats.compose.loader.built_images import is_remote, name_image
 from consensus.model.cluster_image import CONTEXT_LABEL, tagged
-from consensus.model.quantity import memory_bytes
 from hivemind.deploying.build_context import Context, read_context
+from hivemind.deploying.build_keys import check_keys, list_ignored, parse_options, read_credentials
 from hivemind.deploying.clones import Clones
 from hivemind.deploying.connection import Connection, fetch_all_rows
 from hivemind.deploying.errors import InvalidInput
 from hivemind.deploying.events import BuildStarted, DeployWarning, Report
 from hivemind.deploying.image_build import run_build
 from hivemind.deploying.services import list_needed
-from runtime.builds.base_images import list_needed_images, list_open_arguments, replace_images
+from runtime.builds.base_images import list_context_sources, list_needed_images, list_open_arguments, replace_images
 
 if TYPE_CHECKING:
     from api.formats.compose.loader.loading import Project
 
-_BUILD_BY_HAND = (
-    "not supported on nodes; build here with `docker compose build {service}`, then"
-    " `hivemind image push {image} -n {stack}`, and use --no-build"
-)
-_REFUSED: Mapping[str, str] = {
-    "secrets": _BUILD_BY_HAND,
-    "ssh": _BUILD_BY_HAND,
-    "privileged": "not supported",
-    "entitlements": "not supported",
-}
-_IGNORED: Mapping[str, str] = {
-    "cache_to": "ignored: the node that builds keeps its cache",
-    "isolation": "ignored: it is for Windows containers",
-    "ulimits": "ignored: the engine's limits hold",
-    "provenance": "ignored",
-    "sbom": "ignored",
-}
 _NOT_BUILT = f"sha256:{'0' * 64}"
 
 
@@ -54,7 +37,8 @@ class ServiceBuild(Struct, frozen=True, kw_only=True):
     """An image to build for a service, with its further names.
 
     Attributes:
-        source: a digest of the files of `context`, or of their commit.
+        source: a digest of the files of the contexts, or of their commit. Values of secrets do not count.
+        named: the folders of `additional_contexts` that the Dockerfile uses.
         bases: the images that it is built from, with their tags.
     """
 
@@ -66,6 +50,8 @@ class ServiceBuild(Struct, frozen=True, kw_only=True):
     bases: list[str]
     options: dict[str, Any]
     always: bool
+    named: dict[str, Context]
+    read_credentials: Callable[[], dict[str, Any]]
 
     @property
     def names(self) -> list[str]:
@@ -141,14 +127,10 @@ def _read_build(
     if not is_remote(address) and not Path(address).is_dir() and service.get("image"):
         report(DeployWarning(f"{place}: there is no {address}, so {image} comes from its registry"))
         return None
-    for key, message in _REFUSED.items():
-        if given.get(key):
-            advice = message.format(service=name, image=image, stack=project.name)
-            raise InvalidInput(f"{place}.{key}: {advice}")
-    for key, message in _IGNORED.items():
-        if given.get(key):
-            report(DeployWarning(f"{place}.{key}: {message}"))
-    options, named = _parse_options(place, given), _parse_named_contexts(place, given, project)
+    check_keys(place, given, project)
+    for warning in list_ignored(place, given):
+        report(DeployWarning(warning))
+    options, (named, folders) = parse_options(place, service, report), _parse_named_contexts(place, given, project)
     if is_remote(address):
         context, commit = clones.read_context(place, given)
     else:
@@ -164,55 +146,59 @@ def _read_build(
     tags = given.get("tags") or []
     needed = list_needed_images(dockerfile, args, options.get("target", ""))
     # An image nginx with `FROM nginx` would otherwise be outdated by each of its builds.
-    bases = {tagged(base) for base in needed if "@" not in base} - {tagged(each) for each in (image, *tags)}
+    bases = {tagged(base) for base in needed if "@" not in base} - {tagged(each) for each in (image, *tags, *folders)}
+    contexts = {
+        key: _read_named_context(f"{place}.additional_contexts.{key}", address, sources, clones)
+        for key, address in folders.items()
+        if (sources := list_context_sources(dockerfile, key))
+    }
+    parts = [json.dumps([commit, context.dockerfile, dockerfile]) if commit else context.fingerprint()]
+    parts += (f"{key}={each.fingerprint()}" for key, each in contexts.items())
+    parts += (f"secret={secret.get('target') or secret['source']}" for secret in given.get("secrets") or ())
+    parts += (f"ssh={entry.partition('=')[0]}" for entry in given.get("ssh") or ())
     return ServiceBuild(
         service=name,
         image=image,
         tags=tags,
         context=context,
-        source=json.dumps([commit, context.dockerfile, dockerfile]) if commit else context.fingerprint(),
+        source=" ".join(parts),
         bases=sorted(bases),
         options=options,
         always=service.get("pull_policy") == "build",
+        named=contexts,
+        read_credentials=partial(read_credentials, place, given, project, report),
     )
 
 
-def _parse_named_contexts(place: str, given: Mapping[str, Any], project: Project) -> dict[str, str]:
-    """Return the images of `additional_contexts` by their names in the Dockerfile. Raises InvalidInput."""
-    images, services = {}, project.document["services"]
+def _parse_named_contexts(
+    place: str, given: Mapping[str, Any], project: Project
+) -> tuple[dict[str, str], dict[str, str]]:
+    """Return the images of `additional_contexts`, and its folders and repositories, by name. Raises InvalidInput."""
+    images, folders, services = {}, {}, project.document["services"]
     for name, value in (given.get("additional_contexts") or {}).items():
         where = f"{place}.additional_contexts.{name}"
-        match = re.fullmatch(r"service:(?P<service>.+)|docker-image://(?P<image>\S+)", value or "")
+        if not value:
+            raise InvalidInput(f"{where}: expected a directory, a repository, service:NAME or docker-image://IMAGE")
+        if value.startswith("oci-layout://"):
+            raise InvalidInput(f"{where}: nodes read no OCI layouts; push the image, and use docker-image://IMAGE")
+        match = re.fullmatch(r"service:(?P<service>.+)|docker-image://(?P<image>\S+)", value)
         if match is None:
-            raise InvalidInput(f"{where}: expected service:NAME or docker-image://IMAGE; copy files into the context")
+            folders[name] = value
+            continue
         if (other := match["service"]) is not None and other not in services:
             raise InvalidInput(f"{where}: there is no service {other!r}, or none of its profiles is chosen")
         images[name] = match["image"] or name_image(project.name, other, services[other])
-    return images
+    return images, folders
 
 
-def _parse_options(place: str, given: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the fields of `runtime.engine.image_build.BuildOptions`. Raises InvalidInput."""
-    platforms = given.get("platforms") or []
-    if len(platforms) > 1:
-        raise InvalidInput(f"{place}.platforms: expected one platform, got {', '.join(platforms)}")
-    network = given.get("network") or "default"
-    if network not in ("default", "host", "none"):
-        raise InvalidInput(f"{place}.network: expected default, host or none, got {network}")
-    size = given.get("shm_size")
-    options = {
-        "args": {key: value for key, value in (given.get("args") or {}).items() if value is not None},
-        "target": given.get("target"),
-        "labels": {key: value or "" for key, value in (given.get("labels") or {}).items()},
-        "cache_from": given.get("cache_from"),
-        "no_cache": given.get("no_cache"),
-        "pull": given.get("pull"),
-        "platform": next(iter(platforms), None),
-        "shm_size": memory_bytes(str(size)) if size else None,
-        "network": None if network == "default" else network,
-        "extra_hosts": [entry.replace("=", ":", 1) for entry in given.get("extra_hosts") or []],
-    }
-    return {key: value for key, value in options.items() if value}
+def _read_named_context(place: str, address: str, sources: Sequence[str], clones: Clones) -> Context:
+    """Return a folder or a repository, of which the Dockerfile uses `sources`. Raises DeployError."""
+    inline = f"FROM scratch\nCOPY {json.dumps([*sources, '/'])}\n"
+    if is_remote(address):
+        return clones.read_context(place, {"context": address, "dockerfile_inline": inline})[0]
+    if not Path(address).is_dir():
+        raise InvalidInput(f"{place}: there is no directory {address}")
+    return read_context(Path(address), inline=inline)
 
 
 def find_outdated(
@@ -240,7 +226,8 @@ def build_all(connection: Connection, builds: Collection[ServiceBuild], report: 
         report(BuildStarted(build.service, build.image))
         labels = {**build.options.get("labels", {}), CONTEXT_LABEL: build.fingerprint(digests)}
         options = {**build.options, "labels": labels}
-        digest = connection.run(partial(run_build, build.context, [build.image, *build.tags], options, report))
+        run = partial(run_build, named=build.named, credentials=build.read_credentials())
+        digest = connection.run(partial(run, build.context, [build.image, *build.tags], options, report))
         digests |= dict.fromkeys(build.names, digest)
 
 

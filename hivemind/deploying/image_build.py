@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections import deque
 from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import AsyncExitStack
 from typing import TYPE_CHECKING, Any
 
 from hivemind.deploying.errors import DeployError
@@ -17,20 +18,28 @@ if TYPE_CHECKING:
 
 
 async def run_build(
-    context: Context, images: Sequence[str], options: Mapping[str, Any], report: Report, client: Client
+    context: Context,
+    images: Sequence[str],
+    options: Mapping[str, Any],
+    report: Report,
+    client: Client,
+    *,
+    named: Mapping[str, Context] = {},
+    credentials: Mapping[str, Any] = {},
 ) -> str:
-    """Build an image, and report its log. Returns the digest.
+    """Build an image, and report its log. Returns the digest. `named` are the further contexts.
 
     Raises DeployError if the build fails, and ClientError.
     """
+    options = {**options, "contexts": list(named), "has_credentials": bool(credentials)}
     wanted = {name: value for name, value in options.items() if value}
     wanted["dockerfile"] = context.dockerfile
     last: dict[str, Any] = {}
     try:
-        async with (
-            context.open_archive() as pieces,
-            client.build_image(",".join(images), pieces, options=wanted) as answer,
-        ):
+        async with AsyncExitStack() as stack:
+            archives = [await stack.enter_async_context(each.open_archive()) for each in (context, *named.values())]
+            body = _Body(json.dumps(credentials).encode() + b"\n" if credentials else b"", archives)
+            answer = await stack.enter_async_context(client.build_image(",".join(images), body, options=wanted))
             async for last in _read_events(answer):
                 if "log" in last:
                     report(OutputLine(last["log"]))
@@ -40,6 +49,25 @@ async def run_build(
     if "digest" not in last:
         raise DeployError(f"{images[0]} was not built: {last.get('error', 'the answer ended early')}")
     return str(last["digest"])
+
+
+class _Body(AsyncIterator[bytes]):
+    """`first`, followed by the pieces of each archive."""
+
+    def __init__(self, first: bytes, archives: Sequence[AsyncIterator[bytes]]) -> None:
+        self._first = first
+        self._archives = deque(archives)
+
+    async def __anext__(self) -> bytes:
+        piece, self._first = self._first, b""
+        while not piece:
+            if not self._archives:
+                raise StopAsyncIteration
+            try:
+                piece = await anext(self._archives[0])
+            except StopAsyncIteration:
+                self._archives.popleft()
+        return piece
 
 
 async def _read_events(answer: AsyncIterator[bytes]) -> AsyncIterator[dict[str, Any]]:

@@ -7,6 +7,8 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from msgspec.structs import replace
+
 from hivemind.client.address import path_part
 from hivemind.deploying.compose_files import find_default_files
 from hivemind.deploying.connection import Connection, fetch_all_rows
@@ -40,6 +42,7 @@ def read_project(
     before the files that it mounts are read, and returns the project. `keyring` is by default that of `environment`.
     `target` is a service whose profiles are chosen, too. Raises InvalidInput.
     """
+    from api.formats.compose.loader.build_secrets import drop_build_secrets, make_secret_readers
     from api.formats.compose.loader.errors import ComposeError
     from api.formats.compose.loader.loading import load
     from api.formats.compose.loader.local_files import embed_local_files
@@ -75,7 +78,8 @@ def read_project(
                 folder = chosen[0].absolute().parent
             volumes = fetch_volumes(connection, project.name)
         are_folders = {each["name"]: FOLDER_LABEL in each["labels"] for each in volumes}
-        project = embed_local_files(project, folder, are_folders, open_secret=decrypt)
+        embedded = embed_local_files(drop_build_secrets(project), folder, are_folders, open_secret=decrypt)
+        project = replace(embedded, build_secrets=make_secret_readers(project, decrypt))
         source = collect_sources(
             project, chosen, contents, environment=environment, env_files=env_files, profiles=profiles
         )

@@ -5,11 +5,12 @@ from __future__ import annotations
 import errno
 import os
 from pathlib import Path
+from typing import Any
 
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from api.formats.compose.loader.built_images import is_remote
+from api.formats.compose.loader.built_images import is_folder, is_remote
 from api.formats.compose.loader.loading import Project
 from api.formats.compose.loader.mount_layout import is_local
 from hivemind.deploying.errors import InvalidInput
@@ -76,9 +77,18 @@ class Checkout(Struct, frozen=True):
                     own.add(source)
         return replace(project, beside=frozenset(own))
 
-    def _check_build(self, place: str, build: dict[str, str]) -> None:
+    def _check_build(self, place: str, build: dict[str, Any]) -> None:
         context = build.get("context", ".")
-        if is_remote(context):
-            raise InvalidInput(f"{place}.context: expected a directory: add the other repository as a submodule")
-        self.require(f"{place}.context", context)
+        self._check_context(f"{place}.context", context)
+        for name, value in (build.get("additional_contexts") or {}).items():
+            if value and (is_folder(value) or not value.startswith(("service:", "docker-image:", "oci-layout:"))):
+                self._check_context(f"{place}.additional_contexts.{name}", value)
+        for _, _, path in (entry.partition("=") for entry in build.get("ssh") or ()):
+            if path and not self.holds(path):
+                raise InvalidInput(f"{place}.ssh: {LEADS_OUT}; pass the key in `build.secrets`, from a secret variable")
         self.require(f"{place}.dockerfile", Path(context, build.get("dockerfile") or "Dockerfile"))
+
+    def _check_context(self, place: str, context: str) -> None:
+        if is_remote(context):
+            raise InvalidInput(f"{place}: expected a directory: add the other repository as a submodule")
+        self.require(place, context)

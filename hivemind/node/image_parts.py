@@ -97,11 +97,13 @@ class ImageParts:
             node_id,
             docker.builds if docker is not None and core.engine_is_local else None,
             self.registry,
+            self.content,
             self.cleaner,
             self.pulls,
             logins,
             conditions,
             self.step_limits,
+            on_built=self.cleaner.note_build,
         )
         self.builds = BuildGateway(
             local=self.builder,

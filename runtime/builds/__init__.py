@@ -9,4 +9,6 @@ base_pulls   pulls the base images that the engine's builder cannot get itself
 ignore_rules pure: which paths .dockerignore keeps out of a context
 added_dockerfile  marks a Dockerfile that is in a context's archive, but not in the context
 staging   keeps a build's context on disk until a node takes it
+inputs    prepares the files, named contexts and credentials that BuildKit reads through its session
+credentials  pure: keeps secrets from the log, and the layers made with them from other namespaces
 """

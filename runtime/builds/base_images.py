@@ -129,6 +129,13 @@ def replace_images(dockerfile: str, args: Mapping[str, str | None], images: Mapp
     return _FROM_FLAG.sub(replace, _FROM_LINE.sub(replace, dockerfile))
 
 
+def add_to_stages(dockerfile: str, stages: Sequence[str], instruction: str) -> str:
+    """Return the Dockerfile with `instruction` at the beginning of the stages with these names."""
+    names = "|".join(map(re.escape, stages))
+    line = re.compile(rf"^[ \t]*FROM{_GAP}(?:--\S+{_GAP})*\S+{_GAP}AS{_GAP}(?:{names})[ \t\r]*$", _FROM_LINE.flags)
+    return line.sub(lambda match: f"{match[0]}\n{instruction}", dockerfile)
+
+
 class _Stage(Struct, frozen=True):
     """A stage of a Dockerfile, with the stages or images that it names: one in FROM, and those that it copies from."""
 
@@ -183,12 +190,22 @@ def find_obstacle(dockerfile: str, args: Mapping[str, str | None]) -> str:
     return ""
 
 
-def list_context_sources(dockerfile: str) -> list[str]:
-    """Return the paths and patterns that COPY, ADD and bind mounts take from the context, with their variables."""
+def list_context_sources(dockerfile: str, context: str = "") -> list[str]:
+    """Return the paths and patterns that COPY, ADD and bind mounts take from the context, with their variables.
+
+    `context` is the name of an additional context; a stage that is built on it takes everything.
+    """
+
+    def is_meant(name: str) -> bool:
+        return "$" in name or tagged(name) == tagged(context) if name and context else name == context
+
     sources = []
     for instruction, rest in _instructions(dockerfile):
         flags, words = _split_flags(rest)
-        if instruction in ("COPY", "ADD") and not any(flag.startswith("--from=") for flag in flags):
+        origin = next((flag.removeprefix("--from=") for flag in flags if flag.startswith("--from=")), "")
+        if instruction == "FROM" and words and is_meant(words[0]):
+            sources.append(".")
+        elif instruction in ("COPY", "ADD") and is_meant(origin.translate(_QUOTES)):
             try:
                 sources += json.decode(" ".join(words), type=list[str])[:-1]
             except DecodeError:
@@ -196,7 +213,7 @@ def list_context_sources(dockerfile: str) -> list[str]:
         for flag in flags if instruction == "RUN" else ():
             fields = flag.translate(_QUOTES).removeprefix("--mount=").split(",")
             mount = {key.lower(): value for key, _, value in (field.partition("=") for field in fields)}
-            if flag.startswith("--mount=") and mount.get("type", "bind") == "bind" and "from" not in mount:
+            if flag.startswith("--mount=") and mount.get("type", "bind") == "bind" and is_meant(mount.get("from", "")):
                 sources.append(mount.get("source") or mount.get("src") or ".")
     return sources
 

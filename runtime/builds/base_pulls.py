@@ -55,7 +55,8 @@ class BasePulls:
         """Pull the bases. Raises BuildFailed for an image of the cluster; the builder reports others that it misses."""
         request = self._request
         special = [image for image in request.bases if self._is_held(image) or await self._has_login(image)]
-        if not special:
+        # The images of named contexts are in no registry either.
+        if not special and not request.options.contexts:
             return PulledBases(builder_pulls=request.options.pull)
         # With the containerd store, BuildKit asks the registry first (`Resolve` in its util/resolver/pool.go).
         bases = PulledBases(local_only=self._info.has_containerd_store and any(map(self._is_held, special)))

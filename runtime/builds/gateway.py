@@ -8,10 +8,11 @@ from contextlib import asynccontextmanager
 import trio
 from msgspec.structs import replace
 
+from consensus.model.cluster_image import tagged
 from consensus.store.state import State
 from runtime.builds.base_images import base_images, find_base_platforms, find_obstacle
 from runtime.builds.node import NodeBuilder
-from runtime.builds.places import place
+from runtime.builds.places import choose_platform, place
 from runtime.builds.staging import staged
 from runtime.builds.stream import BUILD
 from runtime.container_access import EngineRefusal
@@ -48,14 +49,26 @@ class BuildGateway:
 
         Raises GatewayError if no node can build.
         """
-        own_id, platform = self._nodes.node_id, request.options.platform
-        node_id = place(self._state(), request.namespace, own_id, is_busy=self._local.is_busy, platform=platform)
+        state, options = self._state(), request.options
+        if options.platforms:
+            options = replace(options, platform=choose_platform(state, options.platforms), platforms=[])
+        node_id = place(
+            state,
+            request.namespace,
+            self._nodes.node_id,
+            is_busy=self._local.is_busy,
+            platform=options.platform,
+            image=request.images[0],
+            needs_docker=request.needs_session,
+        )
         async with staged(self._blobs, context) as pieces:
             text = await pieces.text(request.options.dockerfile)
             if request.confined and (obstacle := find_obstacle(text, request.options.args)):
                 raise EngineRefusal(f"{request.options.dockerfile}: {obstacle}")
-            args = request.options.args
-            request = replace(request, bases=base_images(text, args), base_platforms=find_base_platforms(text, args))
+            named = set(map(tagged, options.contexts))
+            bases = [image for image in base_images(text, options.args) if tagged(image) not in named]
+            base_platforms = find_base_platforms(text, options.args)
+            request = replace(request, options=options, bases=bases, base_platforms=base_platforms)
             send, receive = trio.open_memory_channel[BuildEvent](_EVENTS)
 
             async def run() -> None:

@@ -8,17 +8,23 @@ import structlog
 import trio
 from msgspec.structs import replace
 
-from consensus.model.cluster_image import tagged
+from consensus.model.cluster_image import CONTEXT_LABEL, tagged
 from consensus.model.image import digest_in
 from consensus.model.node import ConditionKind
 from runtime.builds.base_images import NO_URLS, fetches_url, find_loaded_image, is_usual_frontend
 from runtime.builds.base_pulls import BasePulls
+from runtime.builds.credentials import LogMask, scope_hosts
+from runtime.builds.inputs import open_inputs
+from runtime.builds.staging import Staged, staged
+from runtime.container_access import GatewayError
+from runtime.engine.docker.build_session import SessionInputs
 from runtime.engine.docker.builds import BuildFailed, DockerBuilds
 from runtime.engine.docker.step_cgroups import StepCgroups, StepLimits
 from runtime.engine.errors import EngineError, ImageNotFound
-from runtime.engine.image_build import BuildEvent, BuildRequest
+from runtime.engine.image_build import BuildEvent, BuildOptions, BuildRequest
 from runtime.engine.registry_login import RegistryLogins
 from runtime.node.conditions import NodeConditions
+from runtime.registry.content import Content, ImageRefused
 from runtime.registry.door import Door
 from runtime.registry.paths import image_at, name_at
 from runtime.tasks.image_pulls import ImageKeeper, ImagePulls, ImageRequest
@@ -40,7 +46,7 @@ class NodeBuilder:
     """One build at a time, since all steps that an engine runs at once share their limits.
 
     `engine`: None if this node's engine does not build images. `limits`: of a build, by namespace. `most_s`: the
-    longest time of a build.
+    longest time of a build. `on_built` is called after each build, also a failed one.
     """
 
     def __init__(
@@ -48,6 +54,7 @@ class NodeBuilder:
         node_id: str,
         engine: DockerBuilds | None,
         door: Door,
+        content: Content,
         keeper: ImageKeeper,
         pulls: ImagePulls,
         logins: RegistryLogins,
@@ -55,10 +62,13 @@ class NodeBuilder:
         limits: Callable[[str], StepLimits],
         *,
         most_s: float = MOST_S,
+        on_built: Callable[[], None] = lambda: None,
     ) -> None:
         self._node_id = node_id
         self._engine = engine
         self._door = door
+        self._content = content
+        self._on_built = on_built
         self._keeper = keeper
         self._pulls = pulls
         self._logins = logins
@@ -80,8 +90,17 @@ class NodeBuilder:
             return
         if self.is_busy:
             await emit(BuildEvent(log=f"waiting for another build on node {self._node_id}"))
+        mask = LogMask(request.credentials)
+
+        async def emit_masked(event: BuildEvent) -> None:
+            await emit(replace(event, log=mask.apply(event.log)))
+
         async with self._turn:
-            end = await self._end(self._engine, request, context, emit)
+            try:
+                end = await self._end(self._engine, request, context, emit_masked)
+            finally:
+                self._on_built()
+        end = replace(end, error=mask.apply(end.error))
         if end.error:
             log.info("build_failed", images=request.images, namespace=request.namespace, reason=end.error)
         await emit(end)
@@ -103,8 +122,9 @@ class NodeBuilder:
                 nursery.start_soon(self._cgroups.hold, limits)
             with trio.move_on_after(self._most_s) as limit:
                 try:
-                    end = BuildEvent(digest=await self._build(engine, request, context, limits, emit))
-                except (BuildFailed, EngineError) as error:
+                    async with staged(self._content.blobs, context) as archive:
+                        end = BuildEvent(digest=await self._build(engine, request, archive, limits, emit))
+                except (BuildFailed, EngineError, GatewayError, ImageRefused, OSError) as error:
                     end = BuildEvent(error=str(error))
             if limit.cancelled_caught:
                 end = BuildEvent(error=f"not finished within {self._most_s:g} s")
@@ -112,7 +132,7 @@ class NodeBuilder:
         return end
 
     async def _build(
-        self, engine: DockerBuilds, request: BuildRequest, context: AsyncIterator[bytes], limits: StepLimits, emit: Emit
+        self, engine: DockerBuilds, request: BuildRequest, context: Staged, limits: StepLimits, emit: Emit
     ) -> str:
         async def show(line: str) -> None:
             await emit(BuildEvent(log=line))
@@ -128,7 +148,12 @@ class NodeBuilder:
         # Before the checks, which must see the images that the build will get.
         await self._pulls.lent_names.take_back()
         bases = await BasePulls(engine, info, self._pulls, self._logins, request, show).pull()
-        options, held = replace(request.options, pull=bases.builder_pulls), bases.held
+        # In the image, the fingerprint would give each edit of the context another digest, and so restart containers.
+        labels = dict(request.options.labels)
+        made_from = labels.pop(CONTEXT_LABEL, "")
+        hosts = scope_hosts(request.options.extra_hosts, request.namespace, request.credentials)
+        options = replace(request.options, pull=bases.builder_pulls, labels=labels, extra_hosts=hosts)
+        held = bases.held
         if request.confined and any(map(is_usual_frontend, held)):
             raise BuildFailed("an image of the namespace may not stand for the frontend docker/dockerfile")
         for image in (*request.bases, *options.cache_from):
@@ -151,14 +176,24 @@ class NodeBuilder:
         if engine.has_buildkit:
             # Otherwise all builds of the node share the directories of `RUN --mount=type=cache`.
             options = replace(options, args={**options.args, "BUILDKIT_CACHE_MOUNT_NS": request.namespace})
-        async with self._pulls.lent_names.lend({**bases.foreign, **held}):
+
+        async def build_context(inputs: SessionInputs, options: BuildOptions, name: str) -> None:
+            await engine.build(None, options, name, limits, show, inputs=inputs)
+
+        archive = None if request.needs_session else context
+        async with (
+            open_inputs(engine, request, context, self._door.address, build_context) as inputs,
+            self._pulls.lent_names.lend({**bases.foreign, **held}),
+        ):
             built = await engine.build(
-                context, options, names[0], limits, show, check_step, local_only=bases.local_only
+                archive, options, names[0], limits, show, check_step, inputs=inputs, local_only=bases.local_only
             )
         await engine.tag(built.image_id, names[1:])
         for image, name in zip(request.images, names, strict=True):
             await show(f"storing {image} in the cluster")
             await engine.push(name, self._door.login)
+            if made_from:
+                await self._content.record_build(request.namespace, image, made_from)
         # From now on, the engine's copy is one that the cluster could pull again.
         pulled = replace(await engine.image(names[0]), pulled=True)
         for name in names:

@@ -15,10 +15,20 @@ from runtime.container_access import GatewayError
 _BUILDERS = ("docker", "podman")
 
 
-def place(state: State, namespace: str, own_id: str, *, is_busy: bool, platform: str = "") -> str:
+def place(
+    state: State,
+    namespace: str,
+    own_id: str,
+    *,
+    is_busy: bool,
+    platform: str = "",
+    image: str = "",
+    needs_docker: bool = False,
+) -> str:
     """The node that builds for `namespace`: `own_id` if it can, unless it `is_busy` and another one can.
 
-    Only nodes that suit `platform` best can; see `choose_builders`.
+    Only nodes that suit `platform` best can; see `choose_builders`. The node that built the current `image` comes
+    first, even if it is busy: only its cache gives unchanged files the same digest, with which no container restarts.
 
     A tenant whose CPU or memory is limited has all its builds on one node. Nodes build one image at a time, so it
     cannot take the builders of the whole cluster.
@@ -27,6 +37,8 @@ def place(state: State, namespace: str, own_id: str, *, is_busy: bool, platform:
     """
     owner = state.find_node_tenant(namespace)
     builders = [node for node in state.nodes.values() if node.facts.engine in _BUILDERS and node.belongs_to(owner)]
+    if needs_docker and (dockers := [node for node in builders if node.facts.engine == "docker" and node.schedulable]):
+        builders = dockers
     able = sorted(node.id for node in choose_builders(builders, platform))
     if not able:
         whose = f" of tenant {owner!r}" if owner else ""
@@ -35,10 +47,19 @@ def place(state: State, namespace: str, own_id: str, *, is_busy: bool, platform:
     tenant = find_limited_tenant(state, namespace)
     if tenant is not None:
         return min(able, key=lambda node_id: hashlib.blake2s(f"{tenant.id} {node_id}".encode()).digest())
+    if image and (current := state.find_held_image(image, namespace)) is not None and current.built_by in able:
+        return current.built_by
     others = [node_id for node_id in able if node_id != own_id]
     if own_id in able and not (is_busy and others):
         return own_id
     return others[0]
+
+
+def choose_platform(state: State, platforms: Sequence[str]) -> str:
+    """Return the one of `platforms` that most nodes with an engine have; of equals, the first."""
+    nodes = (node for node in state.nodes.values() if node.facts.engine in _BUILDERS)
+    counts = Counter(architecture(node.facts.architecture) for node in nodes)
+    return max(platforms, key=lambda platform: counts[parse_architecture(platform)])
 
 
 def choose_builders(nodes: Sequence[Node], platform: str = "") -> list[Node]:

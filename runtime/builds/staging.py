@@ -1,51 +1,88 @@
-"""Keeps the context of a build on disk until a node takes it, so that its client need not wait to send it."""
+"""Keeps the archives of a build on disk, so that its client need not wait, and the builder can read single files."""
 
 from __future__ import annotations
 
+import lzma
 import posixpath
 import tarfile
 import zlib
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from functools import cached_property
 from pathlib import PurePosixPath
 from typing import BinaryIO
 
 import trio
 
+from runtime.builds.added_dockerfile import is_added_dockerfile
 from runtime.container_access import GatewayError
+from runtime.engine.docker.context_files import ContextFiles, IrregularArchive
 from runtime.registry.blobs import BlobError, Blobs
 from runtime.registry.incoming import write_all
 from runtime.registry.reading import LocalFile
 from runtime.tar_headers import BoundedMember
 
 _LARGEST_TEXT = 1 << 20
+_UNREADABLE = (tarfile.TarError, EOFError, KeyError, zlib.error, lzma.LZMAError, RecursionError)
 
 
 class Staged(AsyncIterator[bytes]):
-    """The pieces of a context in a temporary file."""
+    """The pieces of a temporary file with the archive of a context, followed by those of its named contexts.
+
+    Call the other methods before the first piece is read.
+    """
 
     def __init__(self, file: BinaryIO) -> None:
         self._file = file
         self._pieces = LocalFile(file, 0)
 
     async def text(self, name: str) -> str:
-        """The text file `name` in the archive; "" if there is none, or if the engine might unpack another one there.
-
-        Call this before the first piece is read.
-        """
+        """The text file `name` of the context; "" if there is none, or if the engine might unpack another one there."""
         try:
             return await trio.to_thread.run_sync(self._text, name)
         finally:
             self._file.seek(0)
 
+    async def index(self, count: int) -> list[ContextFiles] | None:
+        """Return the files of the first `count` archives; None if only the engine can unpack one. Raises OSError."""
+        try:
+            return await trio.to_thread.run_sync(self._index, count)
+        except (*_UNREADABLE, IrregularArchive):
+            return None
+        finally:
+            self._file.seek(0)
+
+    @cached_property
+    def _first(self) -> tarfile.TarFile:
+        tar = tarfile.open(fileobj=self._file, tarinfo=BoundedMember, encoding="utf-8")  # noqa: SIM115
+        tar.getmembers()
+        return tar
+
     def _text(self, name: str) -> str:
         try:
-            with tarfile.open(fileobj=self._file, tarinfo=BoundedMember) as tar:
-                entry = _find(tar, name)
-                file = None if entry is None or entry.size > _LARGEST_TEXT else tar.extractfile(entry)
-                return "" if file is None else file.read().decode(errors="replace")
-        except (tarfile.TarError, EOFError, KeyError, zlib.error):
+            entry = _find(self._first, name)
+            file = None if entry is None or entry.size > _LARGEST_TEXT else self._first.extractfile(entry)
+            return "" if file is None else file.read(_LARGEST_TEXT).decode(errors="surrogateescape")
+        except _UNREADABLE:
             return ""  # The builder says what is wrong with the archive.
+
+    def _index(self, count: int) -> list[ContextFiles]:
+        archives = [self._first]
+        if self._first.fileobj is not self._file:
+            raise IrregularArchive("it is compressed")
+        while len(archives) < count:
+            self._skip_padding(archives[-1].offset)
+            archives.append(tarfile.TarFile(fileobj=self._file, tarinfo=BoundedMember, encoding="utf-8"))
+            archives[-1].getmembers()
+        members = ([each for each in tar.getmembers() if not is_added_dockerfile(each)] for tar in archives)
+        return [ContextFiles.from_members(each, self._file.fileno()) for each in members]
+
+    def _skip_padding(self, offset: int) -> None:
+        """Go to the first header after the empty blocks that end an archive."""
+        self._file.seek(offset)
+        while self._file.read(tarfile.BLOCKSIZE) == bytes(tarfile.BLOCKSIZE):
+            offset += tarfile.BLOCKSIZE
+        self._file.seek(offset)
 
     async def __anext__(self) -> bytes:
         return await anext(self._pieces)
@@ -66,6 +103,9 @@ def _find(tar: tarfile.TarFile, name: str) -> tarfile.TarInfo | None:
 @asynccontextmanager
 async def staged(blobs: Blobs, pieces: AsyncIterator[bytes]) -> AsyncIterator[Staged]:
     """All of `pieces`, read from a temporary file. Raises GatewayError if the disk has no room, and their errors."""
+    if isinstance(pieces, Staged):
+        yield pieces
+        return
     try:
         upload = await trio.to_thread.run_sync(blobs.begin)
         try:

@@ -6,6 +6,8 @@ from typing import Annotated, Literal
 
 from msgspec import Meta, Struct, field
 
+from consensus.model.container_settings import Ulimit
+
 ImageName = Annotated[str, Meta(min_length=1, max_length=512)]
 
 
@@ -21,6 +23,11 @@ class BuildOptions(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         platform: such as ``linux/arm64``; by default the one that most nodes have.
         network: of the steps' containers: `default`, `host` or `none`.
         extra_hosts: host names and their addresses, as ``name:address``.
+        platforms: instead of `platform`. The image is built for the one of these that most nodes have.
+        ulimits: of the steps, by name. A number is both the soft and the hard limit; -1 is unlimited.
+        no_cache_filter: the stages whose RUN steps run again.
+        contexts: the names of further contexts. Their archives follow that of the context, in this order.
+        has_credentials: whether the body begins with a line of JSON, which has the fields of BuildCredentials.
     """
 
     dockerfile: str = "Dockerfile"
@@ -34,6 +41,26 @@ class BuildOptions(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     shm_size: Annotated[int, Meta(ge=0)] = 0
     network: Literal["default", "host", "none"] = "default"
     extra_hosts: list[str] = field(default_factory=list)
+    platforms: list[str] = field(default_factory=list)
+    ulimits: dict[str, int | Ulimit] = field(default_factory=dict)
+    no_cache_filter: list[str] = field(default_factory=list)
+    contexts: Annotated[list[ImageName], Meta(max_length=100)] = field(default_factory=list)
+    has_credentials: bool = False
+
+
+class BuildCredentials(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
+    """What the steps of a build may mount, by ID. Nodes keep it in memory only. In JSON, the values are in base64.
+
+    Attributes:
+        secrets: for ``RUN --mount=type=secret``. BuildKit takes at most 500 KiB for each.
+        ssh_keys: the files of the private keys of each agent, for ``RUN --mount=type=ssh``.
+    """
+
+    secrets: dict[str, Annotated[bytes, Meta(max_length=500 * 1024)]] = field(default_factory=dict)
+    ssh_keys: dict[str, Annotated[list[bytes], Meta(max_length=16)]] = field(default_factory=dict)
+
+    def __repr__(self) -> str:
+        return "BuildCredentials(...)"
 
 
 class BuildRequest(Struct, frozen=True, kw_only=True):
@@ -52,6 +79,12 @@ class BuildRequest(Struct, frozen=True, kw_only=True):
     bases: list[str] = field(default_factory=list)
     base_platforms: dict[str, str] = field(default_factory=dict)
     confined: bool = False
+    credentials: BuildCredentials = BuildCredentials()
+
+    @property
+    def needs_session(self) -> bool:
+        """Whether only BuildKit can build it, and only with a session."""
+        return self.options.has_credentials or bool(self.options.contexts or self.options.no_cache_filter)
 
 
 class BuildEvent(Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -48,7 +48,7 @@ class ImageCleaner:
         folder: where the records of images are stored.
         local: whether the engine runs on this machine, so that its disk can be measured.
         now_s: the wall clock.
-        free_cache: deletes the cache of builds, which goes before any image.
+        free_cache: shrinks the cache of builds to a number of bytes. It goes before any image.
     """
 
     def __init__(
@@ -62,7 +62,7 @@ class ImageCleaner:
         local: bool,
         now_s: Callable[[], float],
         caught_up: Callable[[], Awaitable[None]],
-        free_cache: Callable[[], Awaitable[None]] | None = None,
+        free_cache: Callable[[int], Awaitable[None]] | None = None,
     ) -> None:
         self.records = ImageRecords(folder)
         self.counts = ImageCounts()
@@ -74,6 +74,7 @@ class ImageCleaner:
         self._now_s = now_s
         self._caught_up = caught_up
         self._free_cache = free_cache
+        self._has_built = False
         self._root: Path | None = None
         self._one_at_a_time = trio.Lock()
         self._needed_until_s: dict[str, float] = {}
@@ -98,9 +99,10 @@ class ImageCleaner:
         if not settings.prune:
             await self.all()
             return
+        await self._limit_cache(settings)
         missing = await self._missing_bytes(settings)
         if missing and self._free_cache is not None:
-            await self._free_cache()
+            await self._free_cache(0)
             missing = await self._missing_bytes(settings)
         await self.remove(
             unused_s=settings.max_unused_s,
@@ -108,6 +110,19 @@ class ImageCleaner:
             foreign=settings.prune_foreign,
             reason="the disk gets full" if missing else f"unused for {settings.max_unused_s:g} s",
         )
+
+    def note_build(self) -> None:
+        """A build has ended, so the cache may exceed its limit."""
+        self._has_built = True
+
+    async def _limit_cache(self, settings: ImageSettings) -> None:
+        if self._has_built and self._free_cache is not None and (disk := await self._measure_disk()) is not None:
+            self._has_built = False
+            try:
+                await self._free_cache(int(settings.max_build_cache * disk.total))
+            except EngineError:
+                self._has_built = True
+                raise
 
     async def make_room(self) -> bool:
         """Remove unused images after a pull has failed on a full disk. Returns whether there is more space now."""
@@ -229,16 +244,19 @@ class ImageCleaner:
 
     async def _missing_bytes(self, settings: ImageSettings) -> float:
         """How much must be freed on the disk of the images; 0 if it has room, or is on another machine."""
+        disk = await self._measure_disk()
+        return 0.0 if disk is None else missing_bytes(disk, settings.min_free)
+
+    async def _measure_disk(self) -> Disk | None:
         if not self._local:
-            return 0.0
+            return None
         if self._root is None:
             self._root = find_image_root(await self._engine.info())
         try:
-            disk = None if self._root is None else measure(self._root)
+            return None if self._root is None else measure(self._root)
         except OSError as error:
             log.debug("disk_not_measured", path=str(self._root), reason=str(error))
-            return 0.0
-        return 0.0 if disk is None else missing_bytes(disk, settings.min_free)
+            return None
 
     # -- for pulls
 

@@ -9,9 +9,12 @@ from pathlib import Path
 
 import trio
 from msgspec import Struct
+from msgspec.structs import replace
 
 from consensus import clock
 from consensus.commands import PushImage
+from consensus.log.errors import ConsensusError
+from consensus.log.features import BUILD_AFFINITY
 from consensus.model.cluster_image import CONTEXT_LABEL, ImageVersion, image_id
 from consensus.model.image import pinned
 from consensus.model.image_settings import ImageSettings
@@ -291,11 +294,25 @@ class Content:
             made_from=contents.made_from,
         )
         name = pinned(image, digest) if tag is None else f"{image}:{tag}"
-        command = PushImage(namespace=namespace, image=name, version=version)
+        await self._propose(PushImage(namespace=namespace, image=name, version=version), origin)
+        return digest
+
+    async def record_build(self, namespace: str, image: str, made_from: str) -> None:
+        """Record the fingerprint of an image that this node has just built and stored. Raises ImageRefused."""
+        state = self._fsm.state
+        if (version := state.find_held_image(image, namespace)) is None:
+            raise ImageRefused(f"{image} was removed meanwhile")
+        built_by = self._node_id if state.feature_level >= BUILD_AFFINITY else ""
+        version = replace(version, made_from=made_from, built_by=built_by)
+        try:
+            await self._propose(PushImage(namespace=namespace, image=image, version=version), None)
+        except ConsensusError as error:
+            raise ImageRefused(f"{image} was not recorded: {error}") from error
+
+    async def _propose(self, command: PushImage, origin: Origin | None) -> None:
         outcome = (await self._proposer.propose(command, origin=origin)).outcome
         if isinstance(outcome, Refusal):
             raise ImageRefused(outcome.message)
-        return digest
 
     async def _contents(self, namespace: str, manifest: Manifest) -> _Contents:
         """All that belongs to an image. Raises ImageRefused if the namespace lacks a part, also one of a part."""

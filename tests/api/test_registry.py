@@ -179,6 +179,8 @@ async def test_builds_stream_their_log(registry: Any) -> None:
         ('namespace=ours&image=a&options={"platform":"linux/amd64,linux/arm64"}', 400, "expected one platform"),
         ('namespace=ours&image=a&options={"tagret":"x"}', 400, "parameter 'options': tagret: unknown field"),
         ('namespace=ours&image=a&options={"extra_hosts":["a%5Cnb:10.0.0.1"]}', 400, "extra_hosts[0]: expected a host"),
+        ('namespace=ours&image=a&options={"ulimits":{"a,b":1}}', 400, "parameter 'options': ulimits: expected"),
+        ('namespace=ours&image=a&options={"has_credentials":true}', 400, "expected the credentials in its first line"),
     ):
         refused = await _send(client, "POST", f"/api/images/build?{query}", b"tar")
         assert (refused[0], message in refused[2].decode()) == (status, True), refused

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ctypes
 import gzip
+import json
 import os
 import platform
 import secrets
@@ -12,12 +13,14 @@ from types import SimpleNamespace
 
 import pytest
 
+from tests.compared.build_forms import FORMS, make_files
 from tests.e2e.lab_cluster import LabCluster
 from tests.lab.engines import RELEASES, why_no_releases
 from tests.lab.lab import Lab
 from tests.support.cli import command_line
 from tests.support.docker_registry import DockerRegistry
 from tests.support.images import busybox_layer, image_config
+from tests.support.stack_site import write_files
 
 pytestmark = [pytest.mark.lab, pytest.mark.soak]
 _NEW_NETWORK = 0x40000000
@@ -167,3 +170,20 @@ def test_an_image_without_the_nodes_platform_is_pulled_for_one_that_it_runs(site
     assert "is-for-386" in site.run("logs", "small").output
     refused = site.run("image", "pull", site.publish("library/large:1", "for", ["mips64"]))
     assert "is made for mips64" in refused.output
+
+
+def test_sessions_and_identical_images_on_each_engine(site, tmp_path):
+    def deploy():
+        done = site.run("stack", "deploy", "-f", str(tmp_path / "compose.yaml"))
+        assert done.exit_code == 0, done.output
+        held = json.loads(site.run("image", "held", "-n", "forms", "-o", "json").stdout)
+        return done.output, {row["name"]: row["digest"] for row in held}
+
+    names = ("wildcards", "secrets-file", "ssh-map", "contexts-folder")
+    write_files(tmp_path, make_files("forms", {name: FORMS[name] for name in names}))
+    digests = deploy()[1]
+    (tmp_path / "app/unused").touch()
+    output, again = deploy()
+    assert ("building" in output, len(again), again) == (True, len(names), digests)
+    assert "building" not in deploy()[0]
+    assert "hivemind-context" not in site.host.docker("images")

@@ -8,11 +8,10 @@ from collections.abc import Iterator
 import httpx2
 import pytest
 
-from tests.support.cluster import Cluster
-from tests.support.git_server import GitServer
 from tests.support.images import BUSYBOX_IMAGE
 from tests.support.sops import FILES as SOPS_FILES
 from tests.support.sops import encrypt
+from tests.support.stack_site import Site, open_site
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.docker
@@ -59,58 +58,10 @@ spec:
 """
 
 
-class Site:
-    def __init__(self, cluster, client, git):
-        self.cluster, self.client, self.git = cluster, client, git
-
-    def ask(self, method, path, body=None):
-        answer = self.client.request(method, f"/api{path}", json=body)
-        assert answer.status_code < 300, f"{method} {path}: {answer.status_code} {answer.text}"
-        return answer.json()["data"]
-
-    def follow(self, name, more=(), **config):
-        spec = {"repository_url": self.git.url, "stack_config": {"path": name, **config}, **dict(more)}
-        self.ask("POST", "/cicd/pipelines", {"name": name, "namespace": name, **spec})
-
-    def push(self, name, files, meanwhile=lambda place: None):
-        """Return the ended run, with its log."""
-        self.git.push("A change", files)
-        run_id = self.ask("POST", f"/cicd/pipelines/{name}/trigger")["run_id"]
-        place = f"/cicd/pipelines/{name}/runs/{run_id}"
-        meanwhile(place)
-        wait_until(
-            lambda: self.ask("GET", place)["end_time"], 180.0, lambda: str(self.ask("GET", f"{place}/log")), poll_s=0.5
-        )
-        return {**self.ask("GET", place), "log": "\n".join(self.ask("GET", f"{place}/log")["lines"])}
-
-    def deploy(self, name, files):
-        run = self.push(name, files)
-        assert run["status"] == "success", f"{run['message']}\n{run['log']}"
-        return run
-
-    def get_app(self, stack, name):
-        return self.ask("GET", f"/apps/{name}?namespace={stack}")
-
-    def list_apps(self, stack):
-        return [app["name"] for app in self.ask("GET", f"/stacks/{stack}")["services"]]
-
-    def list_volumes(self, stack):
-        return {volume["name"] for volume in self.ask("GET", f"/volumes?namespace={stack}")["volumes"]}
-
-
 @pytest.fixture(scope="module")
 def site(docker_host, tmp_path_factory) -> Iterator[Site]:
-    folder, options = tmp_path_factory.mktemp("stacks"), ("--allowed-targets", "127.0.0.0/8")
-    with GitServer(folder) as git, pytest.MonkeyPatch.context() as patch:
-        patch.setenv("GIT_SSL_CAINFO", str(git.certificate))
-        patch.setenv("GREETING", "of the daemon")
-        with (
-            Cluster(
-                nodes=1, data_dir=folder / "nodes", runtime="docker", docker_host=docker_host, options=options
-            ) as cluster,
-            cluster.client(1) as client,
-        ):
-            yield Site(cluster, client, git)
+    with open_site(docker_host, tmp_path_factory.mktemp("stacks")) as opened:
+        yield opened
 
 
 @pytest.mark.soak

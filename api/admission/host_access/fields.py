@@ -212,8 +212,9 @@ RULES: Mapping[type[Struct], Mapping[str, Rule]] = {
         "network": Rule(power=values.host_mode),
         # The building node checks the images that these lead to (runtime/builds).
         **_all(CONFINED, "dockerfile args cache_from"),
-        **_all(CONFINED, "target labels platform extra_hosts"),
-        **_all(FREE, "no_cache pull shm_size"),
+        **_all(CONFINED, "target labels platform platforms extra_hosts contexts has_credentials"),
+        **_all(FREE, "no_cache no_cache_filter pull shm_size"),
+        "ulimits": Rule(reserved=values.ulimits),
     },
     PipelineSpec: {
         # Nodes refuse URLs that lead to themselves (runtime/user_urls.py). Git gets HTTPS or SSH, and checked refs.

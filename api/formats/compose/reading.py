@@ -10,6 +10,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from api.formats.compose.files import ComposeAnswer, ComposeFiles
+from api.formats.compose.loader.build_secrets import drop_build_secrets
 from api.formats.compose.loader.built_images import name_image
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.loading import GROWTH, Project, load
@@ -50,7 +51,8 @@ def read_project(
 
         try:
             chosen = [root / path for path in (files.main, *files.overrides)]
-            project = _add_present(load(chosen, read=read, environment=files.environment, name=name), given, present)
+            loaded = load(chosen, read=read, environment=files.environment, name=name)
+            project = _add_present(drop_build_secrets(loaded), given, present)
             volumes = {each: each in present.get("folders", ()) for each in present.get("volumes", ())}
             missing = list(_find_missing_files(project, root, given, volumes))
             if missing:
@@ -65,7 +67,7 @@ def read_project(
             for volume in sorted(created - set(present.get("volumes", ())))
             if not is_whole
         ]
-        secret = {item.get("file") for item in project.document.get("secrets", {}).values()}
+        secret = {item.get("file") for item in loaded.document.get("secrets", {}).values()}
         kept = {path: file for path, file in files.files.items() if str(root / path) not in secret}
         return ComposeAnswer(embedded.deployed_document, replace(files, files=kept), [*embedded.warnings, *notes])
 

@@ -5,7 +5,8 @@ images         pulls images, and looks them up in their registries
 values         pure: converts between the types of `runtime.engine.base` and the API's documents; `image_values`: those
                of images
 builds         builds images; `buildkit`, pure: the log of a build
-build_session  answers BuildKit's calls during a build, without which it gets no token from a registry
+build_session  serves BuildKit's calls for the context, secrets and registry tokens of a build; `grpc_server` and
+               `protobuf` are its transport, `file_sync` sends `context_files`, and `ssh_agent` signs for steps
 pushes         names images, and pushes them to a registry
 placement      puts containers into the control group that keeps the node's reserve
 step_cgroups   limits the steps of BuildKit, which takes no limits

@@ -1,77 +1,150 @@
 """Serves the session of a build: the connection on which BuildKit calls its client by gRPC.
 
-Before Docker 29.6, BuildKit answers a registry's Bearer challenge only after it has asked a session for a login. So
-without a session it gets no image from Docker Hub or ghcr.io, not even a public one.
+BuildKit gets the context, the secrets and the SSH agents through it. Before Docker 29.6, it also answers a registry's
+Bearer challenge only after it has asked a session for a login, even for public images.
 
 This session has no logins. BuildKit's cache is shared by all namespaces and does not record whose login got a layer, so
 private images are pulled through the engine before the build.
 
-Source: BuildKit, session/manager.go, session/grpc.go and session/auth/auth.go; gRPC, "gRPC over HTTP2".
+Docker's own client, buildx, is not used: Debian 12 has no package of it, and it would need the user's archive unpacked
+and the secrets as files on the node.
+
+Source: BuildKit, session/manager.go, session/grpc.go, and session/auth, filesync, secrets and sshforward.
 """
 
 from __future__ import annotations
 
-from contextlib import suppress
+from collections.abc import Mapping, Sequence
+from functools import partial
+from urllib.parse import unquote_plus
 
-from h2.config import H2Configuration
-from h2.connection import H2Connection
-from h2.events import DataReceived, RequestReceived
-from h2.exceptions import ProtocolError, StreamClosedError, StreamIDTooLowError
+import anyio.to_thread
+from h2.exceptions import ProtocolError
+from msgspec import Struct, field
 
+from runtime.engine.docker.context_files import ContextFiles
+from runtime.engine.docker.file_sync import FileSync
+from runtime.engine.docker.grpc_server import (
+    NOT_FOUND,
+    OK,
+    PERMISSION_DENIED,
+    UNIMPLEMENTED,
+    UNKNOWN,
+    GrpcServer,
+    Handler,
+    Metadata,
+    Replies,
+    Status,
+)
+from runtime.engine.docker.protobuf import MessageInvalid, encode_message, fields_of, get_bytes, get_text
+from runtime.engine.docker.ssh_agent import PrivateKey, SshAgent
 from runtime.engine.docker_api.network_stream import BrokenConnection, NetworkStream
 
-_HEALTH = b"/grpc.health.v1.Health/Check"
-_CREDENTIALS = b"/moby.filesync.v1.Auth/Credentials"
-_SERVING = b"\0\0\0\0\x02\x08\x01"
-"""A frame of two bytes with a HealthCheckResponse. The engine ends a session that fails two checks."""
-_OK, _PERMISSION_DENIED, _UNIMPLEMENTED = "0", "7", "12"
-_HEAD = ((":status", "200"), ("content-type", "application/grpc"))
+DIFF_COPY = "/moby.filesync.v1.FileSync/DiffCopy"
+_SERVING = encode_message({1: 1})
+"""A HealthCheckResponse. The engine ends a session that fails two checks."""
 _CLOSED = "with a base image of the cluster, this engine gets only the images that the Dockerfile names plainly"
 _READ_BYTES = 65536
 
 
+class SessionInputs(Struct, frozen=True, kw_only=True):
+    """What a session offers to its build.
+
+    Attributes:
+        dockerfile: a tree with the Dockerfile, which need not be part of `context`.
+        cache_key: builds with the same key share the engine's copy of the context.
+        secrets, ssh_keys: by their IDs in the Dockerfile.
+    """
+
+    context: ContextFiles
+    dockerfile: ContextFiles
+    cache_key: str
+    secrets: Mapping[str, bytes] = field(default_factory=dict)
+    ssh_keys: Mapping[str, Sequence[PrivateKey]] = field(default_factory=dict)
+
+
 class BuildSession:
-    """The client's end of a session, without I/O.
+    """The client's end of a session, without network I/O.
 
     Args:
+        inputs: None if the context is uploaded with the request.
         local_only: refuse even anonymous access to registries that ask for tokens. BuildKit then falls back on the
             engine's own image of that name.
     """
 
-    def __init__(self, *, local_only: bool) -> None:
+    def __init__(self, inputs: SessionInputs | None = None, *, local_only: bool) -> None:
+        self.inputs = inputs
         self._local_only = local_only
-        self._http = H2Connection(H2Configuration(client_side=False))
-        self._http.initiate_connection()
+        self._server = GrpcServer(self._accept)
 
     def handle(self, data: bytes) -> bytes:
-        """Take bytes from the engine, and return those to send. Raises h2's ProtocolError."""
-        for event in self._http.receive_data(data):
-            if isinstance(event, DataReceived):
-                self._http.acknowledge_received_data(event.flow_controlled_length, event.stream_id)
-            elif isinstance(event, RequestReceived):
-                # The engine may have cancelled the call already.
-                with suppress(StreamClosedError, StreamIDTooLowError):
-                    self._answer(event.stream_id, dict(event.headers).get(b":path", b""))
-        return self._http.data_to_send()
+        """See `GrpcServer.handle`. Blocks while it reads the context, and also raises MessageInvalid and OSError."""
+        return self._server.handle(data)
 
-    def _answer(self, call: int, method: bytes) -> None:
-        if method == _HEALTH:
-            self._http.send_headers(call, _HEAD)
-            self._http.send_data(call, _SERVING)
-            self._http.send_headers(call, [("grpc-status", _OK)], end_stream=True)
-            return
-        # BuildKit takes "unimplemented" to mean that the client has no login, and no secret or agent for a step.
-        refuses = self._local_only and method == _CREDENTIALS
-        status, message = (_PERMISSION_DENIED, _CLOSED) if refuses else (_UNIMPLEMENTED, "not offered by Hivemind")
-        self._http.send_headers(call, [*_HEAD, ("grpc-status", status), ("grpc-message", message)], end_stream=True)
+    def _accept(self, method: bytes, metadata: Metadata) -> Handler:
+        match method.decode(errors="replace"), self.inputs:
+            case "/grpc.health.v1.Health/Check", _:
+                return Handler([_SERVING, Status(OK)])
+            case "/moby.filesync.v1.Auth/Credentials", _ if self._local_only:
+                return Handler([Status(PERMISSION_DENIED, _CLOSED)])
+            case name, SessionInputs() as inputs if name == DIFF_COPY:
+                return _send_files(inputs, metadata)
+            case "/moby.buildkit.secrets.v1.Secrets/GetSecret", SessionInputs(secrets=secrets):
+                return Handler(on_message=partial(_send_secret, secrets))
+            case "/moby.sshforward.v1.SSH/CheckAgent", SessionInputs(ssh_keys=keys):
+                return Handler(on_message=partial(_check_agent, keys))
+            case "/moby.sshforward.v1.SSH/ForwardAgent", SessionInputs(ssh_keys=keys):
+                name = "".join(_list_values(metadata, b"buildkit.ssh.id")) or "default"
+                return Handler(on_message=partial(_forward_agent, SshAgent(keys.get(name, ()))))
+        # BuildKit takes this to mean that the client has no login, and no secret or agent for a step.
+        return Handler([Status(UNIMPLEMENTED, "not offered by Hivemind")])
+
+
+def _send_files(inputs: SessionInputs, metadata: Metadata) -> Handler:
+    """The patterns to exclude are not applied: the archive's sender has applied the ignore file."""
+    name = "".join(_list_values(metadata, b"dir-name"))
+    files = {"context": inputs.context, "dockerfile": inputs.dockerfile}.get(name)
+    if files is None:
+        return Handler([Status(NOT_FOUND, "the build has no such context")])
+    paths = _list_values(metadata, b"followpaths")
+    sync = FileSync(files.select(paths) if paths and not _list_values(metadata, b"include-patterns") else files)
+    return Handler(sync.list_entries(), sync.handle)
+
+
+def _list_values(metadata: Metadata, key: bytes) -> list[str]:
+    values = [value.decode(errors="surrogateescape") for name, value in metadata if name == key]
+    # BuildKit escapes all values of a key if one is not ASCII.
+    is_escaped = any(name == key + b"-encoded" for name, _ in metadata)
+    return [unquote_plus(value, errors="surrogateescape") for value in values] if is_escaped else values
+
+
+def _send_secret(secrets: Mapping[str, bytes], request: bytes) -> Replies:
+    value = secrets.get(get_text(dict(fields_of(request)), 1))
+    return [Status(NOT_FOUND, "not found")] if value is None else [encode_message({1: value}), Status(OK)]
+
+
+def _check_agent(keys: Mapping[str, Sequence[PrivateKey]], request: bytes) -> Replies:
+    name = get_text(dict(fields_of(request)), 1) or "default"
+    return [b"", Status(OK)] if name in keys else [Status(NOT_FOUND, f"build.ssh has no key with the ID {name}")]
+
+
+def _forward_agent(agent: SshAgent, message: bytes) -> Replies:
+    try:
+        return [encode_message({1: data}) for data in agent.handle(get_bytes(dict(fields_of(message)), 1))]
+    except ValueError as error:
+        return [Status(UNKNOWN, str(error))]
 
 
 async def serve_session(stream: NetworkStream, session: BuildSession) -> str:
     """Answer the engine's calls until the connection ends. Returns why it ended."""
+    data = b""
     try:
-        await stream.write(session.handle(b""))
-        while data := await stream.read(_READ_BYTES):
-            await stream.write(session.handle(data))
-    except (BrokenConnection, ProtocolError) as error:
+        while True:
+            output = await anyio.to_thread.run_sync(session.handle, data)
+            await stream.write(output)
+            if output and not stream.is_readable:
+                data = b""
+            elif not (data := await stream.read(_READ_BYTES)):
+                return "the engine closed the connection"
+    except (BrokenConnection, ProtocolError, MessageInvalid, OSError) as error:
         return str(error) or type(error).__name__
-    return "the engine closed the connection"

@@ -13,53 +13,13 @@ from typing import Any
 
 from msgspec import Struct
 
+from runtime.engine.docker.protobuf import MessageInvalid, Value, fields_of, get_text
 from runtime.engine.docker.step_cgroups import ending
 
-_VARINT, _FIXED64, _BYTES, _FIXED32 = 0, 1, 2, 5
 _VERTEX, _LOG = 1, 3
 _EXIT_CODE = re.compile(r"exit code: (\d+)$")
 LAST_LINES = 20
 """How many lines of a failed step its error repeats."""
-
-Value = int | bytes
-
-
-class TraceInvalid(ValueError):
-    """Not a message of BuildKit."""
-
-
-def fields_of(message: bytes) -> Iterator[tuple[int, Value]]:
-    """The numbers and values of a protobuf message's fields. Raises TraceInvalid."""
-    position = 0
-    while position < len(message):
-        key, position = _varint(message, position)
-        kind = key & 7
-        value: Value
-        if kind == _VARINT:
-            value, position = _varint(message, position)
-        elif kind in (_BYTES, _FIXED32, _FIXED64):
-            size = {_FIXED32: 4, _FIXED64: 8}.get(kind, 0)
-            if kind == _BYTES:
-                size, position = _varint(message, position)
-            value = message[position : position + size]
-            position += size
-            if len(value) < size:
-                raise TraceInvalid("the message is truncated")
-        else:
-            raise TraceInvalid(f"unknown wire type {kind}")
-        yield key >> 3, value
-
-
-def _varint(message: bytes, position: int) -> tuple[int, int]:
-    value = shift = 0
-    while position < len(message) and shift < 70:
-        byte = message[position]
-        position += 1
-        value |= (byte & 0x7F) << shift
-        if not byte & 0x80:
-            return value, position
-        shift += 7
-    raise TraceInvalid("the message is truncated")
 
 
 class _Step(Struct):
@@ -81,12 +41,12 @@ class BuildLog:
         self._announced: list[str] = []
 
     def lines(self, document: dict[str, Any]) -> list[str]:
-        """The lines that `document` adds. Raises TraceInvalid."""
+        """The lines that `document` adds. Raises MessageInvalid."""
         if document.get("id") == "moby.buildkit.trace":
             try:
                 message = base64.b64decode(document.get("aux") or "")
             except (ValueError, TypeError) as error:
-                raise TraceInvalid(str(error)) from None
+                raise MessageInvalid(str(error)) from None
             return list(self._of_trace(message))
         if self._steps:
             return []  # the engine's own name for the image
@@ -120,8 +80,8 @@ class BuildLog:
 
     def _of_vertex(self, vertex: dict[int, Value]) -> Iterator[str]:
         """Fields: 1 digest, 3 name, 4 cached, 5 started, 6 completed, 7 error."""
-        step = self._step(_text(vertex, 1))
-        if (name := _text(vertex, 3)) not in ("", step.name):
+        step = self._step(get_text(vertex, 1))
+        if (name := get_text(vertex, 3)) not in ("", step.name):
             step.name = name
             self._announced.append(name)
         begins = not step.shown and (5 in vertex or vertex.get(4))
@@ -131,13 +91,13 @@ class BuildLog:
         if 6 in vertex and step.rest:
             yield from self._put(step, [step.rest])
             step.rest = ""
-        if 7 in vertex and "canceled" not in _text(vertex, 7):
+        if 7 in vertex and "canceled" not in get_text(vertex, 7):
             self._failed = step
 
     def _of_output(self, log: dict[int, Value]) -> Iterator[str]:
         """Fields: 1 vertex, 4 msg."""
-        step = self._step(_text(log, 1))
-        *lines, step.rest = (step.rest + _text(log, 4)).split("\n")
+        step = self._step(get_text(log, 1))
+        *lines, step.rest = (step.rest + get_text(log, 4)).split("\n")
         yield from self._put(step, lines)
 
     def _put(self, step: _Step, lines: list[str]) -> Iterator[str]:
@@ -146,8 +106,3 @@ class BuildLog:
             text = line.rstrip("\r").rpartition("\r")[2]
             step.last.append(text)
             yield f"#{step.number} {text}"
-
-
-def _text(fields: dict[int, Value], number: int) -> str:
-    value = fields.get(number, b"")
-    return value.decode(errors="replace") if isinstance(value, bytes) else ""

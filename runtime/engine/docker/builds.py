@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 
 import anyio
 
+from consensus.model.container_settings import Ulimit
 from runtime.engine.base import EngineInfo, ImageRef
-from runtime.engine.docker.build_session import BuildSession, serve_session
-from runtime.engine.docker.buildkit import BuildLog, TraceInvalid
+from runtime.engine.docker.build_session import DIFF_COPY, BuildSession, SessionInputs, serve_session
+from runtime.engine.docker.buildkit import BuildLog
 from runtime.engine.docker.errors import translated
 from runtime.engine.docker.image_values import image_ref
+from runtime.engine.docker.protobuf import MessageInvalid
 from runtime.engine.docker.pushes import DockerPushes
 from runtime.engine.docker.step_cgroups import PERIOD_US, StepLimits
 from runtime.engine.docker.values import engine_info
@@ -22,6 +24,7 @@ from runtime.engine.errors import EngineUnavailable, ImageNotFound
 from runtime.engine.image_build import BuildOptions
 
 _SINCE_BUILDKIT = (1, 39)
+_SINCE_RESERVED_SPACE = (1, 48)
 
 Show = Callable[[str], Awaitable[None]]
 """Takes a line of the log."""
@@ -45,16 +48,20 @@ class DockerBuilds(DockerPushes):
 
     async def build(
         self,
-        context: AsyncIterator[bytes],
+        context: AsyncIterator[bytes] | None,
         options: BuildOptions,
         name: str,
         limits: StepLimits,
         show: Show,
         check_step: Callable[[str], Awaitable[None]] | None = None,
         *,
+        inputs: SessionInputs | None = None,
         local_only: bool = False,
     ) -> ImageRef:
         """Build `context`, a tar archive, as the image `name`. Cancelling the call cancels the build.
+
+        `inputs` replace the archive if the engine takes a session. They are preferred, because BuildKit keeps two
+        copies of each uploaded archive in its cache. Without `context`, they are required.
 
         BuildKit ignores the limits: see `step_cgroups`. `check_step` gets the name of each of its steps before the
         output, and may end the build by raising BuildFailed. `local_only`: see `BuildSession`.
@@ -79,6 +86,7 @@ class DockerBuilds(DockerPushes):
             "networkmode": None if options.network == "default" else options.network,
             # Podman expects one list in JSON, and Docker a parameter for each host.
             "extrahosts": (options.extra_hosts if self._docker.is_podman else tuple(options.extra_hosts)) or None,
+            "ulimits": [_describe_ulimit(*each) for each in options.ulimits.items()] or None,
             "forcerm": True,
             # BuildKit runs independent stages at once and skips those that the target does not need.
             "version": "2" if self.has_buildkit else None,
@@ -89,10 +97,15 @@ class DockerBuilds(DockerPushes):
         }
         log = BuildLog()
         try:
-            async with (
-                self._hold_session(BuildSession(local_only=local_only), show) as session_id,
-                self._docker.images.build(context, session=session_id, **params) as documents,
-            ):
+            async with AsyncExitStack() as stack:
+                session = self._hold_session(BuildSession(inputs, local_only=local_only), show)
+                session_id = await stack.enter_async_context(session)
+                if inputs is not None and session_id is not None:
+                    context, params["remote"] = None, "client-session"
+                elif context is None:
+                    raise BuildFailed("this build needs a session: allow POST /session in the proxy of the engine")
+                documents = self._docker.images.build(context, session=session_id, **params)
+                await stack.enter_async_context(documents)
                 async for document in documents:
                     lines = log.lines(document)
                     for step in log.take_new_steps():
@@ -102,7 +115,7 @@ class DockerBuilds(DockerPushes):
                         await show(line)
         except DockerConnectionError as error:
             raise EngineUnavailable(error.message) from error
-        except (DockerError, TraceInvalid) as error:
+        except (DockerError, MessageInvalid) as error:
             reason = error.message if isinstance(error, DockerError) else f"invalid answer from the engine: {error}"
             raise BuildFailed(log.failure(reason)) from error
         return await self.image(name)
@@ -112,7 +125,9 @@ class DockerBuilds(DockerPushes):
         """Serve `session` during the block. Yields its id; None if the engine takes no session."""
         session_id, opened = secrets.token_hex(12), None
         try:
-            opened = await self._docker.images.open_session(session_id) if self.has_buildkit else None
+            if self.has_buildkit:
+                key = session_id if session.inputs is None else session.inputs.cache_key
+                opened = await self._docker.images.open_session(session_id, method=DIFF_COPY, shared_key=key)
         except DockerConnectionError:
             raise
         except DockerError as error:
@@ -136,13 +151,22 @@ class DockerBuilds(DockerPushes):
         finally:
             await answer.aclose()
 
-    async def free_cache(self) -> None:
-        """Delete what the engine keeps to repeat builds faster. Raises EngineError."""
+    async def free_cache(self, keep_bytes: int = 0) -> None:
+        """Shrink the cache of builds to `keep_bytes`, the least recently used first. Raises EngineError.
+
+        Layers that belong to images neither count nor go.
+        """
         if self.has_buildkit:
+            name = "reserved-space" if self._docker.api >= _SINCE_RESERVED_SPACE else "keep-storage"
             with translated({}):
-                await self._docker.images.prune_builds()
+                await self._docker.images.prune_builds(**{name: keep_bytes or None})
 
     async def image(self, name: str) -> ImageRef:
         """An image on the engine. Raises ImageNotFound."""
         with translated({404: ImageNotFound}):
             return image_ref(await self._docker.images.inspect(name))
+
+
+def _describe_ulimit(name: str, limit: int | Ulimit) -> dict[str, str | int]:
+    soft, hard = (limit, limit) if isinstance(limit, int) else (limit.soft, limit.hard)
+    return {"Name": name, "Soft": soft, "Hard": hard}

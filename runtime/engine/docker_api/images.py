@@ -81,19 +81,25 @@ class DockerImages:
             params={"force": force, "noprune": noprune},
         )
 
-    def build(self, context: AsyncIterator[bytes], **params: Any) -> AnswerStream[dict[str, Any]]:
+    def build(self, context: AsyncIterator[bytes] | None, **params: Any) -> AnswerStream[dict[str, Any]]:
         """Build an image from a tar archive. Yields the builder's documents, and raises DockerError if a step fails.
 
-        The engine ends the build when the stream is closed. POST /build
+        Without `context`, BuildKit reads it from the session. The engine ends the build when the stream is closed.
+        POST /build
         """
         headers = {"Content-Type": "application/x-tar"}
         return json_stream(
             lambda: self._connection.open("POST", "/build", params=params, content=context, headers=headers)
         )
 
-    async def open_session(self, session_id: str) -> tuple[Answer, NetworkStream]:
-        """Open the connection on which BuildKit calls the client of a build. The caller closes it. POST /session"""
-        headers = {"Upgrade": "h2c", "X-Docker-Expose-Session-Uuid": session_id}
+    async def open_session(self, session_id: str, *, method: str, shared_key: str) -> tuple[Answer, NetworkStream]:
+        """Open the connection on which BuildKit calls the client of a build. The caller closes it.
+
+        BuildKit fetches files only by an announced `method`, into the copy that it keeps for `shared_key`.
+        POST /session
+        """
+        exposed = {"Uuid": session_id, "Grpc-Method": method, "Sharedkey": shared_key}
+        headers = {"Upgrade": "h2c", **{f"X-Docker-Expose-Session-{name}": value for name, value in exposed.items()}}
         return await self._connection.upgrade("/session", headers=headers)
 
     async def prune_builds(self, **params: Any) -> dict[str, Any]:

@@ -36,6 +36,9 @@ NAMED = {
     "config": _WEB % "configs: [c]" + "\nconfigs: {c: {file: 'DIR/private.env'}}",
     "context": _WEB % "build: 'DIR'",
     "dockerfile": _WEB % "build: {context: ., dockerfile: 'DIR/Dockerfile'}",
+    "named-context": _WEB % "build: {additional_contexts: {other: 'DIR'}}",
+    "ssh-key": _WEB % "build: {ssh: ['default=DIR/private.env']}",
+    "build-secret": _WEB % "build: {secrets: [s]}" + "\nsecrets: {s: {file: 'DIR/private.env'}}",
     "mounted-file": _WEB % "volumes: ['DIR/private.env:/e:ro']",
     "mounted-folder": _WEB % "volumes: ['DIR:/e']",
 }

@@ -13,29 +13,13 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from click.testing import CliRunner
 
 from api.formats.compose.loader.loading import load
 from consensus.model.cluster_image import CONTEXT_LABEL, tagged
-from hivemind.cli.main import cli
 from hivemind.deploying import builds
 from hivemind.deploying.errors import DeployError, InvalidInput
 from hivemind.watching.events import print_event
 from tests.support.git_server import GitServer, needs_lfs
-
-
-@pytest.mark.parametrize(("key", "value"), [("secrets", "[token]"), ("ssh", "[default]")])
-def test_builds_with_secrets_are_refused_with_what_to_do(key: str, value: str, tmp_path: Path) -> None:
-    (tmp_path / "compose.yaml").write_text(
-        f"{{services: {{web: {{build: {{context: ., {key}: {value}}}}}}}, secrets: {{token: {{environment: TOKEN}}}}}}"
-    )
-    options = ("-f", str(tmp_path / "compose.yaml"), "--server", "http://127.0.0.1:1")
-    result = CliRunner().invoke(cli, ["stack", "deploy", "shop", *options], env={"TOKEN": "x"})
-    assert result.exit_code == 2
-    assert f"services.web.build.{key}: not supported on nodes; build here with `docker compose build web`, then" in (
-        " ".join(result.output.split())
-    )
-    assert "`hivemind image push shop-web -n shop`, and use --no-build" in " ".join(result.output.split())
 
 
 def test_a_plan_shows_no_digest_for_an_image_that_is_not_built(tmp_path: Path) -> None:
@@ -60,7 +44,7 @@ class Builder:
         self.dockerfiles: dict[str, str] = {}
         self.count = 0
 
-    def record(self, context: Any, images: list[str], options: Any, report: Any) -> str:
+    def record(self, context: Any, images: list[str], options: Any, report: Any, **_: Any) -> str:
         self.count += 1
         digest = hashlib.sha256(str(self.count).encode()).hexdigest()
         for name in map(tagged, images):
@@ -168,7 +152,7 @@ def test_named_contexts_replace_only_images(builder: Builder) -> None:
     )
     builder.deploy({"app": inline(text.format("base", "$A"), additional_contexts={"base": "docker-image://b:1"})})
     assert builder.dockerfiles["shop-app"] == text.format("b:1", "b:1")
-    for value, reason in (("../shared", "expected service:NAME"), ("service:none", "there is no service 'none'")):
+    for value, reason in (("../missing", "there is no directory"), ("service:none", "there is no service 'none'")):
         with pytest.raises(InvalidInput, match=f"services.app.build.additional_contexts.base: {reason}"):
             builder.deploy({"app": inline("FROM base", additional_contexts={"base": value})})
 

@@ -20,7 +20,7 @@ from runtime.engine.registry_login import NoLogins
 from runtime.node.conditions import NodeConditions
 from runtime.tasks.image_pulls import ImagePulls, ImageRequest, PullSource
 from runtime.tasks.lent_names import LentNames
-from tests.runtime.builds.test_node import _KEEPER, _LIMITS, _context
+from tests.runtime.builds.test_node import _KEEPER, _LIMITS, _context, _make_content
 from tests.support.images import BUSYBOX_IMAGE
 
 PRIVATE, USUAL = "sha256:private", {"web:latest": "sha256:usual"}
@@ -90,7 +90,15 @@ async def test_others_keep_their_image_while_a_build_has_its_name(docker_host, t
 
         door = SimpleNamespace(address="127.0.0.1:1", problem="")
         builder = NodeBuilder(
-            "n1", engine.builds, door, _KEEPER, pulls, NoLogins(), NodeConditions(), lambda _: _LIMITS
+            "n1",
+            engine.builds,
+            door,
+            _make_content(tmp_path),
+            _KEEPER,
+            pulls,
+            NoLogins(),
+            NodeConditions(),
+            lambda _: _LIMITS,
         )
         request = BuildRequest(namespace="shop", images=["app:1"], bases=[plain, fresh])
         try:

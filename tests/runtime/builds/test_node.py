@@ -6,6 +6,7 @@ import io
 import secrets
 import tarfile
 from collections.abc import AsyncIterator
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
@@ -21,6 +22,7 @@ from runtime.engine.docker_api import Docker
 from runtime.engine.image_build import BuildEvent, BuildRequest
 from runtime.engine.registry_login import NoLogins
 from runtime.node.conditions import NodeConditions
+from runtime.registry.blobs import Blobs
 from runtime.tasks.lent_names import LentNames
 from tests.support.images import BUSYBOX_IMAGE
 
@@ -29,6 +31,10 @@ pytestmark = pytest.mark.docker
 _KEEPER: Any = SimpleNamespace(must_ask=lambda *_: False)
 _PULLS: Any = SimpleNamespace(lent_names=LentNames())
 _LIMITS = StepLimits(cpu_cores=0.5, memory_bytes=64 * 1024**2)
+
+
+def _make_content(folder: Path) -> Any:
+    return SimpleNamespace(blobs=Blobs(folder, lambda: 0.0))
 
 
 async def _context(dockerfile: str) -> AsyncIterator[bytes]:
@@ -56,7 +62,9 @@ _HOLDS = "head -c 40m /dev/zero > /dev/shm/held; sleep 600"
     ],
     ids=["alone", "together"],
 )
-async def test_steps_are_ended_that_need_more_memory_than_they_may_have(docker_host: str, steps: str) -> None:
+async def test_steps_are_ended_that_need_more_memory_than_they_may_have(
+    docker_host: str, steps: str, tmp_path: Path
+) -> None:
     events: list[BuildEvent] = []
 
     async def emit(event: BuildEvent) -> None:
@@ -64,18 +72,26 @@ async def test_steps_are_ended_that_need_more_memory_than_they_may_have(docker_h
 
     door = SimpleNamespace(address="127.0.0.1:1", problem="")
     async with Docker(docker_host) as docker:
-        parts: Any = (DockerEngine(docker).builds, door, _KEEPER, _PULLS, NoLogins(), NodeConditions())
+        parts: Any = (
+            DockerEngine(docker).builds,
+            door,
+            _make_content(tmp_path),
+            _KEEPER,
+            _PULLS,
+            NoLogins(),
+            NodeConditions(),
+        )
         builder = NodeBuilder("n1", *parts, lambda _: _LIMITS, most_s=200.0)
         await builder.build(BuildRequest(namespace="default", images=["large:1"]), _context(steps), emit)
     assert "exit code 137: it was killed" in events[-1].error, events
     assert not any("no limits" in event.log for event in events)
 
 
-async def test_builds_that_hang_or_fill_a_disk_are_ended(docker_host: str) -> None:
+async def test_builds_that_hang_or_fill_a_disk_are_ended(docker_host: str, tmp_path: Path) -> None:
     conditions, door = NodeConditions(), SimpleNamespace(address="127.0.0.1:1", problem="")
     seconds = str(1000 + secrets.randbelow(1_000_000))
     async with Docker(docker_host) as docker:
-        parts = (DockerEngine(docker).builds, door, _KEEPER, _PULLS, NoLogins(), conditions)
+        parts = (DockerEngine(docker).builds, door, _make_content(tmp_path), _KEEPER, _PULLS, NoLogins(), conditions)
         events: list[BuildEvent] = []
 
         async def emit(event: BuildEvent) -> None:

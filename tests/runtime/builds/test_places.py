@@ -8,8 +8,9 @@ import pytest
 from msgspec.structs import replace
 
 from consensus import commands as c
+from consensus.model.cluster_image import ImageVersion
 from consensus.model.tenant import Quotas, Tenant
-from runtime.builds.places import place
+from runtime.builds.places import choose_platform, place
 from runtime.builds.shares import LEAST, share
 from runtime.container_access import GatewayError
 from runtime.engine.docker.step_cgroups import StepLimits
@@ -28,6 +29,21 @@ def test_a_node_builds_itself_unless_it_is_busy() -> None:
     state = cluster().state
     assert place(state, "shop", "n3", is_busy=False) == "n3"
     assert place(state, "shop", "n3", is_busy=True) == "n1"
+
+
+def test_the_node_with_the_cache_builds_the_next_version_while_it_can() -> None:
+    feed = cluster()
+    version = ImageVersion(digest="sha256:1", size_bytes=1, blobs=[], holders=["n1"], built_by="n4")
+    feed.accepted(c.PushImage(namespace="shop", image="web", version=version))
+    assert {place(feed.state, "shop", own, is_busy=True, image="web:latest") for own in feed.state.nodes} == {"n4"}
+    feed.accepted(c.SetMaintenance("n4", enable=True))
+    assert place(feed.state, "shop", "n3", is_busy=False, image="web") == "n3"
+
+
+def test_of_several_platforms_that_of_the_nodes_is_built() -> None:
+    state = cluster().state
+    own = f"linux/{state.nodes['n1'].facts.architecture}"
+    assert choose_platform(state, ["linux/s390x", own, "linux/riscv64"]) == own
 
 
 def test_a_node_in_maintenance_builds_nothing() -> None:

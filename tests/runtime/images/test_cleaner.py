@@ -130,7 +130,7 @@ async def test_the_cache_of_builds_goes_before_any_image(bench: Bench, monkeypat
     bench.now_s += SPARED_S
     disk = Disk(total=100, free=1)
 
-    async def free_cache() -> None:
+    async def free_cache(keep_bytes: int) -> None:
         nonlocal disk
         disk = Disk(total=100, free=50)
 
@@ -153,6 +153,24 @@ async def test_the_cache_of_builds_goes_before_any_image(bench: Bench, monkeypat
     monkeypatch.setattr(bench.cleaner, "_free_cache", None)
     await bench.cleaner.look()
     assert bench.left == []
+
+
+async def test_the_cache_is_limited_once_after_a_build(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+    limits = []
+
+    async def free_cache(keep_bytes: int) -> None:
+        limits.append(keep_bytes)
+
+    monkeypatch.setattr("runtime.images.cleaner.measure", lambda path: Disk(total=1000, free=900))
+    monkeypatch.setattr(bench.cleaner, "_free_cache", free_cache)
+    monkeypatch.setattr(bench.cleaner, "_local", True)
+    bench.engine.data_root = str(bench.folder)
+    await bench.cluster.do(SetSetting("images.max_build_cache", 0.25))
+    await bench.cleaner.look()
+    bench.cleaner.note_build()
+    for _ in range(2):
+        await bench.cleaner.look()
+    assert limits == [250]
 
 
 async def test_needed_images_stay(bench: Bench) -> None:

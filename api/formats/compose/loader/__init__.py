@@ -7,6 +7,7 @@ merging.py        several files over each other
 local_files.py    files of the project's folder, which nodes do not have
 mount_layout.py   which of these files are in volumes
 sources.py        the files as they are written, for later changes
+build_secrets.py  the secrets that builds mount
 built_images.py   the names of images that services build
 inherited_volumes.py   writes out `volumes_from`
 errors.py         `ComposeError`

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
-from api.formats.compose.loader.built_images import is_remote
+from api.formats.compose.loader.built_images import is_folder, is_remote
 from api.formats.compose.loader.documents import Override, Reset
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.ports import expand_ports
@@ -116,6 +116,22 @@ def _convert_context(value: Any, place: str, folder: Path) -> str:
     """Return a directory, or the address of a repository."""
     context = parse_text(value, place)
     return context if is_remote(context) else resolve_path(context, folder)
+
+
+def _convert_named_contexts(value: Any, place: str, folder: Path) -> dict[str, Any]:
+    return {
+        name: resolve_path(item, folder) if isinstance(item, str) and is_folder(item) else item
+        for name, item in parse_pairs(value, place).items()
+    }
+
+
+def _convert_ssh(value: Any, place: str, folder: Path) -> list[str]:
+    """Convert to ``ID=PATH``, or only the ID for the user's agent."""
+    return [
+        f"{name}={resolve_path(path, folder)}" if path else name
+        for name, path in parse_pairs(value, place).items()
+        if not isinstance(path, Reset)
+    ]
 
 
 def _accept_anything(value: Any, place: str, folder: Path) -> Any:
@@ -295,6 +311,7 @@ _BUILD = _make_object_converter(
     cache_from=_TEXTS,
     cache_to=_TEXTS,
     no_cache=_FLAG,
+    no_cache_filter=_ONE_OR_MORE,
     pull=_FLAG,
     network=_TEXT,
     platforms=_TEXTS,
@@ -302,12 +319,12 @@ _BUILD = _make_object_converter(
     shm_size=_SIZE,
     tags=_TEXTS,
     extra_hosts=_convert_extra_hosts,
-    additional_contexts=_PAIRS,
+    additional_contexts=_convert_named_contexts,
     isolation=_TEXT,
     entitlements=_TEXTS,
-    secrets=_accept_anything,
-    ssh=_accept_anything,
-    ulimits=_accept_anything,
+    secrets=_list(_allow_text("source", _FILE)),
+    ssh=_convert_ssh,
+    ulimits=_make_map_converter(_convert_ulimit),
     provenance=_accept_anything,
     sbom=_accept_anything,
 )

@@ -63,6 +63,7 @@ class Project(Struct, frozen=True, kw_only=True):
         files: the compose files, also those that others include or extend.
         interpolated: the places and original texts of the values that use variables.
         decrypted: the field of that name for its deploy.
+        build_secrets: by name, a function that reads the value; None for an unset variable. It raises ComposeError.
     """
 
     name: str
@@ -76,6 +77,7 @@ class Project(Struct, frozen=True, kw_only=True):
     files: frozenset[Path] = frozenset()
     interpolated: frozenset[tuple[str, str]] = frozenset()
     decrypted: tuple[Mapping[str, Any], ...] = ()
+    build_secrets: Mapping[str, Callable[[], bytes | None]] = {}
 
     @property
     def deployed_document(self) -> dict[str, Any]:

@@ -223,7 +223,7 @@ class _Embedding:
         return {**mount, "x-writable": True} if writable else mount
 
     def _embed(self, place: str, file: Path) -> dict[str, str]:
-        data = _read(place, file)
+        data = read_limited(place, file)
         if place.startswith("secrets."):
             data = self._open_secret(file, data)
         self._allowance.spend(size=len(data), values=VALUES_PER_FILE)
@@ -270,7 +270,8 @@ class _Embedding:
         return relative if relative.split("/")[0] in (".", "..") else f"./{relative}"
 
 
-def _read(place: str, file: Path) -> bytes:
+def read_limited(place: str, file: Path) -> bytes:
+    """Return the contents of a secret's or a config's file. Raises ComposeError."""
     try:
         with file.open("rb") as opened:
             data = opened.read(MAX_BYTES + 1)

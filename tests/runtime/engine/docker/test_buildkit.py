@@ -9,7 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from runtime.engine.docker.buildkit import BuildLog, TraceInvalid, fields_of
+from runtime.engine.docker.buildkit import BuildLog
+from runtime.engine.docker.protobuf import MessageInvalid, fields_of
 
 
 def _varint(number: int) -> bytes:
@@ -71,10 +72,10 @@ def test_fields_are_read_as_they_were_written(fields: list[tuple[int, int | byte
 def test_other_data_is_refused_or_read(data: bytes) -> None:
     try:
         list(fields_of(data))
-    except TraceInvalid:
+    except MessageInvalid:
         return
 
 
 def test_a_document_that_is_not_base64_is_refused() -> None:
-    with pytest.raises(TraceInvalid):
+    with pytest.raises(MessageInvalid):
         BuildLog().lines({"id": "moby.buildkit.trace", "aux": "ä"})

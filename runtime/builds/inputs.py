@@ -1,0 +1,96 @@
+"""Prepares what BuildKit reads through the session of a build: its files, named contexts and credentials."""
+
+from __future__ import annotations
+
+import hashlib
+import secrets
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+
+import trio
+
+from runtime.builds.base_images import add_to_stages, list_context_sources, replace_images
+from runtime.builds.staging import Staged
+from runtime.engine.docker.build_session import SessionInputs
+from runtime.engine.docker.builds import BuildFailed, DockerBuilds
+from runtime.engine.docker.context_files import ContextFiles, encode_path
+from runtime.engine.docker.ssh_agent import PrivateKey, load_key
+from runtime.engine.errors import ImageNotFound
+from runtime.engine.image_build import BuildOptions, BuildRequest
+from runtime.registry.paths import name_at
+
+_COPY_ALL = b"FROM scratch\nCOPY . /\n"
+
+BuildImage = Callable[[SessionInputs, BuildOptions, str], Awaitable[object]]
+
+
+@asynccontextmanager
+async def open_inputs(
+    engine: DockerBuilds, request: BuildRequest, context: Staged, registry: str, build_image: BuildImage
+) -> AsyncIterator[SessionInputs | None]:
+    """Yield the inputs; None if the engine must unpack the archive itself. Raises BuildFailed, EngineError, OSError.
+
+    The API of engines has no named contexts. So each becomes an image for the duration of the block, with only the
+    files that the Dockerfile takes from it. `registry` is the address in their names; they are never pushed.
+    """
+    options = request.options
+    text = await context.text(options.dockerfile) if engine.has_buildkit else ""
+    trees = await context.index(1 + len(options.contexts)) if text else None
+    if trees is None:
+        _check_uploadable(request, has_buildkit=engine.has_buildkit)
+        yield None
+        return
+    images = {}
+    async with AsyncExitStack() as cleanup:
+        for number, (name, files) in enumerate(zip(options.contexts, trees[1:], strict=True)):
+            images[name] = name_at(registry, request.namespace, f"hivemind-context:{number}")
+            sources = ["." if "$" in source else source for source in list_context_sources(text, name)]
+            inputs = SessionInputs(
+                context=await trio.to_thread.run_sync(files.select, sources),
+                dockerfile=ContextFiles.from_file("Dockerfile", _COPY_ALL),
+                cache_key=_make_cache_key(request, name),
+            )
+            cleanup.push_async_callback(_remove_image, engine, images[name])
+            await build_image(inputs, BuildOptions(platform=options.platform), images[name])
+        if images:
+            text = replace_images(text, options.args, images)
+        if options.no_cache_filter:
+            # The API has no such filter either. Arguments are in the cache keys of all RUN steps after them.
+            text = add_to_stages(text, options.no_cache_filter, f"ARG HIVEMIND_NO_CACHE={secrets.token_hex(8)}")
+        yield SessionInputs(
+            context=trees[0],
+            dockerfile=ContextFiles.from_file(options.dockerfile, encode_path(text)),
+            cache_key=_make_cache_key(request),
+            secrets=request.credentials.secrets,
+            ssh_keys=await trio.to_thread.run_sync(_load_keys, request.credentials.ssh_keys),
+        )
+
+
+def _check_uploadable(request: BuildRequest, *, has_buildkit: bool) -> None:
+    if not request.needs_session:
+        return
+    what = "secrets, SSH keys, folders in additional_contexts and no_cache_filter need"
+    if not has_buildkit:
+        raise BuildFailed(f"{what} Docker, and this node has another engine; add a node with Docker to the cluster")
+    raise BuildFailed(f"{what} a Dockerfile, and uncompressed archives without devices or sparse files")
+
+
+def _make_cache_key(request: BuildRequest, context: str = "") -> str:
+    """The tag is left out, because it may change with each commit."""
+    repository = name_at("", request.namespace, request.images[0]).rpartition(":")[0]
+    return hashlib.sha256(f"{repository} {context}".encode()).hexdigest()
+
+
+def _load_keys(given: Mapping[str, list[bytes]]) -> dict[str, list[PrivateKey]]:
+    keys = {}
+    for name, files in given.items():
+        try:
+            keys[name] = list(map(load_key, files))
+        except ValueError as error:
+            raise BuildFailed(f"ssh.{name}: {error}") from None
+    return keys
+
+
+async def _remove_image(engine: DockerBuilds, name: str) -> None:
+    with trio.CancelScope(shield=True), suppress(ImageNotFound):
+        await engine.untag(name)

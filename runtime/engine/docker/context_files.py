@@ -1,0 +1,176 @@
+"""The files of a build context, read from its tar archive. It is never unpacked, so no link leads out of it."""
+
+from __future__ import annotations
+
+import os
+import posixpath
+import tarfile
+import zlib
+from collections.abc import Iterable, Iterator
+from fnmatch import fnmatchcase
+from typing import Self
+
+from msgspec import Struct, field
+
+PIECE_BYTES = 256 * 1024
+_LATEST_S = 2**33
+"""Later times do not fit into 63 bits as nanoseconds."""
+_MAX_LOOKUPS = 100_000
+_MAX_DEPTH = 2048
+"""Half of PATH_MAX."""
+
+
+class IrregularArchive(Exception):
+    """The archive has entries that only the engine can unpack, such as sparse files, or files below a link."""
+
+
+class Entry(Struct, kw_only=True):
+    """A file, directory, symbolic link or FIFO.
+
+    Attributes:
+        kind: a type of `tarfile`.
+        content: the data, or its position as a file descriptor and an offset.
+        children: of a directory, by name.
+    """
+
+    kind: bytes
+    mode: int = 0o755
+    modified_ns: int = 0
+    size: int = 0
+    content: bytes | tuple[int, int] = b""
+    link: str = ""
+    children: dict[str, Entry] = field(default_factory=dict)
+
+    def read(self) -> Iterator[bytes]:
+        """Yield the content in pieces. Blocks, and raises OSError."""
+        for start in range(0, self.size, PIECE_BYTES):
+            length = min(PIECE_BYTES, self.size - start)
+            if isinstance(self.content, bytes):
+                yield self.content[start : start + length]
+            else:
+                yield os.pread(self.content[0], length, self.content[1] + start)
+
+
+class ContextFiles:
+    """A tree of entries. Paths are relative, with slashes."""
+
+    def __init__(self) -> None:
+        self._root = Entry(kind=tarfile.DIRTYPE)
+
+    @classmethod
+    def from_members(cls, members: Iterable[tarfile.TarInfo], descriptor: int) -> Self:
+        """Index an uncompressed archive, which must stay open. Blocks, and raises IrregularArchive and OSError."""
+        files, regular = cls(), dict[tuple[str, ...], Entry]()
+        for member in members:
+            if not (parts := _split(member.name)):
+                continue
+            entry = regular.get(_split(member.linkname)) if member.islnk() else _make_entry(member, descriptor)
+            if entry is None:
+                raise IrregularArchive(member.name)
+            if entry.kind == tarfile.REGTYPE:
+                regular[parts] = entry
+            files._put(parts, entry)
+        return files
+
+    @classmethod
+    def from_file(cls, path: str, data: bytes) -> Self:
+        """Return a tree with one file."""
+        files = cls()
+        files._put(_split(path), Entry(kind=tarfile.REGTYPE, mode=0o644, size=len(data), content=data))
+        return files
+
+    def select(self, patterns: Iterable[str]) -> ContextFiles:
+        """Return the paths that match, with their contents and parents, and the targets of the links on their way.
+
+        The result may have more than BuildKit's own client would send, but never less.
+        """
+        chosen, seen = ContextFiles(), set[tuple[tuple[str, ...], tuple[str, ...]]]()
+        waiting: list[tuple[Entry, tuple[str, ...], tuple[str, ...]]]
+        waiting = [(self._root, (), _split(pattern)) for pattern in patterns]
+        while waiting:
+            entry, path, rest = waiting.pop()
+            if (path, rest) in seen:
+                continue
+            seen.add((path, rest))
+            is_whole = not rest or "**" in rest[0]
+            if (is_whole and not path) or len(seen) > _MAX_LOOKUPS or len(rest) > _MAX_DEPTH:
+                return self
+            if entry.kind == tarfile.SYMTYPE:
+                target = _split(posixpath.join("/", *path[:-1], entry.link))
+                waiting.append((self._root, (), (*target, *rest)))
+            if is_whole or entry.kind == tarfile.SYMTYPE:
+                self._share(path, chosen)
+            else:
+                waiting += [(entry.children[name], (*path, name), rest[1:]) for name in _match(entry, rest[0])]
+        return chosen
+
+    def walk(self) -> Iterator[tuple[bytes, Entry]]:
+        """Yield all paths, each directory before its contents, and names in the order of their bytes."""
+        waiting = [(b"", self._root)]
+        while waiting:
+            path, entry = waiting.pop()
+            if path:
+                yield path, entry
+            prefix = path + b"/" if path else b""
+            names = sorted(entry.children, key=encode_path, reverse=True)
+            waiting += [(prefix + encode_path(name), entry.children[name]) for name in names]
+
+    def _share(self, path: tuple[str, ...], other: ContextFiles) -> None:
+        """Add `path` with its contents and its parents to `other`."""
+        source, target = self._root, other._root
+        for name in path[:-1]:
+            source = source.children[name]
+            empty = Entry(kind=source.kind, mode=source.mode, modified_ns=source.modified_ns)
+            target = target.children.setdefault(name, empty)
+        target.children[path[-1]] = source.children[path[-1]]
+
+    def _put(self, parts: tuple[str, ...], entry: Entry) -> None:
+        if not 0 < len(parts) <= _MAX_DEPTH:
+            raise IrregularArchive("/".join(parts[:3]))
+        folder = self._root
+        for name in parts[:-1]:
+            if name not in folder.children:
+                folder.children[name] = Entry(kind=tarfile.DIRTYPE)
+            folder = folder.children[name]
+            if folder.kind != tarfile.DIRTYPE:
+                raise IrregularArchive("/".join(parts))
+        if entry.kind == tarfile.DIRTYPE and (earlier := folder.children.get(parts[-1])) is not None:
+            entry.children = earlier.children
+        folder.children[parts[-1]] = entry
+
+
+def encode_path(path: str) -> bytes:
+    return path.encode(errors="surrogateescape")
+
+
+def _split(path: str) -> tuple[str, ...]:
+    return tuple(filter(None, posixpath.normpath(f"/{path}").split("/")))
+
+
+def _match(folder: Entry, pattern: str) -> list[str]:
+    """Return the names that `pattern` may mean. Go reads classes and escapes differently, so those match all."""
+    if "[" in pattern or "\\" in pattern:
+        return list(folder.children)
+    if "*" in pattern or "?" in pattern:
+        return [name for name in folder.children if fnmatchcase(name, pattern)]
+    return [pattern] if pattern in folder.children else []
+
+
+def _make_entry(member: tarfile.TarInfo, descriptor: int) -> Entry | None:
+    """Return None for the types that are left to the engine."""
+    kind = tarfile.REGTYPE if member.isreg() else member.type
+    if member.issparse() or kind not in (tarfile.REGTYPE, tarfile.DIRTYPE, tarfile.SYMTYPE, tarfile.FIFOTYPE):
+        return None
+    seconds = int(member.mtime) if 0 <= member.mtime < _LATEST_S else 0
+    entry = Entry(kind=kind, mode=member.mode & 0o7777, modified_ns=seconds * 10**9)
+    if kind == tarfile.SYMTYPE:
+        entry.link, entry.mode = member.linkname, 0o777
+    elif kind == tarfile.REGTYPE:
+        entry.size, entry.content = member.size, (descriptor, member.offset_data)
+        # BuildKit reuses its copy of a file with the same size and time, and archives have only whole seconds.
+        # So the nanoseconds, which no layer stores, are a checksum of the content.
+        checksum = 0
+        for piece in entry.read():
+            checksum = zlib.crc32(piece, checksum)
+        entry.modified_ns += checksum % 10**9
+    return entry

@@ -1,0 +1,52 @@
+"""Sends BuildKit the files of a context that it asks for. It keeps one copy, and fetches only what has changed.
+
+Source: tonistiigi/fsutil, receive.go and types/*.proto; Go, io/fs.FileMode.
+"""
+
+from __future__ import annotations
+
+import stat
+import tarfile
+from collections.abc import Iterator
+
+from runtime.engine.docker.context_files import ContextFiles, Entry, encode_path
+from runtime.engine.docker.grpc_server import OK, UNKNOWN, Replies, Status
+from runtime.engine.docker.protobuf import encode_message, fields_of, get_text
+
+_STAT, _REQUEST, _DATA, _FINISH = range(4)
+_KINDS = {tarfile.REGTYPE: 0, tarfile.DIRTYPE: 1 << 31, tarfile.SYMTYPE: 1 << 27, tarfile.FIFOTYPE: 1 << 25}
+_SPECIAL_BITS = {stat.S_ISUID: 1 << 23, stat.S_ISGID: 1 << 22, stat.S_ISVTX: 1 << 20}
+
+
+class FileSync:
+    """One call of DiffCopy. The fields of its packets are: 1 type, 2 stat, 3 index of the entry, 4 data."""
+
+    def __init__(self, files: ContextFiles) -> None:
+        self._files = files
+        self._listed: list[Entry] = []
+
+    def list_entries(self) -> Iterator[bytes]:
+        for path, entry in self._files.walk():
+            self._listed.append(entry)
+            yield encode_message({1: _STAT, 2: _encode_stat(path, entry)})
+        yield encode_message({1: _STAT})
+
+    def handle(self, message: bytes) -> Replies:
+        packet = dict(fields_of(message))
+        kind, index = packet.get(1), packet.get(3, 0)
+        if kind == _REQUEST and isinstance(index, int) and index < len(self._listed):
+            for piece in self._listed[index].read():
+                yield encode_message({1: _DATA, 3: index, 4: piece})
+            yield encode_message({1: _DATA, 3: index})
+        elif kind == _FINISH:
+            yield encode_message({1: _FINISH})
+            yield Status(OK)
+        else:
+            yield Status(UNKNOWN, get_text(packet, 4) or "unexpected packet")
+
+
+def _encode_stat(path: bytes, entry: Entry) -> bytes:
+    """Fields: 1 path, 2 mode, 5 size, 6 modTime, 7 linkname. As with Docker, all files belong to root."""
+    special = sum(bit for unix_bit, bit in _SPECIAL_BITS.items() if entry.mode & unix_bit)
+    mode, link = _KINDS[entry.kind] | special | entry.mode & 0o777, encode_path(entry.link)
+    return encode_message({1: path, 2: mode, 5: entry.size or len(link), 6: entry.modified_ns, 7: link})

@@ -1,0 +1,79 @@
+"""The wire format of the few protobuf messages that BuildKit and its client exchange. Pure.
+
+Source: Protocol Buffers, "Encoding".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+_VARINT, _FIXED64, _BYTES, _FIXED32 = 0, 1, 2, 5
+
+Value = int | bytes
+
+
+class MessageInvalid(ValueError):
+    """Not a message of BuildKit."""
+
+
+def fields_of(message: bytes) -> Iterator[tuple[int, Value]]:
+    """The numbers and values of a protobuf message's fields. Raises MessageInvalid."""
+    position = 0
+    while position < len(message):
+        key, position = _varint(message, position)
+        kind = key & 7
+        value: Value
+        if kind == _VARINT:
+            value, position = _varint(message, position)
+        elif kind in (_BYTES, _FIXED32, _FIXED64):
+            size = {_FIXED32: 4, _FIXED64: 8}.get(kind, 0)
+            if kind == _BYTES:
+                size, position = _varint(message, position)
+            value = message[position : position + size]
+            position += size
+            if len(value) < size:
+                raise MessageInvalid("the message is truncated")
+        else:
+            raise MessageInvalid(f"unknown wire type {kind}")
+        yield key >> 3, value
+
+
+def _varint(message: bytes, position: int) -> tuple[int, int]:
+    value = shift = 0
+    while position < len(message) and shift < 70:
+        byte = message[position]
+        position += 1
+        value |= (byte & 0x7F) << shift
+        if not byte & 0x80:
+            return value, position
+        shift += 7
+    raise MessageInvalid("the message is truncated")
+
+
+def get_bytes(fields: Mapping[int, Value], number: int) -> bytes:
+    value = fields.get(number, b"")
+    return value if isinstance(value, bytes) else b""
+
+
+def get_text(fields: Mapping[int, Value], number: int) -> str:
+    return get_bytes(fields, number).decode(errors="replace")
+
+
+def encode_message(fields: Mapping[int, Value]) -> bytes:
+    """Encode fields by their numbers. Integers must not be negative."""
+    parts: list[bytes] = []
+    for number, value in fields.items():
+        if isinstance(value, int):
+            parts += (_encode_varint(number << 3 | _VARINT), _encode_varint(value))
+        else:
+            parts += (_encode_varint(number << 3 | _BYTES), _encode_varint(len(value)), value)
+    return b"".join(parts)
+
+
+def _encode_varint(value: int) -> bytes:
+    encoded = bytearray()
+    while value >= 0x80:
+        encoded.append(value & 0x7F | 0x80)
+        value >>= 7
+    encoded.append(value)
+    return bytes(encoded)
