@@ -86,6 +86,7 @@ RULES: Mapping[tuple[str, str], Rule] = {
 SETTINGS: Mapping[str, Rule] = {
     "images.max_unused_s": Rule("duration", 10 * _MINUTE_S, "nodes delete the images that a rollback needs"),
     "images.min_free": Rule("count", 0, "nodes delete every unused image", most=0.6),
+    "images.max_build_cache": Rule("count", 0.001, "builds lose their layer cache, and restart unchanged services"),
     "volumes.max_loss_s": _MAX_LOSS,
     "volumes.replace_after_s": Rule("duration", _MINUTE_S, "each reboot of a node deletes its copies of volumes"),
     "volumes.update_snapshots": Rule("count", 1, "no snapshot protects a volume from an update"),
