@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 
+import httpx2
 import pytest
 
 from runtime.node import disks
@@ -65,6 +66,22 @@ def test_the_alert_follows_the_free_space(simulate, free):
     wait_until(lambda: "used by" not in wait_full(cluster, 1, "critical")[0]["message"], 30, poll_s=2)
     free["mib"] = 50
     wait_full(cluster, 1)
+
+
+def test_the_alert_keeps_no_old_figures_after_a_reboot_without_the_engine(simulate, free):
+    cluster = simulate(nodes=1)
+    run(cluster, 1, "volume", "create", "data", "-n", "shop")
+    deploy(cluster, 1, {**DB, **MOUNT}, running=False)
+    free["mib"] = 0
+    wait_full(cluster, 1, "critical")
+    node = cluster.node(1)
+    node.kill9()
+    node.engine.down = True
+    node.start()
+    wait_until(lambda: "engine" in str(list_alerts(cluster, 1)), 120, poll_s=2, errors=(httpx2.ConnectError,))
+    wait_full(cluster, 1)
+    node.engine.down = False
+    wait_until(lambda: "volume-full" in str(list_alerts(cluster, 1)), 120, poll_s=2)
 
 
 @pytest.mark.soak
