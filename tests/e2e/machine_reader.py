@@ -11,7 +11,7 @@ from tests.lab.commands import LabError
 from tests.lab.debian import DebianLab
 from tests.support.waiting import wait_until
 
-_PROMPT = re.compile(r"^node-(\d)# ", re.MULTILINE)
+_PROMPT = re.compile(r"^(?:node-(\d)#|\$) ", re.MULTILINE)
 _NUMBER = re.compile(r"\d{4}-\d\d-\d\dT[\d:]+Z")
 _LOOKS = ("curl http", "hivemind domain ls", "hivemind database ls", "hivemind exec db -n shop -- psql -U postgres -At")
 """Commands that only read. The pages tell people to wait until they print what is shown."""
@@ -76,8 +76,8 @@ class MachineReader:
 
 
 def _list_commands(console: str) -> Iterator[tuple[int, str, str]]:
-    """Yield the machine's number, the command, and the output that is shown."""
-    numbers = map(int, _PROMPT.findall(console))
+    """Yield the machine's number, the command, and the output that is shown. `$` is the first machine's prompt."""
+    numbers = (int(each or 1) for each in _PROMPT.findall(console))
     return ((number, *rest) for number, rest in zip(numbers, typed(console), strict=True))
 
 

@@ -1,4 +1,4 @@
-"""The first three guides are typed on fresh machines with systemd and Docker, with default settings.
+"""The first three guides and those on backups are typed on fresh machines with systemd and Docker, with default settings.
 
 The machines reach no other network. So they find the libraries in a folder and the images in their engines, and the
 domains end with `.test`, for which the cluster signs the certificates itself.
@@ -12,6 +12,7 @@ from contextlib import contextmanager
 
 import pytest
 
+from runtime.engine.cgroups import Cgroups
 from runtime.volumes.pool import loop
 from tests.e2e.installing import ROOT, pinned
 from tests.e2e.machine_reader import MachineReader
@@ -20,6 +21,7 @@ from tests.hivemind.manual.shell import blocks
 from tests.lab.commands import LabError
 from tests.lab.debian import DebianLab, why_no_debian
 from tests.support import postgres_images
+from tests.support.garage import serve_garage, why_no_garage
 from tests.support.history import require_commit
 from tests.support.images import BUSYBOX_IMAGE, busybox_archive
 from tests.support.program_images import NGINX_IMAGE, nginx_archive
@@ -28,6 +30,7 @@ from tests.support.wheels import collect_wheels
 
 pytestmark = [pytest.mark.lab, pytest.mark.btrfs, pytest.mark.soak, pytest.mark.timeout(1800)]
 (FIRST_SITE,), (MOVE_IN,), (THREE,) = pages(["first-site"]), pages(["move-in"]), pages(["three-machines"])
+BACKING_UP, RECOVERY = pages(("backing-up", "disaster-recovery"))
 MAJOR = 15
 OLD_PROXY = """
 defaults
@@ -108,6 +111,43 @@ def test_a_site_goes_from_an_empty_server_to_three_and_survives_a_power_cut(shar
         add_loop_devices(first)
         reader.follow(THREE, "## Restart the failed")
         reader.follow(FIRST_SITE, "## Clean up")
+
+
+def test_a_site_on_a_server_with_1_gb_is_backed_up_and_restored_on_an_empty_one(shared, tmp_path):
+    if reason := why_no_garage():
+        pytest.skip(reason)
+    restore = next(block.text for block in blocks(RECOVERY) if "--restore" in block.text)
+    read_order = "hivemind exec db -n shop -- psql -U postgres -Atc 'SELECT number FROM orders'"
+    with open_machines(2, shared) as (lab, reader), serve_garage(tmp_path, lab.place.observer) as garage:
+        old, new = lab.machines
+        for machine in lab.machines:
+            Cgroups().write_limit("memory", f"{lab.place.prefix}/{machine.name}", 1000 << 20)
+        reader.words |= {
+            "https://s3.example.com": garage.url,
+            "--s3-access-key-id ID": f"--s3-access-key-id {garage.key_id}",
+            "s3://backups/prod": "s3://backups/hivemind",
+            "./scripts/install": f"PIP_NO_INDEX=1 PIP_FIND_LINKS={shared}/wheels ./scripts/install",
+        }
+        keys = f"echo {garage.secret} >key.txt && echo correct horse battery staple >passphrase.txt"
+
+        reader.follow(FIRST_SITE, end="## Describe the site")
+        load_images(old, shared)
+        reader.follow(FIRST_SITE, "## Describe the site", "## Clean up")
+        reader.run(1, keys)
+        reader.follow(BACKING_UP, end="## Point-in-time recovery")
+        assert old.shell(read_order) == "1042"
+        assert "out-of-memory" not in old.shell("hivemind alert ls -o json")
+        new.copy(old.root / "root/password", "/root")
+        lab.power_off(old)
+
+        new.shell("apt-get install -y --no-install-recommends docker.io git")
+        load_images(new, shared)
+        print(reader.run(2, f"git clone REPOSITORY hivemind && cd hivemind && {keys} && {restore.strip()}"))
+        reader.run(2, "hivemind login")
+        assert new.shell(read_order) == "1042"
+        visit = "curl https://shop.example.com/"
+        assert wait_until(lambda: reader.run(2, visit), 120, errors=(LabError,), poll_s=1).strip() == "<h1>Open</h1>"
+        assert "out-of-memory" not in new.shell("hivemind alert ls -o json")
 
 
 def test_a_project_moves_in_beside_an_old_proxy_and_back_out(shared):
