@@ -46,8 +46,15 @@ function Watch:http_headers(txn, message)
     Covered.http_headers = false
     self.status, self.http_end, self.end_analyze = txn.f:status(), Watch.http_end, Watch.end_analyze
     -- Only filters of data are told of the end.
+    self.http_payload = Watch.http_payload
     filter.register_data_filter(self, message.channel)
   end
+end
+
+-- Without this callback HAProxy miscounts the forwarded bytes. The stream then stays open until its timeout, and takes
+-- a whole core once the client has left.
+function Watch:http_payload()
+  return 1 << 30
 end
 
 function Watch:http_end(txn, message)

@@ -89,8 +89,13 @@ def replica():
 
 
 @pytest.fixture(scope="module")
-def ours(replica, tmp_path_factory):
-    folder, bundle = tmp_path_factory.mktemp("proxy"), self_signed(HOST)
+def folder(tmp_path_factory):
+    return tmp_path_factory.mktemp("proxy")
+
+
+@pytest.fixture(scope="module")
+def ours(replica, folder):
+    bundle = self_signed(HOST)
     (folder / "own.pem").write_text(bundle.chain + bundle.key)
     common = {"tls": "auto", "keep_http": True, "ports": (replica,)}
     staff = target(path="/staff", basic_auth="users", **common)
@@ -182,6 +187,22 @@ def test_complete_responses_are_complete(ours, way):
         assert get(ours, way, f"/?framing={framing}&end=0").text == "abcd"
     for status in (204, 304):
         assert get(ours, way, f"/?status={status}").status_code == status
+
+
+@pytest.mark.parametrize("way", WAYS)
+@pytest.mark.parametrize("route", ["/", "/gzip/patient"])
+@pytest.mark.parametrize("framing", ["chunks", "length", "close"])
+def test_a_request_ends_with_its_response_while_the_connection_stays_open(ours, folder, way, route, framing):
+    """HAProxy 2.6 can keep a filtered stream until its timeout, and then uses a whole core once the client leaves."""
+    path = f"{route}?framing={framing}&end=0&way={way}"
+
+    def list_ends():
+        lines = (folder / f"{HTTP}.log").read_text().splitlines()
+        return [json.loads(line)["end"] for line in lines if path.replace("/", "\\/") in line]
+
+    with request(ours, way, path) as answer:
+        assert answer.read() == b"abcd"
+        assert wait_until(list_ends, 30, "the request in the log") == ["--"]
 
 
 @pytest.mark.parametrize(
