@@ -36,7 +36,7 @@ class Faults:
     def __init__(self, platform):
         self.platform, self.cluster, self.site = platform, platform.cluster, Site(platform.cluster, ExitStack())
         self.applications = [platform.install(kind) for kind in (Gitea, WordPress, Ntfy)]
-        self.problems = []
+        self.problems, self._is_durable = [], False
         self._rng = random.Random(0)
         self.applications[0].set_up()
         self.applications[1].run_installer()
@@ -46,6 +46,7 @@ class Faults:
 
     def enable_durable_responses(self):
         self._wait_protected()
+        self._is_durable = True
         for application in self.applications:
             application.acknowledged.clear()
             template = self.platform.find_template(application.name)
@@ -80,7 +81,9 @@ class Faults:
         with self._keep_visiting() as failures:
             self._wait_for_writes()
             role = "leader" if cluster.leader(site.door) == victim else "follower"
-            silenced = [name for name in VOLUMES if self._find_web(name) == cluster.node(victim).name]
+            # Other routes may send a request on an idle connection to the victim.
+            stacks = VOLUMES if self._is_durable else ()
+            silenced = [name for name in stacks if self._find_web(name) == cluster.node(victim).name]
             began_s = time.monotonic()
             if is_cut:
                 site.cut_power(victim)
