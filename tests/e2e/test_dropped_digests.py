@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import ExitStack
+from itertools import product
 
 import pytest
 
@@ -14,14 +15,24 @@ from tests.support.images import busybox_layer
 from tests.support.registry import Registry
 
 pytestmark = pytest.mark.lab
+CLASSIC, CONTAINERD = "installed", "docker-28-containerd"
 
 
-@pytest.mark.parametrize("release", ["installed", pytest.param("docker-28-containerd", marks=pytest.mark.soak)])
-def test_a_node_gets_the_image_from_another(tmp_path, release):
-    if release != "installed" and (reason := why_no_releases()):
+@pytest.mark.parametrize(
+    ("sender", "receiver"),
+    [
+        pytest.param(*pair, marks=[] if pair == (CONTAINERD, CLASSIC) else pytest.mark.soak)
+        for pair in product((CLASSIC, CONTAINERD), repeat=2)
+    ],
+)
+def test_a_node_gets_the_image_from_another(tmp_path, sender, receiver):
+    """Docker's two image stores give the same image different IDs."""
+    if CONTAINERD in (sender, receiver) and (reason := why_no_releases()):
         pytest.skip(reason)
+    lab = Lab(2, release=RELEASES[sender])
+    lab.host(2).release = RELEASES[receiver]
     with ExitStack() as stack:
-        lab = stack.enter_context(Lab(2, release=RELEASES[release]))
+        stack.enter_context(lab)
         # Engines speak plain HTTP only with their own loopback. The second registry never has the image.
         for number in (2, 1):
             with enter_network(lab.host(number)):

@@ -5,6 +5,7 @@ Source: Engine API, ImageInspect, ImageCreate, DistributionInspect.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Mapping
 from typing import Any
 
@@ -19,6 +20,7 @@ from runtime.engine.docker_api.answers import (
     ImageConfig,
     ImageStep,
     ImageSummary,
+    LoadStep,
     PullStep,
     decoded,
 )
@@ -26,6 +28,7 @@ from runtime.engine.image_facts import parse_facts
 
 _SINCE_IDENTITY = (1, 53)
 """Since this API version, an image without `Identity` was neither pulled nor pushed."""
+_LOADED_ID = re.compile(r"^Loaded image(?: ID|\(s\))?: (sha256:[0-9a-f]{64})$", re.MULTILINE)
 _SHELL = ("/bin/sh", "-c")
 
 
@@ -142,6 +145,11 @@ def image_tag(image: str) -> str | None:
     """The tag for a pull: `latest` if the name has neither tag nor digest. Without one, all tags would be pulled."""
     has_tag = "@" in image or ":" in image.rpartition("/")[2]
     return None if has_tag else "latest"
+
+
+def list_loaded_ids(document: Mapping[str, Any]) -> list[str]:
+    """From a document of POST /images/load."""
+    return _LOADED_ID.findall(decoded(LoadStep, document).stream)
 
 
 class PullMeter:

@@ -22,6 +22,7 @@ from runtime.engine.docker.image_values import (
     image_layers,
     image_ref,
     image_tag,
+    list_loaded_ids,
     present_image,
     stored_image,
 )
@@ -183,13 +184,17 @@ class EngineImages:
                 yield _Pieces(messages)
 
     async def load(self, archive: AsyncIterator[bytes], image_id: str, name: str) -> None:
-        """Load the result of another engine's `export` for `image_id`, under a name with a tag. Raises EngineError."""
+        """Load the result of another engine's `export` for `image_id`, under a name with a tag. Raises EngineError.
+
+        The ID may change: in Docker's classic image store it is the digest of the configuration, and in the containerd
+        store that of the manifest or index.
+        """
         repo, _, tag = name.rpartition(":")
         with translated({404: ImageNotFound}):
             async with self._docker.images.import_image(archive) as documents:
-                async for _ in documents:
-                    continue
-            await self._docker.images.tag(image_id, repo, tag=tag)
+                loaded = [each async for document in documents for each in list_loaded_ids(document)]
+            # The text is no documented part of the API.
+            await self._docker.images.tag(loaded[0] if loaded else image_id, repo, tag=tag)
 
     async def remove(self, image: StoredImage) -> None:
         """See `Engine.remove_image`."""

@@ -347,6 +347,12 @@ class Progress(Struct):
     total: int | None = None
 
 
+class LoadStep(Struct):
+    """A document of POST /images/load"""
+
+    stream: str = ""
+
+
 class PullStep(Struct, rename="camel"):
     """A document of POST /images/create"""
 
