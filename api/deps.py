@@ -115,6 +115,9 @@ second argument is the namespace whose logins to registries are used.
 
 Raises ImageUnresolved, after a few seconds at most.
 """
+CompareImages = Callable[[str, str, str, str, frozenset[str]], Awaitable[bool]]
+"""Whether two digests of an image mean the same files and settings on machines of all given architectures; False if
+that is unknown. The arguments are the image's name, the namespace, both digests and the architectures."""
 InspectImage = Callable[[str, str], Awaitable[ImageFacts | None]]
 """What an image of a namespace declares; None if it cannot be read. The registry is asked if this node does not have
 the image and the name has a digest. Pulls nothing."""
@@ -355,6 +358,7 @@ class Deps(Struct, frozen=True, kw_only=True):
     plan_deploy: Callable[[AppSpec, frozenset[str] | None, bool], Awaitable[DeployPlan | Refusal]]
     explain_homeless: Callable[[State, str], Mapping[str, str]]
     resolve_image: ResolveImage
+    compare_images: CompareImages
     image_volumes: ImageVolumes
     inspect_image: InspectImage
     logins: RegistryLogins

@@ -23,6 +23,7 @@ from api.specs.anonymous_data import warn_of_loss
 from api.specs.app_updates import pin_images, update
 from api.specs.data_access import authorise_data_access
 from api.specs.engine_warnings import list_engine_warnings
+from api.specs.identical_images import keep_identical
 from api.specs.kept_images import RunningImages, is_from_catalog
 from api.views.app import AppDetail, AppItem, app_detail, app_item
 from api.views.stack import find_files_secret
@@ -227,7 +228,7 @@ async def _deploy_newer_image(call: Call, name: str) -> bool:
         return False
     pins = await image_pins.refresh(call, [spec], namespace, is_for_all=False)
     running = RunningImages(call.state, [app.spec])
-    spec = running.pin(spec, pins.resolved)
+    spec = await keep_identical(call, spec, running.pin(spec, pins.resolved), app.spec)
     call.warnings += [*pins.warnings, *running.warnings]
     if spec.image_digest in ("", app.spec.image_digest):
         return False

@@ -21,6 +21,7 @@ from api.routes.apps import APP
 from api.specs import image_pins
 from api.specs.app_updates import list_update_warnings, record, update
 from api.specs.data_access import authorise_data_access
+from api.specs.identical_images import keep_identical
 from api.views.deployment import (
     DeploymentDetail,
     DeploymentItem,
@@ -157,6 +158,10 @@ async def create(call: Call) -> Response:
     own = [body.image] if body.image is not None and lacks_digest(body) else []
     images = [*own, *images_without_digest(body.strategy or default)] if resolves else []
     pins = await image_pins.resolve(call, images, DEFAULT if before is None else before.namespace, before)
+    if before is not None and before.image in own and before.image in pins.resolved:
+        requested = replace(as_written(call.state, before), image_digest="", resolve_image=True)
+        requested = replace(requested, env=requested.env | (body.environment or {}))
+        pins = image_pins.share_digests(pins, await keep_identical(call, requested, pins.pin_spec(requested), before))
     change = Change(
         **image_fields(with_digest(body, pins.resolved)),
         replicas=body.replicas,

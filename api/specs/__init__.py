@@ -6,6 +6,7 @@ mirror_warnings.py  warnings about what a volume's copies cannot do, and about w
 data_access.py      who may use secrets and config files in containers and routes
 data_body.py        the values of secrets and the contents of config files in request bodies
 engine_warnings.py  warnings about what container engines make of a spec otherwise than its author may expect
+identical_images.py keeps the running digest when a new one means the same image for the replicas
 image_pins.py       resolves the images of a deploy to digests, once, at the node that receives the request
 kept_images.py      when an update keeps the running digest although the tag may have moved
 port_warnings.py    warnings about ports of the mode `host`

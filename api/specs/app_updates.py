@@ -11,6 +11,7 @@ from api.specs import image_pins
 from api.specs.anonymous_data import warn_of_loss, warn_of_strategy
 from api.specs.data_access import authorise_data_access
 from api.specs.engine_warnings import list_engine_warnings
+from api.specs.identical_images import keep_identical
 from api.specs.image_pins import Pins
 from api.specs.kept_images import RunningImages, changes_only_routes, is_from_catalog
 from consensus.commands import CreateDeployment
@@ -40,7 +41,8 @@ async def pin_images(call: Call, spec: AppSpec, before: AppSpec | None, *, pulls
             warnings = [f"{tag} keeps its running digest; {advice}" for tag in kept if kept[tag].digest]
     tags = [tag for tag in image_pins.list_unresolved_images(spec, spec.update_strategy) if tag not in kept]
     pins = await image_pins.resolve(call, tags, spec.namespace, before)
-    spec = running.pin(spec, pins.resolved | kept, retries=pulls)
+    pinned = running.pin(spec, pins.resolved | kept, retries=pulls)
+    spec = pinned if before is None else await keep_identical(call, spec, pinned, before)
     return spec, image_pins.share_digests(Pins(pins.resolved, [*pins.warnings, *warnings, *running.warnings]), spec)
 
 

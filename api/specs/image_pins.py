@@ -4,7 +4,7 @@ The digest is stored with the spec, so that all replicas run the same image, whe
 are resolved when a client names them: in a deploy, in a PUT of a whole spec without `image_digest`, in the `image` of a
 deployment, and in its hooks and variants. Scaling, rollbacks and deployments that change other settings keep the stored
 digest. So do a restart and a deploy of files that leaves an app as it is, unless they ask for `refresh`.
-`kept_images` has the other cases in which the running digest stays.
+`kept_images` and `identical_images` have the other cases in which the running digest stays.
 
 An unreachable registry does not prevent a deploy. An image that the app already has keeps its digest; any other is
 deployed by its tag, which each node then resolves itself. The response says so in `warnings`.

@@ -7,6 +7,7 @@ planning.py        where a deploy would place its replicas
 deploy_driver.py   executes the steps of stack deploys on the leader
 restore_driver.py   executes the steps of restores on the leader
 installer.py       the install script and the program for new machines
+image_comparer.py  whether two digests mean the same image for an architecture
 image_inspector.py the volumes and ports that an image declares
 image_resolver.py  which image a name means in its registry now
 """

@@ -8,6 +8,7 @@ import trio
 
 from api import deps as api_deps
 from api.formats.catalog.model import PUBLIC_SOURCES
+from hivemind.api_server.image_comparer import ImageComparer
 from hivemind.api_server.image_inspector import ImageInspector
 from hivemind.api_server.image_resolver import ImageResolver, image_volumes
 from hivemind.api_server.installer import Installer
@@ -89,6 +90,7 @@ def make_api_deps(
         explain_homeless=explain_homeless,
         plan_deploy=Planner(core.fsm, membership),
         resolve_image=ImageResolver(core.engine, keys.logins, lambda: core.fsm.state, now_s=trio.current_time),
+        compare_images=ImageComparer(keys.logins, images.content.manifest),
         inspect_image=ImageInspector(core.engine, keys.logins, images.pulls.name_on_engine, images.content),
         image_volumes=partial(image_volumes, core.engine, images.pulls),
         logins=keys.logins,

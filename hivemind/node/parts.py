@@ -160,6 +160,7 @@ class Parts:
             core.leader_proposer,
             LeaderRaft(core.raft),
             resolve=deps.resolve_image,
+            compare=deps.compare_images,
             scan=self.images.scans.scan,
             wall_s=clock.now_s,
         )

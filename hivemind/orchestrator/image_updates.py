@@ -9,7 +9,8 @@ from functools import partial
 import structlog
 import trio
 
-from api.deps import ImageUnresolved, ResolveImage
+from api.deps import CompareImages, ImageUnresolved, ResolveImage
+from api.specs.identical_images import is_identical
 from consensus.commands import DeployNewImages, RaiseAlert, RecordImageCheck, ResolveAlert
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.app import App
@@ -54,6 +55,7 @@ class ImageWatcher:
         raft: RaftView,
         *,
         resolve: ResolveImage,
+        compare: CompareImages,
         scan: Callable[[str, str], Awaitable[object]],
         wall_s: Callable[[], float],
     ) -> None:
@@ -61,6 +63,7 @@ class ImageWatcher:
         self._try = partial(try_command, proposer)
         self._raft = raft
         self._resolve = resolve
+        self._compare = compare
         self._scan = scan
         self._wall_s = wall_s
 
@@ -108,15 +111,20 @@ class ImageWatcher:
             if not digest:
                 problems.append(f"{image} was deployed without a digest, so there is nothing to compare")
                 continue
+            known = [new for new in list_new_images(state, app) if (new.image, new.replaces) == (image, digest)]
             try:
                 if (found := await self._resolve(image, app.spec.namespace)) is None:
                     raise ImageUnresolved("the leader's engine knows no registry of it")
             except ImageUnresolved as error:
                 problems.append(f"{image} was not looked up: {error}")
                 # An outage must not make the cluster forget that an image has failed.
-                images += [new for new in list_new_images(state, app) if (new.image, new.replaces) == (image, digest)]
-            else:
-                images += [NewImage(image=image, replaces=digest, found=found)] if found.digest != digest else []
+                images += known
+                continue
+            is_same_as = partial(is_identical, self._compare, state, app.spec, image, new=found.digest)
+            if not await is_same_as(digest):
+                # Nor must a rebuild for another architecture.
+                failed = [new for new in known if new.tried and await is_same_as(new.found.digest)]
+                images += failed or [NewImage(image=image, replaces=digest, found=found)]
         return RecordImageCheck(app.name, tuple(images), "; ".join(problems))
 
     async def _scan_all(self, images: list[NewImage], namespace: str) -> None:

@@ -455,6 +455,12 @@ class FakeRegistry:
         self.images: dict[str, str | Exception] = {}
         self.facts: dict[str, ImageFacts] = {}
         self.asked: list[str] = []
+        self.image_ids: dict[str, dict[str, str]] = {}
+        """By digest and architecture. Other digests have images of their own."""
+
+    async def compare(self, image: str, namespace: str, old: str, new: str, architectures: frozenset[str]) -> bool:
+        before, after = (self.image_ids.get(digest, {}) for digest in (old, new))
+        return all(before.get(each, old) == after.get(each, new) for each in architectures)
 
     async def __call__(self, image: str, namespace: str) -> ImageFound | None:
         self.asked.append(image)
@@ -646,6 +652,7 @@ class World:
             builder=FakeBuilds(),
             registry=self._serve_registry,
             installer=None,
+            compare_images=self.registry.compare,
             inspect_image=self.registry.inspect,
             image_volumes=self._find_image_volumes,
             exports=self.exports,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import platform
 import secrets
 from pathlib import Path
 from typing import Any
@@ -16,6 +17,7 @@ from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.docker
 
+_OTHER_ARCHITECTURE = "amd64" if platform.machine() == "aarch64" else "arm64"
 _QUICK = {"type": "rolling-update", "monitor": 0, "min_healthy": 0}
 
 
@@ -73,6 +75,13 @@ def test_replicas_keep_their_digest_until_the_image_is_set_again(docker_host: st
             site.ask(2, "POST", "/scale", {"name": "web", "replicas": 2})
             site.wait_for({"old": 2}, old)
             assert len({item["node_id"] for item in containers(cluster, 1, "web")}) == 2
+            # A rebuild for another architecture replaces no replica.
+            before = {item["engine_id"] for item in containers(cluster, 1, "web")}
+            assert registry.push(site.tag, VERSION="old", rebuilt=[_OTHER_ARCHITECTURE]) != old
+            site.ask(1, "PUT", "/apps/web?pull=true", site.body | {"replicas": 2})
+            site.settle()
+            assert {item["engine_id"] for item in containers(cluster, 1, "web")} == before
+            registry.push(site.tag, VERSION="new")
             # Setting the same tag again starts a rollout, and a rollback returns to the old digest.
             site.ask(1, "PUT", "/apps/web", site.body | {"replicas": 2})
             site.wait_for({"new": 2}, new)

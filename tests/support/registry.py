@@ -78,18 +78,21 @@ class Registry:
         architectures: Sequence[str] = ("amd64", "arm64"),
         layer: bytes | None = None,
         command: Sequence[str] = ("/bin/sh",),
+        rebuilt: Sequence[str] = (),
         **env: str,
     ) -> str:
         """Create an image with the variables `env` and the tag `name` (``web:1``). Returns the digest of its index.
 
-        `layer`: its files, by default busybox. `command`: what its containers run.
+        `layer`: its files, by default busybox. `command`: what its containers run. `rebuilt`: the architectures whose
+        images differ from those of the same call without it.
         """
         manifests = [
             {
-                **self._manifest(architecture, env, layer or self._layer, command),
+                **self._manifest(architecture, env | extra, layer or self._layer, command),
                 "platform": {"architecture": architecture, "os": "linux"},
             }
             for architecture in architectures
+            for extra in [{"REBUILT": "1"} if architecture in rebuilt else {}]
         ]
         index = {"schemaVersion": 2, "mediaType": _INDEX, "manifests": manifests}
         self._tags[name] = self._put(_INDEX, json.dumps(index).encode())["digest"]

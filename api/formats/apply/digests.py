@@ -14,12 +14,16 @@ from api.formats.apply.changes import Planned
 from api.formats.apply.stages import Stage
 from api.formats.apply.wanted import Owner, Wanted
 from api.specs import image_pins
+from api.specs.identical_images import keep_identical
 from api.specs.image_pins import W, list_followed_images, list_unresolved_images
 from api.specs.kept_images import RunningImages, changes_only_routes, is_from_catalog
+from api.specs.side_by_side import run_for_each
 from consensus.apply.stack_rollouts import find_coming_spec
 from consensus.model.app import App
 from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.image import ImageFound
+from consensus.model.image_pin import map_tags
+from consensus.model.namespace import short
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.namespaces import map_namespaces
 from consensus.store.names import find_key
@@ -48,8 +52,9 @@ async def plan_with_digests(
     stage: Stage | None,
 ) -> PinnedPlan:
     """Look up the tags that the deploy follows. `plan` blocks, and returns the changes for its argument."""
-    state, pulls = call.state, wanted.pulls
-    running = await trio.to_thread.run_sync(RunningImages, state, _list_stored(state, namespace, wanted, owner))
+    state, pulls, requested = call.state, wanted.pulls, wanted
+    stored = await trio.to_thread.run_sync(list, _list_stored(state, namespace, wanted, owner))
+    running = await trio.to_thread.run_sync(RunningImages, state, stored)
 
     def keeps(spec: WorkloadSpec) -> bool:
         return stage == "last" or (not pulls and is_from_catalog(state, spec))
@@ -79,7 +84,6 @@ async def plan_with_digests(
     pins = await image_pins.resolve(call, tags, namespace)
     # Services that share a tag, as a server and its worker do, must not run different versions.
     moved = running.list_moved(pins.resolved) if owner is not None and owner.label == STACK_LABEL else []
-    warnings += [f"{tag}: {_SHARED}" for tag in moved]
     for_all, for_changed = fresh.resolved | {tag: pins.resolved[tag] for tag in moved}, fresh.resolved | pins.resolved
 
     def pin_found(spec: W) -> W:
@@ -88,9 +92,31 @@ async def plan_with_digests(
         return running.keep(spec) if spec.name in rerouted else spec
 
     pinned = await trio.to_thread.run_sync(_map_specs, wanted, pin_found)
+    pinned = await _keep_identical(call, requested, pinned, stored)
+    for tag in moved:
+        if any(map_tags(spec).get(tag) == pins.resolved[tag] for spec in pinned.workloads):
+            warnings.append(f"{tag}: {_SHARED}")
     if pinned != wanted:
         planned = await trio.to_thread.run_sync(plan, pinned)
     return PinnedPlan(pinned, planned, [*warnings, *running.warnings, *fresh.warnings, *pins.warnings])
+
+
+async def _keep_identical(call: Call, requested: Wanted, pinned: Wanted, stored: Sequence[WorkloadSpec]) -> Wanted:
+    apps, jobs = dict(pinned.apps), dict(pinned.jobs)
+
+    def has_pins(before: WorkloadSpec) -> bool:
+        old, new = (requested.apps, apps) if isinstance(before, AppSpec) else (requested.jobs, jobs)
+        return old.get(short(before.name)) != new.get(short(before.name))
+
+    async def keep(before: WorkloadSpec) -> None:
+        name = short(before.name)
+        if isinstance(before, AppSpec):
+            apps[name] = await keep_identical(call, requested.apps[name], apps[name], before)
+        else:
+            jobs[name] = await keep_identical(call, requested.jobs[name], jobs[name], before)
+
+    await run_for_each(keep, list(filter(has_pins, stored)))
+    return replace(pinned, apps=apps, jobs=jobs)
 
 
 def _list_stored(state: State, namespace: str, wanted: Wanted, owner: Owner | None) -> Iterator[WorkloadSpec]:

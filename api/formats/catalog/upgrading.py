@@ -17,6 +17,7 @@ from api.formats.apply.submission import Submission, replanning
 from api.formats.apply.wanted import Owner, Wanted
 from api.formats.catalog.model import NewerImage, TemplateUpgradeAnswer, TemplateUpgradeBody
 from api.http.errors import Conflict, NotFound
+from api.specs.identical_images import is_identical
 from api.specs.image_pins import list_unresolved_images, unpin
 from api.specs.kept_images import RunningImages, is_from_catalog
 from api.specs.side_by_side import run_for_each
@@ -37,10 +38,14 @@ RETRY_S = 900.0
 
 
 class _Lookup(Struct, frozen=True):
-    """The registries' responses for a stack while it had the `running` tags and digests."""
+    """The registries' responses for a stack while it had the `running` tags and digests.
+
+    `identical`: the pairs of app and tag for which the digest in `found` means the running image.
+    """
 
     running: frozenset[tuple[str, str]]
     found: dict[str, ImageFound]
+    identical: frozenset[tuple[str, str]]
     problems: list[str]
     expires_at_s: float
 
@@ -50,14 +55,16 @@ class _Lookups:
 
     def __init__(self, deps: Deps) -> None:
         self._resolve = deps.resolve_image
+        self._compare = deps.compare_images
         self._known: dict[str, _Lookup] = {}
 
-    async def look_up(self, stack: str, specs: Sequence[AppSpec], now_s: float, *, refresh: bool) -> _Lookup:
+    async def look_up(self, call: Call, stack: str, specs: Sequence[AppSpec], *, refresh: bool) -> _Lookup:
+        state, now_s = call.state, call.now_s
         running = frozenset(pair for spec in specs for pair in _map_running(spec).items())
         known = self._known.get(stack)
         if not refresh and known is not None and known.running == running and now_s < known.expires_at_s:
             return known
-        found, problems = {}, []
+        found, identical, problems = {}, set(), []
 
         async def resolve(tag: str) -> None:
             try:
@@ -65,17 +72,22 @@ class _Lookups:
                     found[tag] = image
             except ImageUnresolved as error:
                 problems.append(f"cannot check {tag} for a newer image: {error}")
+            for spec in specs if tag in found else ():
+                old = _map_running(spec).get(tag)
+                if old and await is_identical(self._compare, state, spec, tag, old, found[tag].digest):
+                    identical.add((spec.name, tag))
 
         await run_for_each(resolve, sorted({tag for tag, _ in running}))
         self._known = {name: each for name, each in self._known.items() if now_s < each.expires_at_s}
-        self._known[stack] = _Lookup(running, found, sorted(problems), now_s + (RETRY_S if problems else CACHE_S))
+        expires_at_s = now_s + (RETRY_S if problems else CACHE_S)
+        self._known[stack] = _Lookup(running, found, frozenset(identical), sorted(problems), expires_at_s)
         return self._known[stack]
 
 
 async def find_newer_images(call: Call, stack: str, *, refresh: bool) -> tuple[list[NewerImage], list[str]]:
     """Return the newer images of a stack, and warnings about the tags that could not be checked."""
     specs = _list_specs(call.state, stack)
-    lookup = await call.services.get_shared(_Lookups).look_up(stack, specs, call.now_s, refresh=refresh)
+    lookup = await call.services.get_shared(_Lookups).look_up(call, stack, specs, refresh=refresh)
     return _compare(call.state, specs, lookup), lookup.problems
 
 
@@ -91,7 +103,7 @@ async def _upgrade_once(call: Call, body: TemplateUpgradeBody) -> TemplateUpgrad
         raise NotFound(f"name: there is no stack {stack!r}")
     if not is_from_catalog(call.state, specs[0]):
         raise Conflict(f"name: stack {stack!r} is not from a template; use `hivemind stack deploy --pull always`")
-    lookup = await call.services.get_shared(_Lookups).look_up(stack, specs, call.now_s, refresh=True)
+    lookup = await call.services.get_shared(_Lookups).look_up(call, stack, specs, refresh=True)
     if lookup.problems and any(digest and tag not in lookup.found for tag, digest in lookup.running):
         # The images of one application often work only in matching versions. Unpinned ones may be local.
         raise Conflict(f"stack {stack!r} was not upgraded: {'; '.join(lookup.problems)}")
@@ -146,4 +158,5 @@ def _compare(state: State, specs: Sequence[AppSpec], lookup: _Lookup) -> list[Ne
         for spec in sorted(specs, key=lambda spec: spec.name)
         for tag, digest in _map_running(spec).items()
         if (found := lookup.found.get(tag)) is not None and found.digest != digest
+        if (spec.name, tag) not in lookup.identical
     ]

@@ -31,8 +31,12 @@ async def test_one_new_image_has_the_companions_looked_up_before_any_rollout() -
     async def resolve(image: str, namespace: str) -> ImageFound:
         return ImageFound(NEW, [])
 
+    async def compare(*arguments: object) -> bool:
+        return False
+
     proposer = SimpleNamespace(propose=propose)
-    await ImageWatcher(feed.fsm, proposer, None, resolve=resolve, scan=None, wall_s=lambda: 1010.0)._tend("app")
+    watcher = ImageWatcher(feed.fsm, proposer, None, resolve=resolve, compare=compare, scan=None, wall_s=lambda: 1010.0)
+    await watcher._tend("app")
     state = feed.state
     assert {name for name, app in state.apps.items() if list_due_images(state, app)} == {"app", "migrate"}
     assert not state.deployments

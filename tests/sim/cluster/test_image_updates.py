@@ -8,6 +8,7 @@ import time
 import pytest
 
 from consensus.model.image import ImageFound
+from hivemind.api_server.image_comparer import ImageComparer
 from runtime.engine.errors import EngineError
 from tests.support.leaders import leader, wait_all_voting
 from tests.support.simulated.engine import SimulatedEngine
@@ -16,6 +17,9 @@ from tests.support.waiting import wait_until
 pytestmark = pytest.mark.slow
 
 OLD, NEW, BROKEN, MENDED = (f"sha256:{digit * 64}" for digit in "1234")
+OLD_REBUILT, BROKEN_REBUILT = (f"sha256:{digit * 64}" for digit in "56")
+REBUILDS = ({OLD, OLD_REBUILT}, {BROKEN, BROKEN_REBUILT})
+"""The digests that differ only in the image of another architecture."""
 
 
 @pytest.fixture
@@ -27,7 +31,11 @@ def registry(monkeypatch):
             raise digests[image]
         return ImageFound(digests[image], [])
 
+    async def compare(self, image, namespace, old, new, architectures):
+        return {old, new} in REBUILDS
+
     monkeypatch.setattr(SimulatedEngine, "look_up", look_up)
+    monkeypatch.setattr(ImageComparer, "__call__", compare)
     return digests
 
 
@@ -114,3 +122,23 @@ def test_auto_tries_each_digest_once_and_a_rollback_lasts(simulate, registry, no
     web.wait_running(NEW)
     [message] = wait_until(lambda: web.list_alerts("new-image"), 60, "the alert", poll_s=2)
     assert ("tried or had before" in message, web.show()["image_digest"]) == (True, NEW)
+
+
+def test_a_rebuild_for_another_architecture_restarts_nothing_and_retries_nothing(simulate, registry):
+    web = Web(simulate(nodes=1, programs={"serve": serve}))
+    web.deploy("auto@20s")
+    web.wait_running(OLD)
+
+    def wait_for_looks():
+        for _ in range(2):
+            last = web.show().get("image_check")
+            wait_until(lambda last=last: web.show().get("image_check") != last, 60, "a look", poll_s=2)
+
+    before, registry["web:1"] = web.count_deployments(), OLD_REBUILT
+    wait_for_looks()
+    assert (web.count_deployments(), web.list_alerts("new-image")) == (before, [])
+    registry["web:1"] = BROKEN
+    wait_until(lambda: web.list_alerts("new-image"), 600, "the rollback", poll_s=2)
+    registry["web:1"] = BROKEN_REBUILT
+    wait_for_looks()
+    assert web.count_deployments() == before + 1

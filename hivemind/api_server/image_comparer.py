@@ -1,0 +1,100 @@
+"""Compares two digests of a repository by the IDs of their images, which are the digests of the configurations."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection
+from contextlib import AsyncExitStack, asynccontextmanager
+from weakref import WeakValueDictionary
+
+import httpx2
+import msgspec
+import structlog
+import trio
+
+from consensus.model.image import repository
+from hivemind.api_server.image_resolver import ANSWER_TIMEOUT_S
+from runtime.engine.errors import EngineError
+from runtime.engine.registry_client import Manifest, RegistryClient, RegistryError
+from runtime.engine.registry_login import RegistryLogins
+from runtime.registry.reading import BlobUnavailable
+
+log = structlog.get_logger()
+
+_MOST_CACHED = 256
+_Read = Callable[[str], Awaitable[Manifest]]
+
+
+class ImageComparer:
+    """Implements `api.deps.CompareImages`.
+
+    `read_held` returns a manifest that the cluster itself holds, by namespace and digest, or None.
+    """
+
+    def __init__(self, logins: RegistryLogins, read_held: Callable[[str, str], Awaitable[bytes | None]]) -> None:
+        self._logins = logins
+        self._read_held = read_held
+        # Docker Hub counts each read as a pull. The key has the namespace, whose login gave access.
+        self._cache: dict[tuple[str, str], Manifest] = {}
+        self._turns = WeakValueDictionary[str, trio.Lock]()
+        """By repository, so that the services of a stack that share a tag read its manifests once."""
+
+    async def __call__(self, image: str, namespace: str, old: str, new: str, architectures: Collection[str]) -> bool:
+        try:
+            with trio.fail_after(ANSWER_TIMEOUT_S):
+                turn = self._turns.setdefault(repository(image), trio.Lock())
+                async with turn, self._open(image, namespace) as read:
+                    for architecture in architectures:
+                        if not await _are_identical(read, old, new, architecture):
+                            return False
+        except (RegistryError, BlobUnavailable, EngineError, trio.TooSlowError, httpx2.InvalidURL, ValueError) as error:
+            # The last two: the environment names a proxy that the HTTP client cannot use.
+            log.warning("images_not_compared", image=image, reason=str(error) or "the registry did not answer in time")
+            return False
+        return bool(architectures)
+
+    @asynccontextmanager
+    async def _open(self, image: str, namespace: str) -> AsyncIterator[_Read]:
+        """Yield a function that returns the manifest of a digest. It connects to the registry only if it must."""
+        host, _, path = repository(image).partition("/")
+        client: RegistryClient | None = None
+
+        async def fetch(digest: str) -> Manifest:
+            nonlocal client
+            if (held := await self._read_held(namespace, digest)) is not None:
+                return msgspec.json.decode(held, type=Manifest)
+            if client is None:
+                login = await self._logins.login_for(image, namespace)
+                given = (None, None) if login is None else (login.username, login.password)
+                http = await stack.enter_async_context(httpx2.AsyncClient(timeout=None))
+                client = RegistryClient(http, host, *given, patience_s=0.0)
+            return await client.fetch_manifest(path, digest)
+
+        async def read(digest: str) -> Manifest:
+            key = namespace, digest
+            manifest = self._cache[key] = self._cache.pop(key, None) or await fetch(digest)
+            if len(self._cache) > _MOST_CACHED:
+                del self._cache[next(iter(self._cache))]
+            return manifest
+
+        async with AsyncExitStack() as stack:
+            yield read
+
+
+async def _are_identical(read: _Read, old: str, new: str, architecture: str) -> bool:
+    before, after = [_select_images(await read(digest), digest, architecture) for digest in (old, new)]
+    if before == after:
+        return bool(before)
+    # Manifests also differ by their annotations, and by the compression of their layers.
+    ids = [[(await read(digest)).config for digest in digests] for digests in (before, after)]
+    old_ids, new_ids = ({config and config.digest for config in configs} for configs in ids)
+    return old_ids == new_ids and None not in old_ids
+
+
+def _select_images(manifest: Manifest, digest: str, architecture: str) -> set[str]:
+    """Return the manifests that a machine may run: all variants of its architecture, or else those of any other."""
+    if not manifest.manifests:
+        return {digest}
+    # Attestations have the operating system "unknown".
+    platforms = [(each.digest, each.platform or {"os": "linux"}) for each in manifest.manifests]
+    images = [(inner, platform.get("architecture")) for inner, platform in platforms if platform.get("os") == "linux"]
+    return {inner for inner, own in images if own in (architecture, None)} or {inner for inner, _ in images}
