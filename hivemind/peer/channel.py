@@ -24,6 +24,7 @@ from hivemind.peer.server import PeerServer
 from hivemind.peer.services import CallHandler, LinkReceiver, Services, StreamHandler, unknown_service
 from hivemind.peer.stream import PeerStream, memory_duplex_pair, serve_to_end
 from hivemind.peer.trust import Trust
+from runtime.network.send_queue import widen_send_queue
 from runtime.peers.errors import PeerRefusal, PeerTimeout, PeerUnreachable
 
 log = structlog.get_logger()
@@ -178,6 +179,7 @@ class PeerChannel:
         limit = self._dial_limits.setdefault(node_id, trio.CapacityLimiter(self._config.max_dials_per_peer))
         async with limit:
             connection = await self._dialler.dial(node_id, "stream", service)
+        widen_send_queue(connection.stream.transport_stream.socket)
         self._open_streams += 1
         try:
             async with PeerStream(node_id, connection, chunk_bytes=self._config.stream_chunk_bytes) as stream:

@@ -23,6 +23,7 @@ from hivemind.peer.metrics import Counters
 from hivemind.peer.outbox import Outbox
 from hivemind.peer.services import LinkReceiver, Services
 from hivemind.peer.stream import PeerStream, serve_to_end
+from runtime.network.send_queue import widen_send_queue
 from runtime.peers.errors import FrameTooLarge, PeerRefusal
 
 log = structlog.get_logger()
@@ -194,6 +195,7 @@ async def serve_stream(connection: Connection, peer: str, services: Services, co
         raise ConnectionLost(f"it refused us: {request.message}")
     if not isinstance(request, Request):
         raise ConnectionLost("the stream's request did not arrive")
+    widen_send_queue(connection.stream.transport_stream.socket)
     async with PeerStream(peer, connection, chunk_bytes=config.stream_chunk_bytes) as stream:
         refusal: PeerRefusal | None = None
         try:

@@ -20,6 +20,7 @@ open_files       the share of the daemon's open files that ports may take
 pacing           takes the steps of long work without holding the event loop
 reply_source     pure: lets a UDP proxy answer from the address that was asked
 bulk             bulk transfers in threads; `gathering` receives bulk data in large pieces
+send_queue       how much unsent bulk data the kernel holds
 dial             connections to a replica on this node or, through a peer stream, on another one
 pings            asks the kernels of other machines whether they run; `packets` (pure) encodes for raw sockets
 namespaces       sockets in the network namespaces of containers

@@ -22,10 +22,13 @@ from msgspec import Struct
 
 from api.http.hypercorn_fixes.app_task import AppTasks
 from api.http.hypercorn_fixes.early_answers import BodyLimit, Http11
+from runtime.network.send_queue import widen_send_queue
 
 RECEIVE_BYTES = 64 * 1024
 SEND_BYTES = 64 * 1024
 LINGER_S = 1.0
+BULK_BYTES = 1 << 20
+"""A connection that has sent this much gets a longer send queue. The many others need little of the kernel's memory."""
 
 _TLS_HANDSHAKE = b"\x16"
 """The first byte of a TLS connection (RFC 8446, section 5.1). No HTTP request begins with it."""
@@ -86,6 +89,7 @@ class Connection:
         self._opening = trio.CancelScope()
         self._send_lock = trio.Lock()
         self._receiving = trio.CancelScope()
+        self._sent_bytes = 0
         self._idle = True
         self._in_head = False
         self._closing = False
@@ -199,6 +203,9 @@ class Connection:
                 self._set_deadline(self._limits.idle_timeout_s)
 
     async def _send_bytes(self, data: bytes) -> None:
+        if self._sent_bytes < BULK_BYTES <= self._sent_bytes + len(data):
+            widen_send_queue(self._socket)
+        self._sent_bytes += len(data)
         # Shielded, because half a response would break the connection. Each piece has its own deadline, so that a large
         # response can reach a slow client that keeps reading.
         with trio.CancelScope(shield=True) as scope:

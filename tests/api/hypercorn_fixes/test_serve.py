@@ -6,19 +6,22 @@ import base64
 import json
 import os
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 import trio
 from msgspec.structs import replace
 
+from api.http.hypercorn_fixes.connection import Connection
 from api.serve import ServeConfig, serve
 from consensus import commands
 from consensus.model.volume import Volume
 from runtime.container_access import LogLine
 from runtime.volumes.results import VolumeContents
+from tests.support.send_queues import wait_until_blocked
 
 QUICK = ServeConfig(
     idle_timeout_s=0.3, head_timeout_s=0.3, drain_timeout_s=0.5, send_timeout_s=0.4, head_limit_bytes=8192, grace_s=3.0
@@ -323,6 +326,27 @@ async def test_a_client_that_stops_reading_is_disconnected_and_does_not_block_th
             await world.containers.opened.wait()
             await world.containers.ended.wait()
         await stream.aclose()
+
+
+@pytest.mark.slow
+async def test_the_kernel_holds_enough_of_a_download_to_send_while_the_loop_is_busy(world: Any) -> None:
+    """At 100 Mbit/s, 128 KiB last for 10 ms."""
+    auth = await world.login()
+    (task_id,) = await world.deploy(replicas=1)
+
+    class Endless(AsyncIterator[bytes]):
+        async def __anext__(self) -> bytes:
+            await trio.lowlevel.checkpoint()
+            return bytes(32 << 10)
+
+    world.containers.read_files = lambda *arguments, **options: nullcontext(Endless())
+    with mock.patch("api.serve.Connection", wraps=Connection) as connections:
+        async with serving(world.app, ServeConfig()) as server, await server.connect() as stream:
+            await stream.send_all(request("GET", f"/api/containers/{task_id}/files?path=/a", auth))
+            left = 2 << 20
+            while left > 0:
+                left -= len(await stream.receive_some(65536)) or pytest.fail("the download has ended")
+            assert 128 << 10 <= await wait_until_blocked(connections.call_args.args[4].socket) < 1 << 20
 
 
 async def test_shutdown_finishes_requests_in_flight_and_accepts_no_new_ones(world: Any) -> None:

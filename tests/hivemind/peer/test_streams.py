@@ -11,6 +11,7 @@ import trio
 
 from hivemind.peer import PeerConfig, PeerRefusal, PeerStream, PeerUnreachable
 from runtime.network.bulk import Steps, transfer
+from tests.support.send_queues import wait_until_blocked
 
 
 @pytest.fixture(params=["b", "a"], ids=["remote", "local"])
@@ -229,3 +230,25 @@ async def test_closing_is_quick_with_a_stalled_reader(cluster: Any) -> None:
         start_s = trio.current_time()
         await b.aclose()
         assert trio.current_time() - start_s < 1
+
+
+@pytest.mark.parametrize("sender", [0, 1], ids=["caller", "handler"])
+async def test_the_kernel_holds_enough_to_send_while_the_loop_is_busy(cluster: Any, sender: int) -> None:
+    """At 100 Mbit/s, 128 KiB last for 10 ms."""
+    send, served = trio.open_memory_channel[PeerStream](1)
+
+    async def hold(peer: str, request: Any, stream: PeerStream) -> None:
+        await send.send(stream)
+        await trio.sleep_forever()
+
+    a = await two(cluster, hold=hold)
+    async with a.open_stream("b", "hold", None) as called, trio.open_nursery() as nursery:
+        stream: Any = (called, await served.receive())[sender]
+
+        async def flood() -> None:
+            while True:
+                await stream.send(bytes(32 << 10))
+
+        nursery.start_soon(flood)
+        assert 128 << 10 <= await wait_until_blocked(stream._duplex.stream.transport_stream.socket) < 1 << 20
+        nursery.cancel_scope.cancel()

@@ -7,7 +7,7 @@ import posixpath
 import re
 import sys
 import tarfile
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, cast
@@ -210,10 +210,14 @@ async def _copy_in(client: Client, source: str, target: _Remote, options: _Optio
 
 async def _upload(client: Client, container: str, folder: str, pieces: Iterator[bytes], options: _Options) -> None:
     from hivemind.cli.commands.containers import tar_stream
-    from runtime.volumes.thread_streams import in_turn, join_pieces
+    from runtime.volumes.thread_streams import join_pieces, produce_in_thread
 
-    joined = in_turn(join_pieces(pieces, tar_stream.PIECE_BYTES))
-    await client.write_files(container, folder, joined, container=options.container)
+    def produce(write: Callable[[bytes], None]) -> None:
+        for piece in join_pieces(pieces, tar_stream.PIECE_BYTES):
+            write(piece)
+
+    async with produce_in_thread(produce) as joined:
+        await client.write_files(container, folder, joined, container=options.container)
 
 
 def _resolve_local_source(source: str, follow: bool) -> tuple[bool, str]:

@@ -1,0 +1,18 @@
+"""Lets the kernel hold enough unsent data to keep a link full while the event loop is busy."""
+
+from __future__ import annotations
+
+import socket
+
+import trio
+
+UNSENT_BYTES = 256 * 1024
+"""20 ms at 100 Mbit/s. trio's limit is 16 KiB, which such a link sends in about a millisecond."""
+_TCP_NOTSENT_LOWAT = 25
+"""Linux's number, since some builds of Python lack the name."""
+
+
+def widen_send_queue(connection: trio.socket.SocketType) -> None:
+    """Prepare a connection for bulk data. Does nothing unless it is an open TCP connection."""
+    if connection.family in (socket.AF_INET, socket.AF_INET6) and connection.fileno() >= 0:
+        connection.setsockopt(socket.IPPROTO_TCP, _TCP_NOTSENT_LOWAT, UNSENT_BYTES)
