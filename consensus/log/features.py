@@ -309,6 +309,8 @@ PATIENT_ROLLOUTS = 6
 compose service that listens on no port stops before its successor starts."""
 BUILD_AFFINITY = 6
 """Images record the node that built them, which then builds their next version."""
+SUBMITTED_BUILDS = 6
+"""The node that builds an image takes its context while the client still sends it."""
 GROWING_PROTECTION = 6
 """Policies record whether Hivemind chose the number of copies, and the leader adds replicas to such volumes."""
 COMPARED_FAILOVERS = 6

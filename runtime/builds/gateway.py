@@ -4,17 +4,19 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from functools import partial
 
 import trio
 from msgspec.structs import replace
 
+from consensus.log.features import SUBMITTED_BUILDS
 from consensus.model.cluster_image import tagged
 from consensus.store.state import State
 from runtime.builds.base_images import base_images, find_base_platforms, find_obstacle
 from runtime.builds.node import NodeBuilder
 from runtime.builds.places import choose_platform, place
 from runtime.builds.staging import staged
-from runtime.builds.stream import BUILD
+from runtime.builds.stream import BUILD, SUBMIT
 from runtime.container_access import EngineRefusal
 from runtime.engine.image_build import BuildEvent, BuildRequest
 from runtime.peers.nodes import Nodes
@@ -40,6 +42,7 @@ class BuildGateway:
         self._state = state
         self._nodes = nodes
         nodes.serve_streaming(BUILD, local.build)
+        nodes.serve_streaming(SUBMIT, partial(self._stage_and_build, nodes.node_id))
 
     @asynccontextmanager
     async def build(
@@ -61,6 +64,20 @@ class BuildGateway:
             image=request.images[0],
             needs_docker=request.needs_session,
         )
+        request = replace(request, options=options)
+        if state.feature_level >= SUBMITTED_BUILDS:
+            running = self._nodes.call_streaming(node_id, SUBMIT, request, context)
+        else:
+            running = self._stage_and_build(node_id, request, context)
+        async with running as events:
+            yield events
+
+    @asynccontextmanager
+    async def _stage_and_build(
+        self, node_id: str, request: BuildRequest, context: AsyncIterator[bytes]
+    ) -> AsyncIterator[AsyncIterator[BuildEvent]]:
+        """Store the context on this node, check its Dockerfile, and build it on `node_id`. Raises GatewayError."""
+        options = request.options
         async with staged(self._blobs, context) as pieces:
             text = await pieces.text(request.options.dockerfile)
             if request.confined and (obstacle := find_obstacle(text, request.options.args)):
@@ -68,7 +85,7 @@ class BuildGateway:
             named = set(map(tagged, options.contexts))
             bases = [image for image in base_images(text, options.args) if tagged(image) not in named]
             base_platforms = find_base_platforms(text, options.args)
-            request = replace(request, options=options, bases=bases, base_platforms=base_platforms)
+            request = replace(request, bases=bases, base_platforms=base_platforms)
             send, receive = trio.open_memory_channel[BuildEvent](_EVENTS)
 
             async def run() -> None:

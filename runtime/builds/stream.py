@@ -3,19 +3,25 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import suppress
-from typing import Any
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from functools import partial
+from typing import Any, TypeAlias
 
 import msgspec
 import trio
 
+from runtime.container_access import GatewayError
 from runtime.engine.image_build import BuildEvent, BuildRequest
 from runtime.peers.channel import PeerStream
 from runtime.peers.errors import PeerError
 from runtime.peers.framing import FrameError, FrameReader, send_frame
 from runtime.peers.nodes import Nodes, StreamingService
-from runtime.peers.pieces import next_piece, send_pieces
+from runtime.peers.pieces import ReceivedPieces, next_piece, send_pieces
+from runtime.peers.responses import GATEWAY_ERRORS, Response
+from runtime.waiting import wait_first
 
+RunningBuild: TypeAlias = AbstractAsyncContextManager[AsyncIterator[BuildEvent]]
+_Submit = Callable[[BuildRequest, AsyncIterator[bytes]], RunningBuild]
 _Emit = Callable[[BuildEvent], Awaitable[None]]
 _Build = Callable[[BuildRequest, AsyncIterator[bytes], _Emit], Awaitable[None]]
 
@@ -26,31 +32,17 @@ async def _build_remotely(
     try:
         async with nodes.open_stream(node_id, BUILD.name, request) as stream, trio.open_nursery() as nursery:
             nursery.start_soon(_send_context, stream, context)
-            problem = await _relay(FrameReader(stream), emit)
+            async for event in _Events(node_id, FrameReader(stream)):
+                await emit(event)
             nursery.cancel_scope.cancel()
     except PeerError as error:
-        problem = str(error)
-    if problem:
-        await emit(BuildEvent(error=f"the build on node {node_id} broke off: {problem}"))
+        await emit(_describe_break(node_id, error))
 
 
 async def _send_context(stream: PeerStream, context: AsyncIterator[bytes]) -> None:
     # If the node closes the stream, its last event says why.
     with suppress(PeerError):
         await send_pieces(stream, context)
-
-
-async def _relay(frames: FrameReader, emit: _Emit) -> str:
-    """Pass on the events of another node. Returns why they broke off; "" after the last one."""
-    try:
-        while (data := await frames.next()) is not None:
-            event = msgspec.msgpack.decode(data, type=BuildEvent)
-            await emit(event)
-            if event.ended:
-                return ""
-    except (PeerError, FrameError, msgspec.MsgspecError) as error:
-        return str(error)
-    return "the node closed the connection"
 
 
 async def _respond(build: _Build, peer: str, body: Any, stream: PeerStream) -> None:
@@ -68,9 +60,7 @@ async def _respond(build: _Build, peer: str, body: Any, stream: PeerStream) -> N
 
         async def watch() -> None:
             await context.ended.wait()
-            with suppress(PeerError):
-                while await stream.receive():
-                    continue
+            await _wait_closed(stream)
             nursery.cancel_scope.cancel()
 
         nursery.start_soon(watch)
@@ -93,6 +83,71 @@ class _Context(AsyncIterator[bytes]):
             raise
 
 
+@asynccontextmanager
+async def _submit_remotely(
+    nodes: Nodes, node_id: str, request: BuildRequest, context: AsyncIterator[bytes]
+) -> AsyncIterator[AsyncIterator[BuildEvent]]:
+    with GATEWAY_ERRORS.translate(node_id, decodes=False):
+        async with nodes.open_stream(node_id, SUBMIT.name, request) as stream:
+            await _send_context(stream, context)
+            frames = FrameReader(stream)
+            await GATEWAY_ERRORS.require(frames, node_id)
+            yield _Events(node_id, frames)
+
+
+async def _respond_to_submission(submit: _Submit, peer: str, body: Any, stream: PeerStream) -> None:
+    """Send an empty Response or an error once the context has arrived, and then the events."""
+    context = ReceivedPieces(peer, FrameReader(stream), GATEWAY_ERRORS, GatewayError)
+
+    async def send_events(events: AsyncIterator[BuildEvent]) -> None:
+        with suppress(PeerError):
+            await send_frame(stream, Response())
+            async for event in events:
+                await send_frame(stream, event)
+
+    try:
+        async with submit(GATEWAY_ERRORS.decode_request(body, BuildRequest), context) as events:
+            await wait_first(partial(send_events, events), partial(_wait_closed, stream))
+    except GatewayError as error:
+        with suppress(PeerError):
+            await send_frame(stream, GATEWAY_ERRORS.encode(error))
+
+
+async def _wait_closed(stream: PeerStream) -> None:
+    with suppress(PeerError):
+        while await stream.receive():
+            continue
+
+
+class _Events(AsyncIterator[BuildEvent]):
+    """The events that another node sends. If they break off, the last one says so."""
+
+    def __init__(self, node_id: str, frames: FrameReader) -> None:
+        self._node_id = node_id
+        self._frames = frames
+        self._has_ended = False
+
+    async def __anext__(self) -> BuildEvent:
+        if self._has_ended:
+            raise StopAsyncIteration
+        try:
+            if (data := await self._frames.next()) is None:
+                raise FrameError("the node closed the connection")
+            event = msgspec.msgpack.decode(data, type=BuildEvent)
+        except (PeerError, FrameError, msgspec.MsgspecError) as error:
+            event = _describe_break(self._node_id, error)
+        self._has_ended = event.ended
+        return event
+
+
+def _describe_break(node_id: str, error: Exception) -> BuildEvent:
+    return BuildEvent(error=f"the build on node {node_id} broke off: {error}")
+
+
+SUBMIT: StreamingService[[BuildRequest, AsyncIterator[bytes]], RunningBuild] = StreamingService(
+    "image.submit_build", _submit_remotely, _respond_to_submission
+)
+"""Takes a context while the client still sends it, checks its Dockerfile, and builds it. BUILD expects that check."""
 BUILD: StreamingService[[BuildRequest, AsyncIterator[bytes], _Emit], Awaitable[None]] = StreamingService(
     "image.build", _build_remotely, _respond
 )

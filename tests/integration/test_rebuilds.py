@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import secrets
+import subprocess
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -15,9 +16,11 @@ import trio
 from runtime.engine.docker.builds import DockerBuilds
 from runtime.engine.docker_api import Docker
 from tests.support.cli import command_line
+from tests.support.cluster import clean_environment
 from tests.support.engine_api import EngineApi
 from tests.support.images import BUSYBOX_IMAGE
 from tests.support.stack_site import Site, open_site, write_files
+from tests.support.unprivileged import UNPRIVILEGED
 
 pytestmark = pytest.mark.docker
 
@@ -147,3 +150,20 @@ async def test_the_cache_shrinks_to_its_limit(site: Site, docker_host: str, tmp_
         await docker.system.ping()
         await DockerBuilds(docker).free_cache(20 * _MIB)
     assert 8 * _MIB <= measure_cache() <= 20 * _MIB
+
+
+@pytest.mark.needs("setpriv")
+def test_the_image_lacks_an_ignored_unreadable_folder_and_an_ignored_dockerfile(site: Site, tmp_path: Path) -> None:
+    files = {
+        "compose.yaml": json.dumps({"services": {"web": {"build": ".", **_RUNS}}}),
+        "Dockerfile": f"FROM {BUSYBOX_IMAGE}\nCOPY . /app\nRUN ls -A /app > /names\n",
+        ".dockerignore": "pgdata\n*.md\n!README.md\nDockerfile\n.dockerignore\n",
+        **dict.fromkeys(("pgdata/file", "README.md", "NOTES.md"), ""),
+    }
+    write_files(tmp_path / "project", files)
+    (tmp_path / "project/pgdata").chmod(0)
+    command = [*UNPRIVILEGED, *site.cluster.program, "stack", "deploy", "ignored", "-f", "compose.yaml"]
+    environment = clean_environment() | site.cluster.login_variables(1)
+    done = subprocess.run(command, cwd=tmp_path / "project", env=environment, capture_output=True, text=True)
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert read_file(site, "ignored", "/names").split() == ["README.md", "compose.yaml"]
