@@ -80,7 +80,8 @@ def make_context(seed: int, folder: Path) -> tuple[str, list[Path]]:
             lines = [make_pattern(rng, names) for _ in range(rng.randint(0, 8))]
             text = rng.choice(["\n", "\n", "\r\n"]).join(lines).encode(errors="surrogateescape")
             path.write_bytes(rng.choice([b"", b"", codecs.BOM_UTF8]) + text)
-    closed = [path for path in folders if rng.random() < 0.03 and path not in dockerfile.parents]
+    # Only in every fourth context, since Docker refuses most of those, which leaves nothing to compare.
+    closed = [path for path in folders if seed % 4 == 1 and rng.random() < 0.1 and path not in dockerfile.parents]
     return os.path.relpath(dockerfile, folder), closed
 
 
