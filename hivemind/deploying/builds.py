@@ -154,7 +154,7 @@ def _read_build(
     }
     parts = [json.dumps([commit, context.dockerfile, dockerfile]) if commit else context.fingerprint()]
     parts += (f"{key}={each.fingerprint()}" for key, each in contexts.items())
-    parts += (f"secret={secret.get('target') or secret['source']}" for secret in given.get("secrets") or ())
+    parts += (f"secret={secret['source']}:{secret.get('target', '')}" for secret in given.get("secrets") or ())
     parts += (f"ssh={entry.partition('=')[0]}" for entry in given.get("ssh") or ())
     return ServiceBuild(
         service=name,
@@ -220,15 +220,20 @@ def find_outdated(
 
 
 def build_all(connection: Connection, builds: Collection[ServiceBuild], report: Report) -> None:
-    """Build the images in their order. Raises DeployError if a build fails."""
+    """Build the images in their order, identical ones once. Raises DeployError if a build fails."""
     digests = {name: row["digest"] for name, row in _fetch_held(connection).items()}
+    groups: dict[str, list[ServiceBuild]] = {}
     for build in builds:
-        report(BuildStarted(build.service, build.image))
+        groups.setdefault(json.dumps([build.source, build.options, build.bases], sort_keys=True), []).append(build)
+    for group in groups.values():
+        for each in group:
+            report(BuildStarted(each.service, each.image))
+        build, images = group[0], [image for each in group for image in (each.image, *each.tags)]
         labels = {**build.options.get("labels", {}), CONTEXT_LABEL: build.fingerprint(digests)}
         options = {**build.options, "labels": labels}
         run = partial(run_build, named=build.named, credentials=build.read_credentials())
-        digest = connection.run(partial(run, build.context, [build.image, *build.tags], options, report))
-        digests |= dict.fromkeys(build.names, digest)
+        digest = connection.run(partial(run, build.context, images, options, report))
+        digests |= dict.fromkeys(map(tagged, images), digest)
 
 
 def _fetch_held(connection: Connection) -> dict[str, Any]:

@@ -133,6 +133,12 @@ def test_a_new_commit_outdates_only_the_images_that_ask_for_it(builder: Builder)
     assert builder.deploy(services, COMMIT="2") == ["web", "based"]
 
 
+def test_identical_builds_run_once(builder: Builder) -> None:
+    services = {"web": inline("FROM x"), "other": inline("FROM x", args=["A=1"]), "worker": inline("FROM x")}
+    assert (builder.deploy(services), builder.count) == (list(services), 2)
+    assert builder.deploy(services) == []
+
+
 def test_the_order_of_builds(builder: Builder) -> None:
     first, between = inline("FROM x"), {"image": "x", "depends_on": ["b"]}
     assert builder.deploy({"a": {**first, "depends_on": ["c"]}, "b": first, "c": between}) == ["b", "a"]
