@@ -96,14 +96,12 @@ def compare(folder: Path, builds: int, show: Callable[[str], None]) -> bool:
                 )
             )
         grown, their_grown = (measure_disk(platform) - size for (platform, _), size in zip(sides, before, strict=True))
-    served_s, done_s, their_served_s, their_done_s = map(median, zip(*rows, strict=True))
-    show(
-        f"until served: {served_s:.1f} s, {served_s / their_done_s:.2f} times compose's command ({their_done_s:.1f} s)"
-    )
-    show(f"  {served_s / their_served_s:.2f} times compose's time until served ({their_served_s:.1f} s)")
-    show(f"  `stack deploy` ends after {done_s:.1f} s, including its watch of the new version")
-    show(f"disk after {builds} builds: {grown / 1e6:+.2f} MB, compose {their_grown / 1e6:+.2f} MB")
-    return served_s <= _MOST_TIME * their_done_s and grown <= _MOST_DISK * their_grown
+        served_s, done_s, their_served_s, their_done_s = map(median, zip(*rows, strict=True))
+        show(f"served: {served_s:.1f} s, {served_s / their_done_s:.2f} times compose's command ({their_done_s:.1f} s)")
+        show(f"  {served_s / their_served_s:.2f} times compose's time until served ({their_served_s:.1f} s)")
+        show(f"  `stack deploy` ends after {done_s:.1f} s, including its watch of the new version")
+        show(f"disk after {builds} builds: {grown / 1e6:+.2f} MB, compose {their_grown / 1e6:+.2f} MB")
+        return served_s <= _MOST_TIME * their_done_s and grown <= _MOST_DISK * their_grown
 
 
 @click.command()
