@@ -1,28 +1,28 @@
-"""The daemon, the command line and the Python client of Hivemind. docs/internals/architecture.md explains the whole.
+"""Hivemind's daemon, command line and Python client. docs/internals/architecture.md describes the design.
 
 __main__.py          ``python -m hivemind`` and the command ``hivemind``
 own_packages.py      imports this project's packages where others have the same names
 deferred_imports.py  imports libraries without the modules that this program does not need
 config.py            the daemon's settings from flags, environment, file and defaults; settings.py: their table
-own_address.py       at which other nodes reach this machine, also while it boots
+own_address.py       finds this machine's advertised address, even during boot
 exception_groups.py  the first error of a group
 interruptible.py     runs asynchronous work so that Ctrl-C ends it
 
-node/           puts the parts of a node together, and runs them
+node/           assembles and runs the parts of a node
 machine/        the systemd unit, and the checks of `hivemind doctor`
-reboots/        reboots machines one at a time
-installation/   gives the program to other machines, and replaces it by another
-upgrade/        upgrades all nodes to the program of one
-lifecycle/      founding, joining, leaving, removal
-backups/        the leader's share in the backups of stacks
-recovery/       backups and stopped nodes
-certificates/   certificates of domains
+reboots/        rolling reboots
+installation/   distributes the program to other machines, and replaces it
+upgrade/        rolling upgrades
+lifecycle/      creating, joining and leaving a cluster, and node removal
+backups/        the leader's side of stack backups
+recovery/       state backups, disaster recovery and offline repairs
+certificates/   TLS certificates for domains
 credentials/    certificates, keys and passwords while the node runs
 api_server/     serves the API
 cluster/        this node's view of the others
-orchestrator/   the leader's decisions
+orchestrator/   scheduling and reconciliation on the leader
 cloud/          machines at cloud providers
-peer/           the channel between nodes, and their trust in each other
+peer/           mutual TLS connections between nodes
 observability/  log and metrics; exports/: to other systems; alerting/: alerts to their receivers
 
 cli/            the command line; client/: the Python client

@@ -1,4 +1,4 @@
-"""Events of the cluster, sent to clients as they happen.
+"""Live cluster events for clients.
 
 feed.py       the events for one client: filtered, from a position in the history, then live
 frames.py     encodes each event once for all clients

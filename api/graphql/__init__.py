@@ -1,6 +1,6 @@
-"""GraphQL queries over all nouns (graphql-core, spec of October 2021).
+"""GraphQL queries over all resources (graphql-core, spec of October 2021).
 
-schema.py      the nouns of routes/nouns.py as types, and the links between them
+schema.py      the resource types in routes/nouns.py as GraphQL types, and their links
 singletons.py  the cluster, its health, the overlay, and events
 types.py       makes GraphQL types from the Structs of the API
 context.py     the data for the resolvers of one query: one State, one client

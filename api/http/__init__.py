@@ -1,19 +1,19 @@
-"""HTTP without Hivemind's nouns: requests, responses, errors and the conventions that all endpoints share.
+"""Generic HTTP handling: requests, responses, errors and the conventions that all endpoints share.
 
 hypercorn_fixes/   workarounds for bugs of hypercorn 0.18 and of quart-trio 0.12 and 0.13 that matter for a public API
 body.py            decodes JSON request bodies into Structs, with errors that name the invalid field
-body_values.py     finds the values in a request body that its types allow, but that can work in no field of their kind
-byte_body.py       response bodies of any length that are sent piece by piece
+body_values.py     rejects body values that their types allow, but that no field of their kind can use
+byte_body.py       streamed response bodies of any length
 closing.py         wakes long responses when the server shuts down
 compression.py     compresses large responses for clients that accept it (RFC 9110, 12.5.3; zstd: RFC 8878)
 connection.py      handles one HTTP request over ASGI: reads a Request and sends a Reply
-cors.py            which web pages of other origins may use this API from a browser
+cors.py            CORS: which other origins may call this API from a browser
 errors.py          the HTTP status and error code of every exception
-liveness.py        decides when a node has been without a leader for so long that its streams must say so
+liveness.py        decides when streams must report that the node has no leader
 longpoll.py        ``?wait=<index>``: delays the response until the replica is past that index
 matching.py        Werkzeug's URL rules, without the part that builds URLs
 parameter.py       query parameters as a route declares them
-proxies.py         finds the client's address and scheme of requests that come through reverse proxies
+proxies.py         finds the client's address and scheme behind reverse proxies
 query.py           parses query parameters
 request.py         an HTTP request as the server received it
 responses.py       the results of handlers, the JSON envelope, and the reply that is sent to the client

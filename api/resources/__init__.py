@@ -1,16 +1,16 @@
-"""How routes and nouns are declared, and how their rows are named and listed.
+"""Declares routes and resource types (nouns), and names and lists their rows.
 
 address_survey.py   asks nodes which floating addresses they hold
-container_names.py  finds the container that a client means by a short name
-database_survey.py  asks nodes what they see of their database servers
+container_names.py  resolves short container names
+database_survey.py  queries nodes for the state of their database servers
 effects.py          where a route has its effects, which decides how it is retried
 etags.py            ETags (RFC 9110, 8.8.3): ``"<row>.<content>"``
-listing.py          filters, sorting, pagination and selection of fields, the same for the lists of all nouns
+listing.py          filters, sorting, pagination and field selection for all lists
 memo.py             a cache of values that were made from frozen objects, valid as long as the source is the same object
-mirror_survey.py    asks nodes how old their copies of volumes are
+mirror_survey.py    queries nodes for the replication lag of their volume copies
 names.py            resolves the names in paths, queries and bodies of requests to keys of rows
 node_names.py       resolves host names and ID prefixes of nodes
-noun.py             the description of a noun
+noun.py             the declaration of a resource type
 ordered_keys.py     the keys of a table in the order of its list, kept current by the table's changes
 route.py            the type of a route
 subject.py          the row of the replicated state that a route is about

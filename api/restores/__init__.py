@@ -1,4 +1,4 @@
-"""The objects of stacks on their way into recovery points and back. See `consensus.model.restore`.
+"""Saves stack objects to recovery points, and restores them. See `consensus.model.restore`.
 
 objects.py     collects the objects of a namespace; contents.py: adds its secrets
 submission.py  reads a recovery point, admits its restore, and records it
@@ -6,5 +6,5 @@ selection.py   guards the choice of the newest recovery point
 swap.py        turns saved contents into operations, and commits them; values.py: those for secrets and config files
 data_rollback.py  the restore that undoes a deploy with its migration
 cloning.py     the restore of a stack into an isolated namespace
-calls.py       the requests in whose name the leader does that
+calls.py       the requests on whose behalf the leader restores
 """

@@ -1,7 +1,7 @@
-"""The nouns as clients see them: frozen Structs that are made from the replicated state, a file per noun.
+"""The API representations of resources: frozen Structs built from the replicated state, one file per type.
 
 address.py         floating addresses, with the nodes that hold them
-app.py             apps; image_update.py: the last look at their tags
+app.py             apps; image_update.py: the last check of their tags
 backup.py          backup schedules
 stack_backup.py    the backup policy, the backups of stacks, and recovery points
 cloud_instance.py  machines at cloud providers; node_pool.py: node pools
@@ -14,12 +14,12 @@ network_policy.py  network policies
 security_policy.py  security policies; image_scan.py: vulnerabilities of images
 node.py            nodes; reboot.py: reboots of their machines
 overlay.py         the overlay network
-owner.py           objects that act without a request, with their owners
+owner.py           automations and their owners
 pipeline.py        pipelines; pipeline_run.py: their runs
 preview.py         previews of pull requests
 service.py         services
 stack.py           stacks; stack_source.py: the repositories that they follow; stack_deploy.py: their deploys
-tenant.py          tenants and their use
+tenant.py          tenants and their usage
 certificate.py     certificates of domains
 versions.py        secrets, config files and their versions
 volume.py          volumes; replication.py: their copies on other nodes
@@ -30,11 +30,11 @@ differences.py     the differences between two specs or two texts
 env.py             hides the values of environment variables
 fields.py          copies the fields that two Structs have in common
 health_counts.py   the numbers of healthy and unhealthy nodes, containers and services
-on_demand.py       a mapping that makes only the values that are asked for
+on_demand.py       a lazy mapping that computes values on access
 findings.py        the findings about a container
 slow_start.py      how long a replica's closed port is awaited, and what to do meanwhile
 guard_warnings.py  warnings about workloads whose guards a node without the overlay cannot enforce
-survival.py        what stops if a machine dies
+survival.py        what stops if a node fails
 restore.py         the restores of stacks
 restore_test.py    the restore tests of stacks
 """

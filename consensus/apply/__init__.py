@@ -1,25 +1,25 @@
-"""Applies commands to the State: pure functions `(draft, command) -> outcome`, a file per noun.
+"""Applies commands to the State: pure functions `(draft, command) -> outcome`, one file per resource type.
 
 A function refuses a command by returning a Refusal, and the draft is then discarded. Messages of refusals, alerts,
 deployments and runs are part of the replicated state, so nodes of all versions must produce the same text: wording.py
 has the released words of refusals that were reworded.
-draft.py  a draft: the next State in the making while one command is applied
+draft.py  the next State, under construction while one command is applied
 
-rows.py            nouns without rules of their own
+rows.py            resource types without rules of their own
 access.py          roles, groups, and notes for the audit log
 address.py         floating addresses
-alert.py           alerts; alert_receiver.py: who hears of them
+alert.py           alerts; alert_receiver.py: their receivers
 app.py             apps: deploy, scale, restart, delete
 backup.py          scheduled backups
 backup_policy.py   the backup policy, and the backups of stacks
-batch.py           several commands that are applied together or not at all
-catalog_source.py  the sources of the catalogue
+batch.py           atomic batches of commands
+catalog_source.py  catalog sources
 certificate.py     certificates of domains
 clock.py           schedules that have run ahead with a wrong clock
 clone.py           the isolation of clones, and restore tests
 cloud.py           cloud providers, and the machines that the cluster creates there; node_pool.py: node pools
-cluster.py         founding, and the cluster's own secrets
-cluster_image.py   images that the cluster itself holds
+cluster.py         cluster creation, and the cluster's own secrets
+cluster_image.py   images stored in the cluster
 config_file.py     config files; secret.py: secrets; versions.py: their versions
 data_pins.py       the versions of secrets and configs that a revision uses
 deploy_point.py    the snapshots of a whole stack before a deploy
@@ -55,13 +55,13 @@ setting.py         settings of the whole cluster
 task.py            tasks; slots.py: their places in an app
 tenant.py          tenants and their quotas
 update_snapshot.py the snapshots of volumes before updates
-second_factor.py   the second factors of users
+second_factor.py   two-factor authentication
 user.py            users, API keys and revoked tokens
 volume.py          volumes; anonymous_volume.py: those that no spec names
 volume_data.py     other data for volumes; copy_record.py: the records of their copies
 volume_group.py    volumes with copies on other nodes; volume_writer.py: their handovers and failovers
 database.py        databases and the streams of their WAL; database_data.py: their restores and major upgrades
-wording.py         the words of refusals while nodes of version 0.2.0 may be in the cluster
+wording.py         the wording of refusals while nodes of version 0.2.0 may be in the cluster
 """
 
 from __future__ import annotations

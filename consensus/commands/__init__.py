@@ -1,23 +1,23 @@
-"""Commands: the entries of the replicated log, a file per noun.
+"""Commands: the entries of the replicated log, one file per resource type.
 
-A command contains a decision, never the way to it. Applying reads no clock, no random numbers and no network, so every
-node gets the same state from the same entries. Commands are encoded as msgpack maps with a type tag; new fields need a
-default.
+A command contains a decision, never the logic that made it. Applying is deterministic: it reads no clock, random
+numbers or network, so every node gets the same state from the same entries. Commands are encoded as msgpack maps with a
+type tag; new fields need a default.
 
-base.py            the base of all commands, and the commands of nouns that need no others
+base.py            the base class of all commands, and the generic commands for simple resource types
 access.py          roles, groups, and notes for the audit log
 address.py         floating addresses
-alert.py           alerts; alert_receiver.py: who hears of them
+alert.py           alerts; alert_receiver.py: their receivers
 app.py             apps, as users change them
 backup.py          scheduled backups
 backup_policy.py   the backup policy, and the backups of stacks
-catalog_source.py  the sources of the catalogue
+catalog_source.py  catalog sources
 certificate.py     certificates of domains
-clock.py           what the leader mends after a clock was wrong
+clock.py           the leader's repairs after a wrong clock
 clone.py           clones of stacks, and restore tests
 cloud.py           cloud providers, and the machines that the cluster creates there; node_pool.py: node pools
-cluster.py         founding, and the cluster's own secrets
-cluster_image.py   images that the cluster itself holds
+cluster.py         cluster creation, and the cluster's own secrets
+cluster_image.py   images stored in the cluster
 config_file.py     config files
 deployment.py      deployments
 image_scan.py      results of image scans; image_update.py: new images of apps
@@ -42,7 +42,7 @@ service.py         services
 setting.py         settings of the whole cluster
 task.py            tasks: the leader's decisions, and the reports of agents
 tenant.py          tenants
-second_factor.py   the second factors of users
+second_factor.py   two-factor authentication
 user.py            users and their credentials
 volume.py          volumes; anonymous_volume.py: those that no spec names; volume_group.py: their copies on other nodes
 domain.py          the observations of domains, and their pages

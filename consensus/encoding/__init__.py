@@ -2,6 +2,6 @@
 
 bounded_yaml.py  the one place that loads YAML
 digest.py        the version of a row, which clients see as an ETag
-signature.py     signatures of webhooks: those that Hivemind checks, and those that it makes
-timestamp.py     points in time in the API's format
+signature.py     webhook signatures, incoming and outgoing
+timestamp.py     timestamps in the API's format
 """

@@ -1,4 +1,4 @@
-"""The entries of the log, and the feature levels that decide which ones a cluster may have.
+"""Log entries, and the feature levels that gate them.
 
 entry.py          the encoding of commands in the log
 errors.py         the errors of a proposal

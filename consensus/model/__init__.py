@@ -1,8 +1,8 @@
-"""The rows of the replicated state and the values in them: frozen Structs, a file per noun, without I/O or a clock.
+"""The rows of the replicated state and their values: frozen Structs, one file per resource type, without I/O or clock.
 
 workload.py          the common part of the specs of apps and jobs: the containers, and the nodes where they may run
 container_settings.py  the settings that every container can have; container_values.py: reads those with a syntax
-side_container.py    sidecars and init containers; host_access.py: settings with power over the node
+side_container.py    sidecars and init containers; host_access.py: settings that give node access
 mounts.py            volumes, directories, secrets and configs in containers; data_mounts.py: checks of the last two
 tmpfs.py             Docker's short form of a directory in memory
 resources.py         requests and limits; devices.py: GPUs and other devices, and which replica gets which
@@ -11,24 +11,24 @@ app.py               apps; app_spec.py: their specs
 job.py               jobs; run.py: their runs; schedule.py: cron schedules
 task.py              tasks: replicas of apps and attempts of runs; wait.py: why a placed task cannot start yet
 findings.py          what a node has found in a container, such as a closed port or a crash loop
-older_messages.py    recovers state from the sentences of older nodes
+older_messages.py    recovers state from the messages of older nodes
 deployment.py        deployments; strategy.py: how they proceed; hook.py: commands that they run
-autoscale.py         autoscaling by CPU use
+autoscale.py         autoscaling by CPU usage
 dependency.py        the order in which apps start
-health_check.py      health checks, and the actions after a start and before a stop
+health_check.py      health checks, and post-start and pre-stop actions
 restart.py           restart policies
 affinity.py          node affinity
 scheduling.py        settings of the scheduler
 priority.py          priority classes
-catalog_source.py    collections of templates for the catalogue
+catalog_source.py    template collections for the catalog
 move.py              moves of running replicas
-image_settings.py    settings of the removal of unused images; observability_settings.py: of exported metrics
+image_settings.py    image garbage collection settings; observability_settings.py: metrics export settings
 part_alerts.py       alerts about failing parts of daemons
 image.py             names and digests of images; image_pin.py: those in specs; architecture.py: CPU architectures
-image_update.py      the settings for new images of apps, and the last look at their tags
-cluster_image.py     images that the cluster itself holds
+image_update.py      automatic image update settings, and the last check of the tags
+cluster_image.py     images stored in the cluster
 container.py         checks of the texts in a container's spec
-pattern_words.py     words for the patterns of fields, in place of regular expressions
+pattern_words.py     readable descriptions of field patterns, in place of regular expressions
 expansion.py         limits on what a user's document may grow to while it is read
 quantity.py          sizes and durations as users write them; urls.py: checks of URLs and servers
 service.py           services; published_port.py: ports that nodes open for clients
@@ -37,7 +37,7 @@ forward_auth.py      another server that decides about the requests of a route
 network.py           the overlay
 address.py           floating addresses
 isolation.py         networks of containers; network_policy.py: policies for connections
-ownership.py         for whom an object acts
+ownership.py         the owner on whose behalf an object acts
 pipeline.py          pipelines; pipeline_trigger.py: which pushes begin a run; pipeline_step.py: their commands
 pipeline_stack.py    a stack as the target of a pipeline
 stack_deploy.py      the deploys of stacks
@@ -52,13 +52,13 @@ path_patterns.py     patterns of paths, as in .dockerignore
 image_scan.py        vulnerabilities of images; security_policy.py: which images may run
 certificate.py       certificates of domains; domain_settings.py: settings of domains
 secret.py            secrets; config_file.py: config files; versions.py: their versions
-tls_settings.py      whom the cluster trusts when it connects to other servers
-secret_references.py  what stands for a secret value in the texts of a spec
+tls_settings.py      the CAs that the cluster trusts for outgoing connections
+secret_references.py  placeholders for secret values in a spec
 volume.py            volumes; backup.py: their scheduled backups; copy_record.py: their live, kept and discarded copies
 recovery_point.py    the recovery points in a backup repository, and their retention
 backup_policy.py     the cluster's backup policy, and the backups of each stack
 volume_group.py      volumes with copies on other nodes; volume_settings.py: the cluster's defaults for them
-database.py          apps that are databases, whose commits a copy confirms
+database.py          database apps, whose commits are replicated synchronously
 server_options.py    the settings on the command line of a PostgreSQL server
 update_snapshot.py   the snapshots of volumes before updates of their apps
 anonymous_volume.py  the volumes of replicas at paths for which their spec names none
@@ -72,11 +72,11 @@ clone.py             isolated copies of stacks
 upgrade.py           when the cluster has reached a feature level
 namespace.py         namespaces; tenant.py: the tenants that they belong to
 user.py              users, API keys and revoked tokens; access.py: roles and groups
-second_factor.py     the second factors of users
+second_factor.py     two-factor authentication
 login_provider.py    OpenID Connect providers, and their users
 audit.py             the audit log; origin.py: the user's request that led to a command
-alert.py             alerts; alert_receiver.py: who hears of them
+alert.py             alerts; alert_receiver.py: their receivers
 alert_titles.py      the short title of each kind of alert
 event.py             events
-domain_health.py     what nodes have observed of domains; domain_page.py: what visitors see in place of an app
+domain_health.py     the observed health of domains; domain_page.py: maintenance and error pages
 """

@@ -1,4 +1,4 @@
-"""Questions about a State that the API, the leader and the nodes must answer alike. All are pure.
+"""State queries that the API, the leader and the nodes share, so that all get the same results. All are pure.
 
 addresses.py        which addresses may float, and which nodes may hold them
 alerts.py           the commands that make the stored alerts equal the observed problems
@@ -9,9 +9,9 @@ confinement.py      keeps what users of single namespaces write off the process 
                     daemon's user
 mirror_quota.py     what copies on other nodes, and automatic snapshots in use, add to the storage that quotas count
 data_uses.py        what uses a secret or a config file, and which versions of it
-domains.py          which apps have a domain, and which nodes answer it
+domains.py          which apps have a domain, and which nodes serve it
 drain.py            the progress of a node's drain, and the reasons why tasks are still on the node
-reboots.py          the run of reboots
+reboots.py          the current rolling reboot
 dumps.py            where the commands of a backup schedule run, and whether they may
 endings.py          apps that are stopped, replicas that have ended, and what that means for the apps that depend on
                     them
@@ -24,18 +24,18 @@ image_updates.py    which tags of an app are watched, and which new images it la
 interruptions.py    whether an app that does not serve is about to, and which sites that affects
 isolation_needs.py  which workloads depend on the packet rules of their node
 job_dependencies.py  what a new version of a scheduled job waits for
-leaving.py          what a node takes with it when it leaves
+leaving.py          what the cluster loses when a node leaves
 lost_replicas.py    replicas on lost nodes, which stay until their successors serve
-machine_order.py    makes the command that creates a cloud machine
+machine_order.py    builds the command that creates a cloud machine
 machine_progress.py  what a new cloud machine reports about its installation
 migrations.py       migrations whose node is lost or drained
 namespaces.py       the namespaces of rows
 node_addresses.py   which addresses lead to a node of the cluster or to its link
-authors.py          with which rights a version of a secret or config file was written
+authors.py          the permissions with which a version of a secret or config file was written
 destinations.py     the settings that decide where an owned object sends data, and whose code it runs
 devices.py          which devices of a node are in use
-owners.py           whether an object may act for its owner; delegates.py: the objects that act without a request
-pipeline_turns.py   which runs of pipelines have to wait for others of their tenant
+owners.py           whether an object may act for its owner; delegates.py: the automations that do
+pipeline_turns.py   which pipeline runs must queue behind others of their tenant
 undo.py             the copies that are kept to undo a restore or a deploy
 failover_losses.py  what former writers have that their replicas did not get
 pool_moves.py       rollouts that share their restart with a move into the storage pool
@@ -43,18 +43,18 @@ previews.py         what is due for the previews of pull requests
 progress.py         the progress of a deployment; deadline.py: when it fails for lack of progress
 singletons.py       compose services whose replica stops before its successor starts
 provider_users.py   the users who log in at an OpenID Connect provider
-second_factors.py   who has a second factor, and who must set one up
+second_factors.py   who has two-factor authentication, and who must set it up
 replica_volumes.py  the volumes that belong to one replica of an app each: `data-2` to the second one
-sealed.py           where the replicated state has values that the member key seals
-stop_order.py       the order in which apps that are stopped or deleted together end
+sealed.py           where the replicated state has values encrypted with the member key
+stop_order.py       the shutdown order of apps that are stopped or deleted together
 restores.py         the restores of a stack; restore_progress.py: what the restored services are doing
 stack_deploys.py    the deploys of a stack; deploy_progress.py: what the services of an open one are doing
-stranded.py         tasks whose data is on a node that cannot run them, and the ways out
+stranded.py         tasks whose data is on a node that cannot run them, and the remedies
 recovery.py         the best way to recover a volume from its backups or its WAL archive, and what that loses
 unresolved_references.py  the secret references that a container would get as literal text, and their fix
 deploy_points.py    which containers wait for a deploy's recovery point, and which point a rollback restores
 update_snapshots.py which snapshots are due before updates, and which are in use
-copy_records.py     questions about the copies of volumes' data, and the words for users about them
+copy_records.py     queries about the copies of volume data, and their descriptions for users
 volume_groups.py    which volumes are mounted together, and how many copies they are to have
 databases.py        which node has all commits of a database, and which image its data needs
 durable_responses.py  which volumes durable responses wait for, and which mirrors have their writes

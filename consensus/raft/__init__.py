@@ -1,4 +1,4 @@
-"""The replicated log: PySyncObj embedded in trio, with durable storage and corrections of its faults.
+"""The replicated log: PySyncObj embedded in trio, with durable storage and fixes for its bugs.
 
 Create a `RaftNode` with `RaftLinks`, which carry its messages, and a `StateMachine`, to which it applies entries.
 
@@ -13,7 +13,7 @@ Create a `RaftNode` with `RaftLinks`, which carry its messages, and a `StateMach
 **The core, without I/O of its own**
 
 - `core`: `Core` passes each message to its handler and orders the work of a tick.
-- `corrections`: what differs from stock PySyncObj, one module for each fault.
+- `corrections`: what differs from stock PySyncObj, one module per bug.
 - `library`, `library_types`, `codec`: PySyncObj's private interface, its types, and msgpack instead of pickle.
 - `messages`: the messages between nodes, and the check of what arrives. `transport`: PySyncObj's transport over links.
 - `follower_progress`: what the leader knows of one follower. `voter_set`: who votes at each index of the log.
@@ -33,12 +33,12 @@ Create a `RaftNode` with `RaftLinks`, which carry its messages, and a `StateMach
 
 - A learner is a node that is not in the voter set of its own log. It never campaigns, but it votes when asked, as Raft
   requires of every server. It becomes a voter when its log says so, without a new SyncObj, so its state machine never
-  goes back.
+  regresses.
 - The log is a folder of segments. Compaction removes whole files, and never rewrites durable data.
 - The leader sends to voters in every tick, and to learners in rounds of their own (`corrections.fan_out`).
 - A single write is a chain of wake-ups, each of which costs more than the work itself. Therefore the event loop blocks
   briefly for a small sync on a fast disk, a lone proposal is sent in the step that makes it, and a message from a voter
-  is answered in the step that receives it. The commit index waits for the next append, unless a node that forwarded a
+  is handled in the step that receives it. The commit index waits for the next append, unless a node that forwarded a
   command needs it.
 - There is no periodic tick: the pump sleeps until `Core.next_tick_s`.
 - The voter set is derived from the log alone. A copy beside the log could differ from it after a crash.

@@ -1,8 +1,8 @@
 """One node's replica: applies entries, takes snapshots, and proposes commands.
 
-attempts.py       proposes the commands that the daemon makes by itself, once or until they are answered
-challenges.py     what the cluster answers to ACME servers before they issue a certificate
-dropping.py       removes one row from a state outside the log, for a row that ends every daemon
+attempts.py       proposes the daemon's own commands, once or until they get a result
+challenges.py     the cluster's responses to ACME challenges
+dropping.py       removes one row from a state outside the log, for a row that crashes every daemon
 events.py         the last 10,000 events
 failed_entry.py   describes a log entry that the state machine cannot apply
 fingerprint.py    a replica's fingerprint

@@ -1,4 +1,4 @@
-"""What a person may do. The API asks before each request, and the cluster before it acts for somebody. Pure.
+"""Authorization. The API checks it before each request, and the cluster before it acts on a user's behalf. Pure.
 
 access.py  access levels of the built-in roles, and the resources and verbs of permissions
 grants.py  the permissions of roles, groups, tenants and API keys

@@ -1,10 +1,10 @@
-"""Sends the cluster's alerts to their receivers. Only the leader does.
+"""Sends the cluster's alerts to their receivers. Runs only on the leader.
 
-The replicated state says which alerts each receiver has got. So a new leader sends what is missing, and repeats at most
-the message that its predecessor was sending.
+The replicated state records which alerts each receiver has received. A new leader sends the missing ones, and repeats
+at most the message that its predecessor was sending.
 
-notice.py     what a receiver lacks
-notifier.py   sends it, and records it
+notice.py     the notifications that a receiver is missing
+notifier.py   sends and records them
 senders.py    sends a message to a webhook, Slack, an SMTP server (mail.py) or Alertmanager
 oauth2.py     gets the access token for an SMTP server
 messages.py   the contents of messages

@@ -1,16 +1,16 @@
 """This node's view of the other nodes, and its links to them.
 
 addresses.py          where each node's peer channel is; known_peers.py: the addresses kept on disk for a restart
-gossip_meta.py        what a daemon tells about itself by gossip; gossip_exchange.py: gossip's streams to one member
-dead_nodes.py         the nodes that gossip holds dead; silent_nodes.py: those that get no traffic before a verdict
+gossip_meta.py        the metadata that a daemon gossips; gossip_exchange.py: gossip's streams to one member
+dead_nodes.py         the nodes that gossip considers dead; silent_nodes.py: those that get no traffic before a verdict
 lost_machines.py      which lost nodes are off, and which only lack their daemon
 broken_connections.py resets the connections to replicas that are off or fenced
 traffic_replica.py    the replica with this node's own observations, by which it directs traffic without a leader
 view.py               leader, voters and members, for the API
-forwarding.py         proposals on their way to the leader; leader_calls.py: ends calls to a former leader
+forwarding.py         forwards proposals to the leader; leader_calls.py: cancels calls to a former leader
 orchestrator_deps.py  Raft, gossip and containers, as the orchestrator needs them
 own_daemon.py         calls a daemon from its own machine, without a login
 clock_watch.py        compares this node's clock with the others
-reversion_watch.py    reports the nodes whose log went back to an earlier state
+reversion_watch.py    reports nodes whose log reverted to an earlier state
 state_check.py        compares the replicas of all nodes, and replaces one that differs
 """

@@ -1,11 +1,11 @@
-"""The credentials of a running node and of its cluster: kept, renewed, rotated and replaced.
+"""The credentials of a running node and its cluster: storage, renewal and rotation.
 
 identity_keeper.py  this node's identity file; renewal.py: its certificate
-gossip_keys.py      the keys that seal gossip
+gossip_keys.py      gossip encryption keys
 token_keys.py       the keys that sign the API's tokens
 password_reset.py   a new password for an admin who has forgotten it
-member_key_rotation.py  replaces the member key of all nodes
-ca_rotation.py      replaces the cluster's CA
+member_key_rotation.py  rotates the member key of all nodes
+ca_rotation.py      rotates the cluster's CA
 mount_passwords.py  encrypts the passwords of volumes that earlier versions have stored
 sealing.py          encryption of secrets in the replicated state
 registry_logins.py  logins to image registries, from secrets and credential helpers

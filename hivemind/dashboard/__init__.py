@@ -2,9 +2,9 @@
 
 static/index.html   the document of all pages
 static/app.js       the frame around the pages; pages.js: their list; theme.js: light and dark
-static/start.js     loads the page again if a part of it did not arrive
+static/start.js     reloads the page if a part of it failed to load
 static/core/        the connection to a node, live data, the login, URLs
-static/parts/       what pages are made of, such as tables, dialogs and charts
+static/parts/       UI components, such as tables, dialogs and charts
 static/pages/       the pages
 static/style/       the style: tokens.css has colours and text, layout.css the frame, parts.css the parts
 static/vendor/      libraries, written by scripts/vendor_js

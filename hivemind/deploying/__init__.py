@@ -7,7 +7,7 @@ build_context.py    the files that a build needs, as a tar archive and as a fing
 build_keys.py       the keys of `build` as options and credentials of a build
 builds.py           builds the images of a compose project's services before the stack is deployed
 charts.py           reads a Helm chart and its values, and installs or upgrades a release
-clones.py           contexts of builds that are git repositories
+clones.py           build contexts that are git repositories
 compose_files.py    which compose files a command means, and the stack that they describe
 conflict_choices.py  how the user resolves conflicts between folders and their volumes
 connection.py       what a deploy needs of its connection to the cluster

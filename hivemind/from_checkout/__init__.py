@@ -1,8 +1,8 @@
-"""The process in which a node deploys a stack from a checkout of its repository. Whoever can push chooses its input.
+"""The process in which a node deploys a stack from a git checkout. Anyone who can push controls its input.
 
 start.py        the script that the daemon runs
 main.py         reads the request, and turns errors into the reason of the run
 formats.py      finds the files, and deploys them as a compose project, as manifests or as a chart
-paths.py        refuses the paths of these files that lead out of the checkout
-confinement.py  keeps the process from other files, programs and servers, whatever its code asks for
+paths.py        refuses paths that escape the checkout
+confinement.py  sandboxes the process from other files, programs and servers
 """

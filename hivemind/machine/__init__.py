@@ -1,4 +1,4 @@
-"""What a machine needs around its daemon, for operators.
+"""The operator's tools for a node's machine: the systemd service, `hivemind doctor` and cluster restores.
 
 service.py   installs and removes the systemd unit hivemind.service
 cluster_restore.py  makes this machine the first node of the cluster in a backup repository

@@ -7,6 +7,6 @@ metrics.py         the metrics; gossip_metrics.py, dns_metrics.py, container_met
 part_metrics.py    the metrics of parts that fail
 mirror_metrics.py  the lag of this node's copies of volumes
 address_metrics.py the floating addresses that this node holds
-loop_lag.py        how long single steps hold the event loop
-service_manager.py tells systemd how far the daemon is
+loop_lag.py        how long single steps block the event loop
+service_manager.py notifies systemd of the daemon's state
 """

@@ -1,7 +1,7 @@
-"""The decisions of the leader: which replicas and runs there are, and on which node each runs.
+"""Scheduling and reconciliation on the leader: which replicas and runs exist, and on which node each runs.
 
-Why does a replica have no node? placement.py lists the reasons. Mostly no node fits: the filters in
-scheduler/filters.py reject nodes, and word the message that users read.
+placement.py lists the reasons why a replica can have no node. Usually no node fits: the filters in scheduler/filters.py
+reject nodes, and produce the message that users read.
 
 Reconcilers are pure functions `plan(state, …) -> commands`. They return nothing if there is nothing to change.
 
@@ -14,9 +14,9 @@ unisolated.py       moves the tasks that wait on a node which cannot isolate the
 voters.py           which 1, 3 or 5 nodes vote in Raft
 features.py         raises the feature level after an upgrade
 
-Which replicas and runs are wanted:
+Desired replicas and runs:
 global_apps.py      the nodes of apps with one replica on each node
-autoscaling.py      the number of replicas by CPU use; cpu_use.py computes the use, cpu_reader.py reads it
+autoscaling.py      the replica count by CPU usage; cpu_use.py computes the usage, cpu_reader.py reads it
 new_versions.py     deploys apps again when their secrets or configs change
 image_updates.py    looks up the tags of apps, and reports or rolls out new images
 followers.py        restarts apps after others
@@ -28,20 +28,20 @@ failed_replicas.py  the last log lines of the replicas that made a deployment fa
 replica_sets.py     the revision of each replica of an app
 limits.py           how many replicas of an app may be replaced at once
 replicas.py         creates missing replicas and removes surplus ones
-held_stops.py       leaves stopped apps their replicas until their dependents have ended
+held_stops.py       keeps the replicas of stopped apps until their dependents have ended
 rolling.py          replaces outdated replicas
-jobs.py             starts runs by schedule, and forgets old ones
+jobs.py             starts scheduled runs, and prunes old ones
 runs.py             starts the attempts of a run, and ends it
-backups.py          starts backups by schedule; verifications.py: has them read back
-rewinding.py        brings back the schedules that have run ahead with a wrong clock
-undo_copies.py      ends the copies that were kept to undo a restore
+backups.py          starts scheduled backups; verifications.py: schedules their verification
+rewinding.py        resets the schedules that ran ahead with a wrong clock
+undo_copies.py      expires the copies that were kept to undo a restore
 reference_alerts.py  alerts about apps and jobs with unresolved secret references
 owner_alerts.py     alerts about objects that have stopped for lack of an owner
-pipelines.py        gives the runs of pipelines to nodes, and ends them
-pipeline_schedules.py  begins those that are due by a schedule
+pipelines.py        assigns pipeline runs to nodes, and ends them
+pipeline_schedules.py  starts scheduled pipeline runs
 previews.py         starts and ends the previews of pull requests
 
-Where they run:
+Placement:
 placement.py        gives each new task a node, or the reason why it has none
 scheduler/          chooses the node
 dependencies.py     which apps wait for other apps
@@ -58,12 +58,12 @@ address_watch.py    alerts and events about the holders of floating addresses; i
 The loop that runs them:
 loop.py             starts a term when this node becomes leader; leading.py waits for that
 term.py             rounds of planning and proposing
-plans.py            which reconciler has to look at what
+plans.py            which objects each reconciler has to examine
 changed_names.py    the apps and jobs that changed, for each reconciler
 agenda.py           the apps and jobs that are due at a time
 batches.py          splits large commands
 observer.py         what this leader has observed of each node
-pinger.py           asks doubted nodes over the peer channel
+pinger.py           pings suspected nodes over the peer channel
 config.py           periods and timeouts
 deps.py             the dependencies; members.py and raft_view.py are their interfaces
 """

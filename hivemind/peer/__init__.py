@@ -1,7 +1,7 @@
 """The peer channel: all TCP traffic between nodes, over mutual TLS, and the certificates for it.
 
-`PeerChannel` offers three kinds of connections. A call is a request with an answer. A link is a one-way queue of
-messages that reconnects by itself. A stream carries bytes both ways.
+`PeerChannel` offers three kinds of connections. A call is a request with a response. A link is a one-way message queue
+that reconnects automatically. A stream carries bytes both ways.
 
 **The channel**
 

@@ -1,9 +1,9 @@
 """Backs up, restores and repairs a cluster's state.
 
-offline.py    describes and backs up a stopped node, or makes it lead alone
-repairs.py    takes an entry out of a stopped node's log, or a row out of its state
+offline.py    describes and backs up a stopped node, or makes it the only voter
+repairs.py    removes an entry from a stopped node's log, or a row from its state
 backup_file.py  reads and describes a backup
-restoring.py  begins a new cluster with a backup
+restoring.py  creates a new cluster from a backup
 export/       lists, verifies and extracts the backups of volumes
 lacks.py      lists what is missing after a restore or a recovery, and the commands that bring it back
 
@@ -15,5 +15,5 @@ incarnations.py       pure: which cluster to restore, and whether two copies of 
 cluster_plan.py       chooses the state and the recovery points; first_state.py, pure: turns them into restores
 unused_node.py        replaces the empty cluster of a plain install
 lost_images.py        reloads the images that no node holds
-progress.py           reports how far the restore has come
+progress.py           reports the progress of the restore
 """

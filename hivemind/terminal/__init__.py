@@ -1,13 +1,13 @@
-"""Prints for people and programs: tables, JSON, YAML, templates, progress and warnings.
+"""Terminal output: tables, JSON, YAML, templates, progress and warnings.
 
 go_template.py    kubectl's ``-o go-template``: templates in Go's language, with the functions of kubectl
 json_path.py      kubectl's ``-o jsonpath`` and ``-o custom-columns``
-printing.py       prints answers: tables for people, JSON and YAML for programs
+printing.py       prints responses: tables for people, JSON and YAML for programs
 progress.py       progress on standard error: a bar on a terminal, otherwise a line for each change
 raw_streams.py    passes keys and bytes between the standard streams and another program
-readable.py       sizes, times and ports as people read them
+readable.py       human-readable sizes, times and ports
 remarks.py        remarks and warnings on standard error, and exit codes
 table.py          text in columns, aligned by the width of characters in terminals
 terminal_text.py  keeps the text of charts, logs and other users from controlling the terminal
-survival.py       prints what stops if a machine dies
+survival.py       prints what stops if a node fails
 """

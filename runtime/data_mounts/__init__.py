@@ -6,5 +6,5 @@ start, because the folder is gone after a restart of the machine.
 plan           pure: the files, variables and mounts of one container
 memory_folder  the file system in memory
 files          writes the files of a container
-delivery       opens the values and writes them before a start, replaces them when a new version comes, and removes them
+delivery       decrypts the values and writes them before a start, replaces them with new versions, and removes them
 """

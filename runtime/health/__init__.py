@@ -1,4 +1,4 @@
-"""Health checks of running containers, and the actions after their start and before their stop.
+"""Health checks of running containers, and their post-start and pre-stop actions.
 
 plan       pure: derives what to probe, and how to judge the results, from the checks and a container
 tracker    pure: derives the health of a container from the results of one check

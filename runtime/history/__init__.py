@@ -1,4 +1,4 @@
-"""The usage of CPU, memory and network by this node and its containers in the last hours.
+"""Recent CPU, memory and network usage of this node and its containers.
 
 sampler      samples them, and keeps the history in a file
 counters     what a container has used, from the files of the kernel; `process_trees`: from those of its processes

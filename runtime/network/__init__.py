@@ -17,12 +17,12 @@ tcp_port         the proxy of one TCP frontend; `pump` copies its bytes
 udp_port         the proxy of one UDP frontend; `datagrams` copies its datagrams
 port_groups      the mesh's groups of ports; `group_sockets` keeps them open, and `group_proxy` forwards their flows
 open_files       the share of the daemon's open files that ports may take
-pacing           takes the steps of long work without holding the event loop
+pacing           splits long work into steps that do not block the event loop
 reply_source     pure: lets a UDP proxy answer from the address that was asked
 bulk             bulk transfers in threads; `gathering` receives bulk data in large pieces
 send_queue       how much unsent bulk data the kernel holds
 dial             connections to a replica on this node or, through a peer stream, on another one
-pings            asks the kernels of other machines whether they run; `packets` (pure) encodes for raw sockets
+pings            pings other machines to see whether they are up; `packets` (pure) encodes for raw sockets
 namespaces       sockets in the network namespaces of containers
 closed_ports     reports published ports that cannot be opened
 port_reporter    reports host ports that other programs hold; `host_ports` reads them, `proc_net` (pure) parses

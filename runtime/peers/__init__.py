@@ -1,4 +1,4 @@
-"""How nodes call each other.
+"""RPC between nodes.
 
 nodes      `Service` and `StreamingService` declare an operation; `Nodes` serves it, and calls it at any node
 responses  the value or error that a node sends back, and the families of errors

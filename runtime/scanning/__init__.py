@@ -1,7 +1,7 @@
 """Scans images for vulnerabilities with Trivy, which the operator installs.
 
 trivy           runs the program, unprivileged and with limits
-confinement     takes the daemon's rights and the network away from it
+confinement     drops its privileges and network access
 cache           the directory in which it finds the databases
 database        the databases of vulnerabilities and of Java archives on this node: their age and their updates
 packages        keeps the list of packages of each image, so that only the first scan reads the image

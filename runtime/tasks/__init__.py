@@ -16,10 +16,10 @@ replica            pure: when each container of a replica with sidecars may star
 side_specs         pure: the specs of the containers beside the main one
 
 driver             feeds the lifecycles and performs their effects
-replicas           gives the containers of each replica their turns
+replicas           sequences the containers of each replica
 fences             what is asked about the fences around replicas whose volumes fail over
 dependents         stops the replicas of deleted apps after those that depend on them
-operations         carries out the operations on the engine; `image_pulls` shares pulls between tasks
+operations         executes the operations on the engine; `image_pulls` shares pulls between tasks
 lent_names         keeps containers from getting the base image of a build that has borrowed their image's name
 status_reporter    sends status changes to the cluster in batches
 """

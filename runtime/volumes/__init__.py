@@ -32,7 +32,7 @@ folders/     read-only files that any node can mount
 fence/       stops the traffic of a writer that has lost its lease
 backups/     scheduled backups
 pool/        the storage pool: volumes with snapshots and size limits
-mirrors/     copies of volumes on other nodes
+mirrors/     volume replication to other nodes
 kept/        the files that a failover has left on the former writer
 gateway      access to volumes on any node
 """

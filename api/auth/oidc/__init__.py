@@ -1,9 +1,9 @@
-"""The cluster as a client of OpenID Connect providers: the authorization code flow with PKCE.
+"""The OpenID Connect client: the authorization code flow with PKCE.
 
-flow.py       a login under way, sealed so that its client keeps it and any node finishes it
-provider.py   requests to a provider: discovery, the exchange of the code, keys, user info
-id_token.py   the validation of ID tokens, and their claims
+flow.py       a login in progress, encrypted so that the client can store it and any node can finish it
+provider.py   requests to a provider: discovery, code exchange, keys, user info
+id_token.py   validates ID tokens and reads their claims
 
-The client keeps the flow itself, not in a cookie: browsers share cookies between the ports of a host and between
-subdomains, where the cluster's apps run, and a terminal has none.
+The client stores the flow itself, not in a cookie: browsers share cookies between ports and subdomains, where the
+cluster's apps run, and a terminal has no cookies.
 """

@@ -1,15 +1,15 @@
-"""The catalogue: the templates of Coolify and Dokploy, read as compose projects and deployed as ordinary stacks.
+"""The app catalog: Coolify and Dokploy templates, read as compose projects and deployed as ordinary stacks.
 
-Only `model` is imported before the first request for the catalogue.
+Only `model` is imported before the first catalog request.
 
-model.py        the requests and answers
+model.py        requests and responses
 folders.py      finds the templates in a folder
 sources.py      fetches the collections, and keeps their templates in memory
 logo_files.py   finds the logos of the templates in a folder
 logos.py        a node's cache of logos
 templates.py    a template, and the choice of its reader
-coolify.py      reads a template of Coolify
-dokploy.py      reads a template of Dokploy
+coolify.py      reads a Coolify template
+dokploy.py      reads a Dokploy template
 addresses.py    adapts the addresses in a Dokploy template to the user's domain and to HTTPS
 values.py       the passwords, domains and settings of an installation
 layout.py       the compose project that a reader makes, and its files
@@ -21,9 +21,9 @@ ports.py        remaps published ports, and gives routes the ports of their imag
 protection.py   the storage pool, copies and managed databases for the project
 backups.py      the backup schedules of its volumes
 adapting.py     applies these to the project, as the stack's record says
-wishes.py       what the apps want of their machines, and how to log in to them
-merging.py      carries the changes between two versions of a template over to a user's files
-records.py      what a stack remembers of its template
+wishes.py       the node access that the apps request, and how to log in to them
+merging.py      three-way merge of a template update into a user's files
+records.py      the record of a stack's template
 installing.py   plans and deploys a template
 upgrading.py    finds newer images, and upgrades a stack to them
 """

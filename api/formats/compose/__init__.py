@@ -1,10 +1,9 @@
-"""Compose projects as stacks: apps, volumes, secrets and configs in a namespace of their own.
+"""Compose projects as stacks: apps, volumes, secrets and configs in their own namespace.
 
-Only the deploys of a stack have rows. Its apps carry the label ``hivemind.stack``, so everything that works with apps
-works with them.
+Only a stack's deploys have rows. Its apps carry the label ``hivemind.stack``, so every app feature works for them.
 
 loader/              loads compose projects as ``docker compose config`` does
-aliases.py           the other names under which the services of a project find each other
+aliases.py           the network aliases of a project's services
 backup_settings.py   `backup` in `x-hivemind`
 databases.py         `database` of services, and the services that could have it
 decrypted_files.py   keeps decrypted values out of a stack's exported files
@@ -14,8 +13,8 @@ devices.py           reads the devices and GPUs of a service
 files.py             a compose file as text, with the files beside it
 image_updates.py     `image_updates` of services, and at the top of a compose file for all of them
 model.py             the project as ``docker compose config --format json`` prints it
-networks.py          the networks of a compose project, and who is in them
-node_paths.py        warnings about the paths of nodes that services mount
+networks.py          a project's networks and their members
+node_paths.py        warnings about the host paths that services mount
 one_off.py           prepares a one-off container of a service, as `docker compose run` does
 other_keys.py        notes on the keys of a compose service that are not honoured
 project.py           turns a compose project into the objects of a stack
@@ -32,7 +31,7 @@ shared_volumes.py    warnings about volumes that projects would share under dock
 stack_variables.py   the variables that the files of a stack get from git's settings and from secrets
 stored_files.py      the files that a stack was deployed from
 stored_variables.py  the secret variables that a stack keeps for its files
-strangers.py         tells apart the projects that share a stack by accident
+strangers.py         detects different projects that accidentally share a stack
 traefik.py           reads the labels of Traefik on services of compose files as routes
 traefik_forward_auth.py  reads its middleware that asks a login server
 traefik_labels.py    groups the labels of Traefik by router, service and middleware, as Traefik does

@@ -1,10 +1,10 @@
-"""The faults of PySyncObj that this package corrects, one module each.
+"""Fixes for PySyncObj's bugs, one module each.
 
 Each module has a subclass of `Library` that overrides the few private methods concerned. `core.Core` combines them, and
 passes each message to the correction that handles it.
 
 - `elections`: pre-votes, terms in all replies, and who leads.
-- `log_matching`: a follower cuts its log only on a conflict, and commits only verified entries.
+- `log_matching`: a follower truncates its log only on a conflict, and commits only verified entries.
 - `replication`: the leader keeps one exchange in flight to each follower.
 - `fan_out`: the leader replicates to learners in rounds, outside the commit path.
 - `commitment`: the leader counts its own entries once they are durable, and steps down without a quorum.

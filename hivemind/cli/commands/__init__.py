@@ -1,4 +1,4 @@
-"""The commands, in a package for each group of nouns.
+"""The commands, one package per group of resources.
 
 access/        commands for logins, users, roles and tenants
 admin/         commands that run, check and repair a node

@@ -1,5 +1,5 @@
 """Prints the results that need more than a table.
 
-log_lines.py      the lines of several logs beside each other
-replication.py    the copies of volumes as people read them
+log_lines.py      interleaves the lines of several logs
+replication.py    formats the replication status of volumes
 """

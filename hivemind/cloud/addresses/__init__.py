@@ -1,4 +1,4 @@
-"""Floating addresses that a cloud provider routes, where ARP moves nothing.
+"""Floating addresses that a cloud provider routes, where ARP has no effect.
 
 driver.py    what a provider tells about an address and the machines for it
 hosts.py     which machine each node is

@@ -1,4 +1,4 @@
-"""Finds out for `hivemind doctor` which of a node's packets this machine's firewall drops.
+"""Determines for `hivemind doctor` which of a node's packets this machine's firewall drops.
 
 A firewall's policy and the ports in its rules say little: firewalld accepts by policy and rejects in its last rule, and
 any rule may apply only to a zone, a link or some senders. So the packets are traced through the rules.

@@ -9,7 +9,7 @@ demand.py        what a task requires of its node
 capacity.py      how much of each node is reserved
 affinity.py      how well nodes match a service affinity
 node_metrics.py  load and network distance of nodes, by gossip
-preempt.py       which less important tasks stop to make room
+preempt.py       which lower-priority tasks are preempted to make room
 balance.py       which running replica would be better on another node
 impossible.py    tasks that no node could run even if it were empty
 """

@@ -1,4 +1,4 @@
-"""Captures this node's volumes for a recovery point, in the steps that the leader orders (`hivemind.backups`).
+"""Captures this node's volumes for a recovery point, in steps that the leader directs (`hivemind.backups`).
 
 services.py  the steps, as calls between nodes
 node.py      runs the steps of each backup in one task, until the cluster ends the backup

@@ -12,7 +12,7 @@ placement      puts containers into the control group that keeps the node's rese
 step_cgroups   limits the steps of BuildKit, which takes no limits
 caches         volumes that stay between the runs of pipelines
 workspaces     runs commands of pipelines in containers that share a directory
-holder         pure: the image of the containers that hold a replica's network
+holder         pure: the image of the containers that hold a replica's network namespace
 errors         maps the API's errors to those of `runtime.engine.errors`
 volume_access  sets who may write to a volume
 sub_paths      mounts a directory of a volume alone

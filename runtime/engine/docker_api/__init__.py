@@ -13,14 +13,14 @@ connection    sends requests, and negotiates the version
 connection_pool  exchanges HTTP messages, and keeps idle connections
 network_stream
               the bytes of one connection
-streams       answers that go on: JSON documents, log frames and bytes
+streams       streaming responses: JSON documents, log frames and bytes
 multiplexed   pure: parses the frames of stdout and stderr, and lines
 raw_body      reads chunked bodies faster than h11 does
-answers       the documents of the API's answers, and their validation
+answers       the API's response documents, and their validation
 times         parses the API's times
 errors        the client's errors
 local_host    finds the engine that is installed on this machine, and its socket
-podman_errors maps Podman's error answers to Docker's statuses
+podman_errors maps Podman's error responses to Docker's statuses
 """
 
 from runtime.engine.docker_api.client import Docker

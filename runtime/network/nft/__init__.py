@@ -17,7 +17,7 @@ bridge_probe   proves with packets that rules apply between the containers of th
 conntrack      deletes the kernel's entries for UDP clients whose backend is gone
 resets         resets the TCP connections whose server is off or fenced
 traffic_log    writes connections logged by policies to the daemon's log
-forgotten      keeps the rules of replicas that the cluster has given up, until the proxy has left them
+forgotten      keeps the rules of abandoned replicas until the proxy no longer uses them
 driver         keeps the kernel's tables up to date
 errors         the error of this package
 """

@@ -2,12 +2,12 @@
 WireGuard or direct routes carry packets to the other nodes.
 
 choice            whether this daemon may change the machine's network at all
-claim             the right to do so, which one daemon per machine holds
+claim             the lock for doing so, which one daemon per machine holds
 ranges            pure: address ranges that do not collide with the machine's own networks
 plan              pure: what this node's part of the overlay should be, for a State
 kernel_state      pure: the links, routes and entries that the kernel has
 changes           pure: the changes that can be made to them
-reconciler        pure: the changes that lead from the kernel's state to the plan
+reconciler        pure: the changes that turn the kernel's state into the plan
 tunnels           pure: those that concern the VXLAN or WireGuard interface
 firewall          pure: iptables rules that let the overlay's packets pass
 engine_rules      pure: detects that the container engine's iptables rules were deleted, and restores them

@@ -1,14 +1,14 @@
-"""Copies of volumes on other nodes. The words are those of `consensus.model.volume_group`.
+"""Volume replication to other nodes. `consensus.model.volume_group` defines the terms.
 
 services   the calls between the leader, writers and mirrors
-node       puts the modules below together, and follows the state
+node       assembles the modules below, and follows the state
 store      this node's snapshots, and its record of the complete ones
 
 On a group's writer:
 
 writer     runs the group's links and its handover
 rounds     takes the group's rounds, and deletes the snapshots that no mirror needs
-lineage    pure: the names of snapshots, which show that the writer's disk went back
+lineage    pure: snapshot names, which reveal that the writer's disk was reverted
 instants   snapshots of several volumes at one instant; `freezer` pauses containers if that keeps failing
 sender     the link that sends rounds to one mirror
 handover   the writer's steps of a planned move
@@ -25,8 +25,8 @@ On a mirror:
 receiver   receives rounds
 promotion  reports rounds, and makes volumes of them
 stamps     the age of a round, by the mirror's own clocks
-images     pulls the images of the group's apps ahead
-cleaner    follows the orders to remove snapshots, and keeps those without a record
+images     pre-pulls the images of the group's apps
+cleaner    removes snapshots on request, and keeps those without a record
 
 Between the two:
 

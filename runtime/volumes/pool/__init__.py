@@ -5,7 +5,7 @@ quotas   size limits of subvolumes
 loop     attaches a file to a loop device, and never to two
 image    creates, mounts and grows the file that holds the pool where the disk is not btrfs
 growth   pure: how large that file should be
-balance  gives the space of half empty chunks back when the file cannot grow
+balance  reclaims half-empty chunks when the file cannot grow
 place    the pool's directory, which a setting may put on another disk
 support  whether this machine can have a pool that its engine sees
 pool     opens the pool at its first use, and keeps free space in it

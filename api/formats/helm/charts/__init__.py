@@ -2,12 +2,12 @@
 
 assignments.py   values that are set one by one, as by ``--set``
 chart.py         Helm charts: archives as the files that rendering needs
-child.py         renders a chart in a process of its own
+child.py         renders a chart in a child process
 dependencies.py  adds the subcharts that a chart lists, but does not contain
 folder.py        the files of a chart's folder, without those that ``.helmignore`` names
 functions.py     template functions that behave like Go's where `gotpl` is stricter or slower
 index.py         the ``index.yaml`` of a repository
-lookup.py        what the function `lookup` of templates finds
+lookup.py        the results of the template function `lookup`
 model.py         repositories, requests for charts and their results, as values
 registry.py      finds charts in OCI registries by the references that Helm takes
 rendering.py     renders a chart with the template engine `gotpl`, as ``helm template`` does

@@ -5,7 +5,7 @@ config.py    ``hivemind admin config …``: cluster-wide settings
 daemon.py    ``hivemind daemon``, with a flag for each setting in `hivemind.settings`
 doctor.py    ``hivemind doctor``
 files.py     ``hivemind admin backup | recover | inspect | ca``: commands for backup files and data directories
-linux.py     ends the commands for a node's machine on macOS and Windows
+linux.py     refuses node-only commands on macOS and Windows
 password.py  ``hivemind admin reset-password``
 repairs.py   ``hivemind admin skip-entry | drop-row | renew``: repairs of a stopped node that does not start
 restore.py   ``hivemind admin restore``; wait_restored.py: ``hivemind admin wait-restored``

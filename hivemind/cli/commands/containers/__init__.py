@@ -4,6 +4,6 @@ container.py      ``hivemind container …``
 cp.py             ``hivemind cp``: copies files into and out of containers, as `docker cp` does
 exec.py           ``hivemind container exec``
 exec_terminal.py  connects this terminal, or standard input and output, to a command in a container
-port_forward.py   ``hivemind port-forward``: ports of this machine that lead into a container, through any node
-tar_stream.py     makes, renames and unpacks tar archives of any length, piece by piece
+port_forward.py   ``hivemind port-forward``: forwards local ports to a container, through any node
+tar_stream.py     streams, renames and unpacks tar archives of any length
 """
