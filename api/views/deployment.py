@@ -274,7 +274,7 @@ def _describe_step(state: State, app: App, deployment: Deployment, seen: Progres
         hindered = describe_hindrance(state, app, deployment, seen) or _describe_unready(state, app, deployment, seen)
         if not hindered and (awaited := list_awaited(state, app.name, deployment.new_revision)):
             # If old replicas stop first, there is no new one yet that could say so.
-            hindered = sentence(AwaitsApps(tuple(awaited)))
+            hindered = sentence(AwaitsApps(tuple(awaited)), app.name)
         hindered = hindered or _describe_long_stop(state, app)
         return f"Deploying new containers: {counts}" + (f"; {hindered}" if hindered else ""), None
     if deployment.promoted:

@@ -10,6 +10,8 @@ from typing import assert_never
 
 from msgspec import Struct
 
+from consensus.model.namespace import short
+
 _WAITS_FOR = "waits for "
 _END = f"{_WAITS_FOR}the end of "
 _ROOM = f"{_WAITS_FOR}room on "
@@ -71,11 +73,11 @@ class AwaitsMove(Struct, frozen=True, tag="move"):
 Wait = AwaitsApps | AwaitsRoom | AwaitsWriter | AwaitsPort | AwaitsDevice | AwaitsMove
 
 
-def sentence(wait: Wait) -> str:
-    """The message to users."""
+def sentence(wait: Wait, waiter: str = "") -> str:
+    """Return the message for users. `waiter` is the key of the waiting app or job, whose namespace is implied."""
     match wait:
         case AwaitsApps(apps):
-            return _WAITS_FOR + "; ".join(map(_describe, apps))
+            return _WAITS_FOR + "; ".join(_describe(app, waiter) for app in apps)
         case AwaitsRoom(node_id):
             return f"{_ROOM}{node_id}, where less important replicas stop"
         case AwaitsWriter(task_id, volume):
@@ -90,7 +92,8 @@ def sentence(wait: Wait) -> str:
             assert_never(wait)
 
 
-def _describe(app: AwaitedApp) -> str:
+def _describe(app: AwaitedApp, waiter: str) -> str:
+    name = app.name.removeprefix(waiter.removesuffix(short(waiter)))
     if not app.needed:
-        return f"app {app.name}, which does not exist"
-    return f"app {app.name} ({app.ready} of {app.needed} {app.condition})"
+        return f"{name}, which does not exist"
+    return f"{name} ({app.ready} of {app.needed} {app.condition})"

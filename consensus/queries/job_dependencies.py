@@ -40,7 +40,7 @@ def explain_hold(state: State, job: Job) -> str:
         return ""
     measured = (measure_dependency(state, each, awaits_updates=True) for each in _list_needed(state, job))
     if awaited := tuple(each for each in measured if each is not None):
-        return sentence(AwaitsApps(awaited))
+        return sentence(AwaitsApps(awaited), job.name)
     failed = [short(each.app) for each in job.spec.depends_on if _has_failed_update(state, job, each.app)]
     return f"waits for a successful update of {', '.join(failed)}" if failed else ""
 

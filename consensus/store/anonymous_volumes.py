@@ -147,7 +147,7 @@ def describe_unused(state: Tables, app: str, spec: AppSpec, image_paths: Mapping
         return ""
     volume, path = short(left[0].volume), left[0].path
     return (
-        f"app {short(spec.name)!r} starts without its data at {path}, since the new image declares no VOLUME there. The"
+        f"{short(spec.name)} starts without its data at {path}, since the new image declares no VOLUME there. The"
         f" data stays in volume {volume}: to go on with it, mount {volume}:{path}"
     )
 
@@ -172,6 +172,6 @@ def describe_loss(
     if not is_kept:
         fate = "Until all nodes are upgraded, each update, restart and loss of a node loses it"
     return (
-        f"app {short(spec.name)!r} has its data at {', '.join(paths)} in an anonymous volume. {fate}."
+        f"{short(spec.name)} has its data at {', '.join(paths)} in an anonymous volume. {fate}."
         f" To make it wait for its data, name the volume: NAME:{next(iter(paths))} (see `hivemind help volumes`)"
     )

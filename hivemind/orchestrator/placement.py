@@ -118,7 +118,7 @@ def _name_stranded_data(state: State, task: Task, wish: PendingTask, decision: P
 
 
 def _waiting(task: Task, wait: Wait) -> Placement:
-    return Placement(task.id, message=sentence(wait), waits_for=wait)
+    return Placement(task.id, message=sentence(wait, task.app), waits_for=wait)
 
 
 def _is_news(state: State, decision: Placement) -> bool:

@@ -107,7 +107,7 @@ async def test_data_outside_the_volumes_is_named_for_any_image() -> None:
     shop = await Shop().start(make("app", volumes=["data:/app/dta", "/srv/media:/media"]))
     shop.world.registry.facts["app"] = ImageFacts(volumes=("/app/data",))
     text = tell(await shop.install(dry_run=True))
-    assert "service db: /app/data is in no named volume" in text
+    assert "db: /app/data is in no named volume" in text
     assert "neither copies nor backs up the files that db writes to /media, /app/data" in text
 
 

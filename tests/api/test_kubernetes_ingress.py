@@ -217,7 +217,7 @@ def test_a_load_balancer_leaves_the_ports_of_domains_free() -> None:
     documents[-1] |= {"metadata": {"name": "i"}, "spec": {"rules": [yaml.safe_load(RULE)]}}
     result = translate_manifests(filter(None, documents), "shop")
     assert [port.host_port for port in result.apps["web"].ports] == [None, 9090]
-    assert "app web.ports: 80 is not published" in str(result.notes[-1])
+    assert "web.ports: 80 is not published" in str(result.notes[-1])
 
 
 async def test_tls_secrets_become_certificates(admin: Any, world: World) -> None:

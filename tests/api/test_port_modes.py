@@ -48,7 +48,7 @@ async def test_a_stack_keeps_the_mode_and_is_told_where_it_has_no_effect(world, 
 async def test_a_stack_is_deployed_as_before_until_all_nodes_know_the_mode(world, admin):
     answer = await deploy(admin, web={"ports": [OWN]})
     assert list_modes(world, "shop/web") == ["ingress"]
-    assert any(each.startswith("app web.ports: published on all nodes") for each in answer["warnings"])
+    assert any(each.startswith("web.ports: published on all nodes") for each in answer["warnings"])
     assert compute_level(commands.DeployApp(spec(ports=[Port(80, 81, mode="host")]))) == 4
 
 

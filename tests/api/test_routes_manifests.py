@@ -256,7 +256,7 @@ async def test_roles_are_refused_if_a_pod_calls_the_kubernetes_api(admin: Any) -
 async def test_a_node_port_without_a_number_gets_a_free_one(admin: Any) -> None:
     status, answer = await applied(admin, documents(MANIFESTS.replace(", nodePort: 30080", "")))
     assert status == 200, answer
-    assert any(text.startswith("app web.ports: published on free ports of the nodes") for text in answer["warnings"])
+    assert any(text.startswith("web.ports: published on free ports of the nodes") for text in answer["warnings"])
 
 
 async def test_empty_values(admin: Any) -> None:

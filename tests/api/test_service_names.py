@@ -80,7 +80,7 @@ async def test_a_port_without_a_number_gets_a_free_one_which_stays(world, admin)
     assert ports == [(None, first, 80), ("127.0.0.1", second, 81), (None, third, 80)]
     assert len({wished, *numbers} & set(FREE_PORTS)) == 4
     assert answer["warnings"] == [
-        "app web.ports: published on free ports of the nodes, which later deploys keep:"
+        "web.ports: published on free ports of the nodes, which later deploys keep:"
         f" 80 at {first}/tcp, 81 at 127.0.0.1:{second}/tcp, 80 at {third}/tcp"
     ]
     await world.propose(commands.DeleteApp("other"))
@@ -101,7 +101,7 @@ async def test_free_ports_avoid_those_of_the_same_file_and_reach_services_that_s
 async def test_more_ports_than_are_free_are_refused(world, admin):
     ports = [{"target": number} for number in range(1, len(FREE_PORTS) + 2)]
     answer = await deploy(admin, status=400, web={"ports": ports})
-    assert answer["message"].startswith("app web.ports: no port from 30000 to 32767 is free for 2769")
+    assert answer["message"].startswith("web.ports: no port from 30000 to 32767 is free for 2769")
     assert not world.fsm.state.apps
 
 
@@ -138,7 +138,7 @@ async def test_replicas_drain_without_declared_ports_unless_their_successors_wai
 
 async def test_an_endpoint_mode_without_the_overlay_is_named(admin):
     answer = await deploy(admin, db={"deploy": {"endpoint_mode": "vip"}})
-    assert answer["warnings"] == ["app db.endpoint_mode: ignored: no node is in the overlay, which names need"]
+    assert answer["warnings"] == ["db.endpoint_mode: ignored: no node is in the overlay, which names need"]
 
 
 @pytest.mark.parametrize("level", [3])

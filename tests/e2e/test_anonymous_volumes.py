@@ -85,8 +85,8 @@ class Shop:
 def test_a_stack_keeps_its_data(cluster: LabCluster, tmp_path: Path) -> None:
     shop = Shop(cluster, tmp_path)
     for output in (shop.deploy(1, command="diff"), shop.deploy(1)):
-        assert output.count("warning: app 'cache' has its data at /data in an anonymous volume") == 1, output
-        assert output.count(f"warning: app 'notes' has its data at {PAGES} in") == 1, output
+        assert output.count("warning: cache has its data at /data in an anonymous volume") == 1, output
+        assert output.count(f"warning: notes has its data at {PAGES} in") == 1, output
     assert shop.execute("notes", "cat", f"{PAGES}/index.html")
     shop.write()
     shop.deploy(2)

@@ -25,6 +25,8 @@ NOT_RESTORED = (
     r"/cluster/join-tokens|/images/held\.images\[0\]\.(nodes|status)|/certificates\.certificates\[2\]\.\w+_at"
 )
 """Paths that a restore changes: join tokens, images (no backup has them), and what the CA has issued."""
+REWORDED = {"app 'paused' has its data at": "paused has its data at"}
+"""Parts of the releases' messages → their present wording."""
 
 
 def changed(before: Any, now: Any, where: str) -> Iterator[str]:
@@ -75,7 +77,10 @@ def program(release: Path) -> tuple[str, ...]:
 
 
 def answers_of(release: Path) -> dict[str, Any]:
-    return json.loads((release / "answers.json").read_text())
+    text = (release / "answers.json").read_text()
+    for before, now in REWORDED.items():
+        text = text.replace(before, now)
+    return json.loads(text)
 
 
 def _drop_newer_settings(now: dict[str, Any], before: dict[str, Any]) -> None:

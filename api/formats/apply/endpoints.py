@@ -38,9 +38,7 @@ def _adapt_routes(state: State, wanted: Wanted) -> Wanted:
         for name, spec in apps.items() if state.feature_level < FIELDS_SINCE[HttpRoute, field] else ():
             if any(getattr(route, field) != default for route in spec.routes):
                 apps[name] = replace(spec, routes=[replace(route, **{field: default}) for route in spec.routes])
-                notes.append(
-                    Note(f"app {name}.routes", f"{field} is ignored: deploy again when all nodes are upgraded")
-                )
+                notes.append(Note(f"{name}.routes", f"{field} is ignored: deploy again when all nodes are upgraded"))
     return replace(wanted, apps=apps, notes=tuple(notes))
 
 
@@ -54,7 +52,7 @@ def adapt_port_modes(state: State, wanted: Wanted) -> Wanted:
         if spec.has_host_mode
     }
     message = "published on all nodes, without the client's address: deploy again when all nodes are upgraded"
-    notes = (Note(f"app {name}.ports", message) for name in apps)
+    notes = (Note(f"{name}.ports", message) for name in apps)
     return replace(wanted, apps={**wanted.apps, **apps}, notes=(*wanted.notes, *notes))
 
 
@@ -62,7 +60,7 @@ def _check_addresses(state: State, wanted: Wanted) -> Iterator[Note]:
     if not any(map(state.filters_packets, state.nodes)):
         for name, spec in wanted.apps.items():
             if spec.endpoint_mode is not None:
-                yield Note(f"app {name}.endpoint_mode", "ignored: no node is in the overlay, which names need")
+                yield Note(f"{name}.endpoint_mode", "ignored: no node is in the overlay, which names need")
         return
     if state.feature_level >= STABLE_ADDRESSES:
         return

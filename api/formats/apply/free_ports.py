@@ -51,13 +51,13 @@ def assign_free_ports(state: State, namespace: str, wanted: Wanted) -> Wanted:
             number = kept.pop(0) if kept else _find_free(state, f"{namespace}/{name}", port, taken)
             if number is None:
                 problem = f"no port from {FREE_PORTS[0]} to {FREE_PORTS[-1]} is free for {port.container_port}"
-                refusal = Note(f"app {name}.ports", f"{problem}: name the ports of the nodes", refused=True)
+                refusal = Note(f"{name}.ports", f"{problem}: name the ports of the nodes", refused=True)
                 return replace(wanted, notes=(*wanted.notes, refusal))
             taken.add((number, port.protocol))
             chosen.append(replace(port, host_port=number))
             ports[own.pop(0)] = chosen[-1]
         apps[name] = replace(apps[name], ports=ports)
-        notes += [Note(f"app {name}.ports", _describe(chosen))] if chosen else []
+        notes += [Note(f"{name}.ports", _describe(chosen))] if chosen else []
     return replace(wanted, apps=apps, notes=tuple(notes))
 
 

@@ -24,8 +24,8 @@ def downgrade_mounts(wanted: Wanted) -> Wanted:
     apps = {name: _downgrade(spec).with_sides(_downgrade) for name, spec in wanted.apps.items()}
     jobs = {name: _downgrade(spec).with_sides(_downgrade) for name, spec in wanted.jobs.items()}
     notes = [
-        *(Note(f"app {name}", _DIFFERENCE) for name, spec in apps.items() if spec != wanted.apps[name]),
-        *(Note(f"job {name}", _DIFFERENCE) for name, spec in jobs.items() if spec != wanted.jobs[name]),
+        *(Note(name, _DIFFERENCE) for name, spec in apps.items() if spec != wanted.apps[name]),
+        *(Note(name, _DIFFERENCE) for name, spec in jobs.items() if spec != wanted.jobs[name]),
     ]
     return replace(wanted, apps=apps, jobs=jobs, notes=(*wanted.notes, *notes))
 

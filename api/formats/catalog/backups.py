@@ -63,7 +63,7 @@ def plan_backups(
             operation = Operation("POST", "/backup-schedules", msgspec.to_builtins(body))
             plan.operations[f"backups of volume {name}"], schedules = operation, [body]
             plan.warnings += [
-                f"service {app}: it is not dumped, but backed up as files, because {each.server.why_no_dump}"
+                f"{app}: it is not dumped, but backed up as files, because {each.server.why_no_dump}"
                 for app, each in storage.items()
                 if each.volume == name and each.server and each.server.why_no_dump
             ]

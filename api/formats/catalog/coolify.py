@@ -185,7 +185,7 @@ def _add_endpoints(
 ) -> dict[str, str]:
     """Add the routes of `endpoints`, and their domains to `addresses`. Returns their URLs, by variable."""
     if endpoints and not values.offer_domain():
-        layout.warnings.append(f"service {endpoints[0].service} has no route: `--domain` gives it one")
+        layout.warnings.append(f"{endpoints[0].service} has no route: `--domain` gives it one")
         return {}
     urls = {}
     for service, variable, name, port in endpoints:

@@ -93,7 +93,7 @@ def correct_mounts(layout: Layout, corrections: Corrections) -> list[str]:
                 text = ":".join(filter(None, (source, new, mode)))
                 service["volumes"][i] = mount | {"target": new} if isinstance(mount, dict) else text
                 warnings.append(
-                    f"service {name}: volume {source} is mounted at {new}, where the image keeps its data, instead of"
+                    f"{name}: volume {source} is mounted at {new}, where the image keeps its data, instead of"
                     f" the template's {target}"
                 )
     return warnings
@@ -104,16 +104,16 @@ def warn_of_storage(wanted: Wanted, storage: Mapping[str, Storage]) -> Iterator[
     for name, each in storage.items():
         app, server = wanted.apps[name], each.server
         if server is not None and server.is_assumed:
-            yield f"service {name}: image {app.image} could not be read, so its data is assumed in {server.directory}"
+            yield f"{name}: image {app.image} could not be read, so its data is assumed in {server.directory}"
         # A Redis without a volume is a cache.
         if server is not None and each.root and (server.preset != "redis" or app.volumes):
             yield (
-                f"service {name}: its data directory {server.directory} is in no named volume, so it gets no copies"
+                f"{name}: its data directory {server.directory} is in no named volume, so it gets no copies"
                 f" and no file backups; dump any data first, then mount a volume at {each.root} and load the dump"
             )
         if each.anonymous and app.volumes:
             yield (
-                f"service {name}: {', '.join(each.anonymous)} is in no named volume, so what the image writes there"
+                f"{name}: {', '.join(each.anonymous)} is in no named volume, so what the image writes there"
                 " gets no copies and no backups"
             )
 
@@ -128,6 +128,6 @@ def warn_of_moved_data(running: Mapping[str, AppSpec], wanted: Wanted, facts: Fa
                 f"volume {each.volume}{each.inside}" if each.volume else "no named volume" for each in (before, after)
             )
             yield (
-                f"service {name}: its data directory changes from {source} to {target}, and the data does not follow;"
+                f"{name}: its data directory changes from {source} to {target}, and the data does not follow;"
                 " dump the database before this update"
             )

@@ -84,6 +84,6 @@ def choose_route_ports(layout: Layout, exposed: Mapping[str, Sequence[int]]) -> 
             route["port"] = ports[0]
         elif not ports and not guess.has_evidence:
             layout.warnings.append(
-                f"route {route['domain']}: the template names no port of service {guess.service}, and none is known"
+                f"route {route['domain']}: the template names no port of {guess.service}, and none is known"
                 f" from its image, so {route['port']} is assumed"
             )

@@ -633,7 +633,7 @@ def _free_domain_ports(apps: Mapping[str, Mapping[str, Any]], notes: list[Note])
         for port in fields["ports"] if fields.get("routes") else ():
             if port.get("host_port") in (80, 443):
                 note = f"{port.pop('host_port')} is not published: the nodes answer the domains of the Ingress there"
-                notes.append(Note(f"app {app}.ports", note))
+                notes.append(Note(f"{app}.ports", note))
                 port.pop("mode", None)
 
 

@@ -13,7 +13,7 @@ from consensus.model.wait import AwaitedApp, AwaitsApps, AwaitsRoom, AwaitsWrite
 RELEASED_MESSAGES: list[tuple[Wait, str]] = [
     (
         AwaitsApps((AwaitedApp("db"), AwaitedApp("api", 1, 2, "healthy"))),
-        "waits for app db, which does not exist; app api (1 of 2 healthy)",
+        "waits for db, which does not exist; api (1 of 2 healthy)",
     ),
     (AwaitsRoom("n1"), "waits for room on n1, where less important replicas stop"),
     (AwaitsWriter("pg.1.a", "data"), "waits for the end of pg.1.a, which writes to volume data"),

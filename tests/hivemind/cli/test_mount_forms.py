@@ -47,4 +47,4 @@ async def test_a_wait_warns_of_volumes_that_only_the_node_has_found(world: Any, 
     (task_id,) = await world.deploy("db", replicas=1, image="postgres")
     assert "warning" not in (await hivemind("wait", "db")).output
     await world.propose(ClaimAnonymousVolumes("node-1", task_id, "", ["/rows"]))
-    assert (await hivemind("wait", "db")).output.count("warning: app 'db' has its data at /rows") == 1
+    assert (await hivemind("wait", "db")).output.count("warning: db has its data at /rows") == 1

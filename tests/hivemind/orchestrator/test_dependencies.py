@@ -29,15 +29,15 @@ def test_an_app_is_placed_when_its_dependencies_are_healthy() -> None:
     feed = cluster(2)
     feed.accepted(c.DeployApp(spec("web", 2, depends_on=ON_DB)))
     place_all(feed)
-    assert _messages(feed, "web") == {"waits for app db, which does not exist"}
+    assert _messages(feed, "web") == {"waits for db, which does not exist"}
     feed.accepted(c.DeployApp(spec("db", 2)))
     place_all(feed)
-    assert _messages(feed, "web") == {"waits for app db (0 of 2 healthy)"}
+    assert _messages(feed, "web") == {"waits for db (0 of 2 healthy)"}
     first, second = feed.tasks("db")
     feed.report(running(), first.id)
     feed.report(running(health=Health.STARTING), second.id)
     place_all(feed)
-    assert _messages(feed, "web") == {"waits for app db (1 of 2 healthy)"}
+    assert _messages(feed, "web") == {"waits for db (1 of 2 healthy)"}
     feed.report(running(), second.id)
     place_all(feed)
     assert all(task.node_id for task in feed.tasks("web"))
@@ -100,7 +100,7 @@ def _find_new(feed: Feed, app: str):
 def test_an_update_does_not_start_against_a_dependency_that_is_being_replaced(condition, strategy) -> None:
     feed = _start_stack(condition)
     _update(feed, db=strategy, web=RollingUpdate())
-    assert _find_new(feed, "web").placement_message == f"waits for app db (0 of 1 {condition})"
+    assert _find_new(feed, "web").placement_message == f"waits for db (0 of 1 {condition})"
     assert any(task.serving for task in feed.tasks("web"))
 
 

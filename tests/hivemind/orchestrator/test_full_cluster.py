@@ -115,7 +115,7 @@ def test_no_old_replica_stops_for_one_that_waits_for_another_app() -> None:
     assert _walk(feed) == (DeploymentStatus.IN_PROGRESS, {4})
     (deployment,) = feed.state.deployments.values()
     message = deployment_message(feed.state, feed.state.apps["web"], deployment, 1000.0 + feed.fsm.index)
-    assert "waits for app db, which does not exist; awaited until " in message
+    assert "waits for db, which does not exist; awaited until " in message
 
 
 def test_no_old_replica_stops_if_less_important_tasks_make_room() -> None:

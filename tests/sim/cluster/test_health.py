@@ -144,11 +144,11 @@ def test_an_app_starts_after_its_dependency(three: SimulatedCluster, tmp_path: P
         (item,) = containers(three, 2, "after")
         return str(item["message"]) == words
 
-    _until("it waits", lambda: waits("waits for app first, which does not exist"))
+    _until("it waits", lambda: waits("waits for first, which does not exist"))
     file = tmp_path / "up"
     slow = {"command": f"test -e {file}", "interval": "300ms", "timeout": "10s", "start_period": "120s"}
     deploy(three, 1, Sleeper(three, "first").body(1, health_check=slow), running=False)
-    _until("it says what it waits for", lambda: waits("waits for app first (0 of 1 healthy)"))
+    _until("it says what it waits for", lambda: waits("waits for first (0 of 1 healthy)"))
     file.touch()
     wait_running(three, 2, "after", 1)
     for name in ("first", "after"):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import time
 from pathlib import Path
 
@@ -119,6 +120,22 @@ def test_the_update_of_a_one_shot_runs_once_and_a_failed_one_does_not_bring_the_
     assert STORY == ["made 1", "made 2", "made 3", "made 3", "made 2"]
     assert stack.list_deployments("buckets") == ["completed", "failed", "completed"]
     assert stack.list_alerts() == []
+
+
+def test_a_deploy_calls_each_service_by_its_name_in_the_file(stack):
+    """Not `app web`, `service web`, `'web'` or `shop/web`, in progress, warnings and failures alike."""
+    outputs = []
+    for version, exit_code in (1, 0), (2, 0), (3, 1):
+        migrate = service(f"sleep 8; tell {version}; exit {exit_code}")
+        web = service(f"tell {version}; sleep 9999", depends_on=AFTER_MIGRATION, volumes=["/cache"])
+        stack.write({"migrate": migrate, "web": web})
+        outputs.append(stack.deploy(code=exit_code))
+    text = "".join(outputs)
+    assert "warning: web has its data at /cache" in text
+    assert "web: waits for migrate (0 of 1 completed)" in text
+    assert "migrate fails" in text or "the update of migrate" in text
+    prose = re.sub(r"(?m)^(create|update|unchanged) .*", "", text)  # The table of changes has a column for the kind.
+    assert re.findall(r"(?:\b(?:app|service) |[/'])(?:web|migrate)\b", prose) == [], text
 
 
 def test_a_server_without_a_restart_policy_is_rolled_back_if_its_new_version_exits_with_0(stack):

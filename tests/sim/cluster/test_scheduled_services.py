@@ -85,7 +85,9 @@ def test_failed_without_a_rollback_the_job_waits_and_says_so(stack, needs):
     stack.write(release(2, "false", needs))
     stack.run("stack", "deploy", "-f", stack.file, "--detach")
     time.sleep(30)
-    assert "waits for app" in stack.run("job", "run", "tick", "-n", stack.name, code=Exit.CONFLICT)
+    refusal = stack.run("job", "run", "tick", "-n", stack.name, code=Exit.CONFLICT)
+    assert "waits for " in refusal
+    assert "migrate (0 of 1 completed)" in refusal
     assert "migrate (0 of 1 completed)" in stack.run("stack", "info", stack.name)
     assert "tick 2" not in STORY
     stack.write(release(2, needs=needs))
