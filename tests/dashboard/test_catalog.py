@@ -35,7 +35,7 @@ def test_a_template_is_found_and_planned_and_its_texts_stay_text(open_page: Any,
     expect(page.get_by_text("Backups beyond the newest 12 are deleted.")).to_be_visible()
     expect(page.get_by_text("0.5 s, and reads are not delayed")).to_be_visible()
     expect(page.get_by_text("open without HTTPS: 22223/tcp")).to_be_visible()
-    expect(page.get_by_text("Stack who answers at https://who.localhost/.")).to_be_visible()
+    expect(page.get_by_text("Stack who is served at https://who.localhost/.")).to_be_visible()
     assert not faults(page)
     assert not page.locator("main img, main a[href^=javascript]").count()
     assert hosts <= {cluster.node(1).url.split("/")[2]}

@@ -112,7 +112,7 @@ BREAKS = {
     "variable": Break(lambda shop: shop.deploy(environment={"MDOE": "on"}), "MODE is not set", "wrong variable"),
     "memory": Break(lambda shop: shop.deploy(**OUTGROW), "out of memory", "Raise the memory limit"),
     "config-file": Break(lambda shop: shop.deploy(site="lisen"), "unknown directive", "config file"),
-    "late-crash": Break(lambda shop: shop.deploy(**CRASH_LATE), "cannot find module", "Look in the logs"),
+    "late-crash": Break(lambda shop: shop.deploy(**CRASH_LATE), "cannot find module", "Check the logs for a wrong"),
     "migration": Break(fail_migration, "relation exists", "logs of migrate"),
     "job": Break(fail_job, "password authentication failed", "Check the run's logs", app=""),
     "backup": Break(fail_backup, "there is no directory", "Check the target", app=""),

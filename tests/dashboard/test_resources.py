@@ -70,7 +70,7 @@ def test_a_volume_is_backed_up_and_restored(open_page: Any, cluster: Any, tmp_pa
     page.get_by_role("dialog").get_by_role("button", name="Restore").click()
     expect(page.get_by_text("files restored")).to_be_visible()
     act(page, "Undo")
-    expect(page.get_by_text("files has its earlier data again")).to_be_visible()
+    expect(page.get_by_text("files has its previous data again")).to_be_visible()
     page.get_by_role("button", name="Verify").click()
     with cluster.client(1) as client:
         wait_until(lambda: client.get("/api/backup-schedules/files").json()["data"]["verification"] == "succeeded", 30)

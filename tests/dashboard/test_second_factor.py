@@ -29,7 +29,7 @@ def test_a_required_factor_is_set_up_used_and_turned_off(browser: Browser, tmp_p
 
         give_password()
         dialog = page.get_by_role("dialog")
-        expect(dialog).to_contain_text("requires a second factor")
+        expect(dialog).to_contain_text("requires two-factor authentication")
         dialog.get_by_label("Password").fill(cluster.admin_password)
         dialog.get_by_role("button", name="Set up").click()
         expect(dialog.get_by_role("img", name="QR code")).to_be_visible()
@@ -45,11 +45,11 @@ def test_a_required_factor_is_set_up_used_and_turned_off(browser: Browser, tmp_p
         expect(page.get_by_label("Code")).to_be_focused()
         page.keyboard.type(compute_code(url, time.time() + 30) + "\n")
         expect(page.get_by_role("link", name="Apps", exact=True).first).to_be_visible()
-        page.get_by_role("button", name="Second factor").click()
+        page.get_by_role("button", name="Two-factor authentication").click()
         dialog.get_by_label("Password").fill(cluster.admin_password)
         dialog.get_by_label("Code", exact=True).fill(codes[0])
         dialog.get_by_role("button", name="Turn off").click()
         expect(page.get_by_role("heading", name="Hivemind")).to_be_visible()
         give_password()
-        expect(dialog).to_contain_text("requires a second factor")
+        expect(dialog).to_contain_text("requires two-factor authentication")
         assert errors == []

@@ -28,7 +28,7 @@ def make_upgrade(status: str, node_status: str, **fields) -> dict:
 def test_a_cluster_with_one_program_has_nothing_to_upgrade(open_page) -> None:
     page = open_page("nodes")
     page.get_by_role("button", name="Upgrade").click()
-    expect(page.get_by_role("dialog")).to_contain_text("All nodes run the same program.")
+    expect(page.get_by_role("dialog")).to_contain_text("All nodes run the same version.")
     expect(page.get_by_role("button", name="Back up and upgrade")).to_have_count(0)
 
 

@@ -81,7 +81,7 @@ def test_a_copy_is_promoted_after_its_loss_is_shown(open_page: Any) -> None:
     copies = page.get_by_role("table", name="copies", exact=True)
     expect(copies.get_by_role("row", name="node-2")).to_contain_text("1.0 s")
     expect(copies.get_by_role("row", name="node-3")).to_contain_text(re.compile(r"unknown\s*unknown"))
-    expect(page.get_by_text(f"No copy takes over: {MARKUP}")).to_be_visible()
+    expect(page.get_by_text(f"No automatic failover: {MARKUP}")).to_be_visible()
     page.get_by_role("button", name="Promote").click()
     dialog = page.get_by_role("dialog")
     dialog.get_by_role("combobox").select_option("node-2")

@@ -111,7 +111,7 @@ def test_apps_are_installed_and_updated_and_outlive_their_machine(visitor: Visit
         load(page, f"{site.cluster.node(1).url}/catalog/installed")
         page.get_by_role("row").filter(has_text="update available").get_by_role("link", name="two").click()
         page.get_by_role("button", name="Show the plan").click()
-        expect(page.get_by_label("Changes of the files")).to_contain_text('+echo "second at')
+        expect(page.get_by_label("File changes")).to_contain_text('+echo "second at')
         page.get_by_role("button", name="Update").click()
         expect(page.locator(".facts code")).to_have_text(passwords["two"])
 

@@ -20,7 +20,7 @@ export class ApiError extends Error {
 export function dataOf({ status, body }) {
   if (status < 400) return body?.data ?? body;
   const error = body?.error ?? {};
-  throw new ApiError(status, error.code ?? "", error.message ?? `the node answered with status ${status}`);
+  throw new ApiError(status, error.code ?? "", error.message ?? `the node responded with status ${status}`);
 }
 
 /**

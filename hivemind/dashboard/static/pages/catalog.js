@@ -58,7 +58,7 @@ function Installed() {
   const href = (/** @type {any} */ one) => (one.is_outdated === null ? to("stacks", one.name) : `${pageOf(one.template)}?stack=${part(one.name)}`);
   return html`<${Warnings} of=${data?.warnings} />
     <${Table} label="stacks" rows=${data?.stacks} error=${error} columns=${INSTALLED} id=${(/** @type {any} */ one) => one.name} href=${href}
-      empty=${html`<${Empty} title="No stack is from a template yet." />`} />`;
+      empty=${html`<${Empty} title="No templates are installed yet." />`} />`;
 }
 
 /** @param {{source: any}} props */
@@ -66,7 +66,7 @@ function SourceActions({ source: { name, url } }) {
   const path = `/catalog/sources/${part(name)}`;
   return html`<div class="actions">
     ${url && html`<${Action} needs="PUT /catalog/sources/{source_name}" label="Update" run=${() => put(path, {})} done=${`Source ${name} is up to date.`} />`}
-    <${Action} needs="DELETE /catalog/sources/{source_name}" label="Remove" kind="danger" title=${`Remove ${name}`} about="The stacks from its templates stay."
+    <${Action} needs="DELETE /catalog/sources/{source_name}" label="Remove" kind="danger" title=${`Remove ${name}`} about="Stacks installed from it are kept."
       command=${["catalog", "source", "rm", name]} run=${() => del(path)} done=${`Source ${name} is removed.`} />
   </div>`;
 }
@@ -92,9 +92,9 @@ function AddSource() {
   return html`<${Action} needs="PUT /catalog/sources/{source_name}" label="New source" icon="deploy" kind="primary" opened=${reset} done="The source is added."
     command=${["catalog", "source", "add", name || "NAME", body.url || "URL"]} run=${() => put(`/catalog/sources/${part(name.trim())}`, body)}>
     ${field("name", "Name", { required: true })}
-    ${field("url", "Repository", { required: true, hint: "Its https:// address. The templates are in the format of Coolify or of Dokploy." })}
-    ${field("branch", "Branch", { hint: "Leave it empty for the repository's default branch." })}
-    ${field("repository_secret", "Secret with its login", { hint: "For a private repository." })}
+    ${field("url", "Repository", { required: true, hint: "Its https:// URL. Templates must be in Coolify or Dokploy format." })}
+    ${field("branch", "Branch", { hint: "Leave empty for the repository's default branch." })}
+    ${field("repository_secret", "Credentials secret", { hint: "For a private repository." })}
   <//>`;
 }
 

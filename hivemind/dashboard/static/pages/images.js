@@ -64,7 +64,7 @@ function OnNodes() {
         ${pulls.map((/** @type {any} */ one) => html`<li key=${one.node_id + one.image}><span class="grow"><b>${one.image}</b> on ${one.node_id}</span><${Meter} part=${one.current} whole=${one.total} label=${one.image} text=${`${bytes(one.current)} of ${bytes(one.total)}`} /></li>`)}
       </ul>
     <//>`}
-    ${missing.length > 0 && html`<p class="warning">${missing.join(", ")} did not answer.</p><br />`}
+    ${missing.length > 0 && html`<p class="warning">${missing.join(", ")} did not respond.</p><br />`}
     <${Table} label="images" rows=${rows} error=${error} columns=${ON_NODES} id=${(/** @type {any} */ image) => `${image.node_id} ${image.id}`}
       filters=${{ Node: (/** @type {any} */ image) => image.node_id, Use: (/** @type {any} */ image) => (image.containers ? "used" : "unused") }} empty=${html`<${Empty} title="No images on the nodes."><p>Nodes pull images when containers need them.</p><//>`} />`;
 }
@@ -74,7 +74,7 @@ const report = ({ problems, message }) => note(problems.length ? problems.map((o
 
 function Pull() {
   const [image, setImage] = useState("");
-  return html`<${Action} needs="POST /images/pull" label="Pull" title="Pull an image" command=${["image", "pull", image || "IMAGE"]} about="All nodes pull it, so that replicas start at once."
+  return html`<${Action} needs="POST /images/pull" label="Pull" title="Pull an image" command=${["image", "pull", image || "IMAGE"]} about="All nodes pull it in advance, so that replicas start faster."
     opened=${() => setImage("")} run=${async () => report(await post("/images/pull", { image: image.trim() }))}>
     <${Field} label="Image" value=${image} set=${setImage} required hint="Such as nginx:1.27." more=${{ autofocus: true }} />
   <//>`;

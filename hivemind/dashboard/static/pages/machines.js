@@ -41,7 +41,7 @@ function List() {
   const { rows, error } = useRows("/cloud/instances", { every: 15 });
   const providers = useRows(may("GET /cloud/providers") ? "/cloud/providers" : null).rows;
   const next = providers?.length
-    ? html`<p>A new machine joins the cluster by itself.</p>`
+    ? html`<p>A new machine joins the cluster automatically.</p>`
     : html`<p>Add a cloud provider account to create machines that join the cluster automatically.</p><a class="button" href="machines/providers">Go to cloud providers</a>`;
   return html`<${Table} label="machines" rows=${rows} error=${error} columns=${COLUMNS} id=${(/** @type {any} */ one) => `${one.provider}/${one.name}/${one.id}`}
     filters=${{ State: (/** @type {any} */ one) => one.state, Provider: (/** @type {any} */ one) => one.provider, "Made by": (/** @type {any} */ one) => (one.managed ? "the cluster" : "others") }}

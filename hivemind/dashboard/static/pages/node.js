@@ -68,7 +68,7 @@ export function Node({ id }) {
         ["Taints", node.taints.map((/** @type {any} */ taint) => `${taint.key}=${taint.value}:${taint.effect}`).join(", ")],
       ]} />
     <//>
-    <${Survival} title="What stops if this machine dies" path=${`/nodes/${part(id)}/survival`} />
+    <${Survival} title="What stops if this machine fails" path=${`/nodes/${part(id)}/survival`} />
     ${may("GET /history") && html`<${Usage} parameters=${{ by: "node", node: id }} title="Usage" />`}
     ${may("GET /containers") &&
     html`<${Panel} title="Containers">
@@ -109,13 +109,13 @@ function Actions({ node }) {
       command=${["node", "maintenance", id]} run=${set({ enable: true })} />`}
     ${!node.draining &&
     html`<${Action} needs=${needs} label="Drain" title=${`Drain ${id}`} command=${["node", "drain", id]} run=${set({ enable: true, drain: true })}
-      about="Containers move to other nodes; if possible, replacements start before the old ones stop. Volumes with copies move with their apps. Apps with another volume on this node stay until you stop them or move the volume." />`}
+      about="Containers move to other nodes; if possible, replacements start before the old ones stop. Replicated volumes move with their apps. Apps with another volume on this node stay until you stop them or move the volume." />`}
     <${Reboot} id=${id} />
     <${Action} needs="DELETE /nodes/{node_id}" label="Remove" kind="danger" title=${`Remove ${id} from the cluster?`} command=${["node", "rm", id, ...(lockOut ? ["--force", "--rotate-keys"] : [])]}
       about="Drain it first, so that nothing is interrupted. Its machine keeps the join token, the cluster's keys and all secrets."
       opened=${() => setLockOut(false)} run=${() => goAfter(lockOut ? post(`/nodes/${part(id)}/lock-out`, { force: true }) : del(`/nodes/${part(id)}`), "nodes")}>
       <${Check} label="Lock the machine out" value=${lockOut} set=${setLockOut}
-        hint="For a machine that was stolen or broken into. Its containers are replaced, and so are the join token and the keys. Everybody must log in again. Give the secrets new values afterwards." />
+        hint="For a stolen or compromised machine. Its containers are replaced, and the join token and keys are rotated. Everyone must log in again. Change the values of your secrets afterwards." />
     <//>
   `;
 }

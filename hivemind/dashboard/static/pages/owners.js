@@ -30,7 +30,7 @@ const COLUMNS = [
   { title: "Object", value: describeOwned },
   { title: "Owner", value: (row) => row.owner ?? "none" },
   { title: "Destination chosen by", value: (row) => [...new Set(Object.values(row.chosen_by))].map((user) => user ?? "a deleted user").join(", ") },
-  { title: "Power over nodes", value: (row) => (row.node_power ? ["yes", row.granted_by].filter(Boolean).join(", from ") : "") },
+  { title: "Node access", value: (row) => (row.node_power ? ["yes", row.granted_by].filter(Boolean).join(", from ") : "") },
   {
     title: "Status",
     value: (row) => (row.stopped ? "stopped" : "active"),
@@ -47,10 +47,10 @@ function Adopt({ row }) {
   const owner = greeting.value?.user_id;
   const flag = power ? ["--node-power"] : row.node_power ? ["--no-node-power"] : [];
   return html`<${Action} needs=${needs} namespace=${row.namespace ?? undefined} label="Adopt" title=${`Adopt ${describeOwned(row)}?`}
-    about="It acts with your rights from now on. Check its settings first, if somebody else has written them."
+    about="It will act with your permissions. If someone else wrote its settings, check them first."
     opened=${() => setPower(row.node_power)} command=${["owner", "set", row.kind, row.name, ...(row.namespace ? ["-n", row.namespace] : []), "--to", owner, ...flag]}
-    run=${() => put(path, { owner, node_power: power }, row.namespace ? { namespace: row.namespace } : {})} done=${`${describeOwned(row)} acts for you`}>
-    ${row.kind === "pipeline" && html`<${Check} label="Power over nodes" value=${power} set=${setPower} hint="Whoever can push to its repository has that power, too." />`}
+    run=${() => put(path, { owner, node_power: power }, row.namespace ? { namespace: row.namespace } : {})} done=${`You now own ${describeOwned(row)}`}>
+    ${row.kind === "pipeline" && html`<${Check} label="Node access" value=${power} set=${setPower} hint="Anyone who can push to its repository also has that access." />`}
   <//>`;
 }
 

@@ -43,7 +43,7 @@ const ACRONYMS = /\b(acme|api|ca|cpu|dns|hsts|https?|ip|mtu|otlp|tls|ttl|url)\b/
 
 /** The label of a setting in its section: "scheduler.cpu_overcommit" → "CPU overcommit". @param {string} key */
 function labelOf(key) {
-  if (key.endsWith(".require_totp")) return "Require a second factor";
+  if (key.endsWith(".require_totp")) return "Require two-factor authentication";
   const text = key.slice(key.indexOf(".") + 1).replace(/_s$/, "").replace(/[._]/g, " ").replace(ACRONYMS, (word) => word.toUpperCase());
   return text[0].toUpperCase() + text.slice(1);
 }

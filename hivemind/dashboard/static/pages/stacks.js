@@ -47,7 +47,7 @@ function List() {
   const deploy = may("POST /deploy") && html`<a class="button primary" href="deploy/compose"><${Icon} name="deploy" />Deploy a compose file</a>`;
   return html`<${Page} title="Stacks" actions=${html`<${SourceAction} label="Deploy from git" />${deploy}`} command=${["stack", "ls"]}>
     <${Table} label="stacks" rows=${rows} error=${error} columns=${rows?.some((stack) => stack.source) ? [...COLUMNS, COMMIT] : COLUMNS} id=${(/** @type {any} */ stack) => stack.name} href=${(/** @type {any} */ stack) => to("stacks", stack.name)}
-      empty=${html`<${Empty} title="No stacks yet."><p>A stack runs the services of a compose file together, in a namespace of its own.</p>${deploy}<//>`} />
+      empty=${html`<${Empty} title="No stacks yet."><p>A stack runs the services of a compose file in its own namespace.</p>${deploy}<//>`} />
   <//>`;
 }
 
@@ -82,10 +82,10 @@ function Stack({ name, tab, number }) {
     !["queued", "applying", "finishing", "rolling_back"].includes(stack.last_deploy?.status) &&
     !stack.source &&
     html`<${Action} needs="PUT /apps/{app_name}" namespace=${name} label="Roll back" title=${`Roll back ${name}?`} command=${["stack", "rollback", name]} done=${`Rolling back ${name}`}
-      about="All services return to what they were before the last deploy. The data in volumes stays as it is, and a second rollback undoes this one." run=${() => post(`/stacks/${part(name)}/revert`)} />`}
+      about="All services return to their state before the last deploy. Volume data is kept, and a second rollback undoes this one." run=${() => post(`/stacks/${part(name)}/revert`)} />`}
     ${tab !== "file" && !stack.source && may("POST /deploy", name) && html`<a class="button" href=${to("stacks", name, "file")}>Edit</a>`}
     <${Delete} needs="DELETE /apps/{app_name}" namespace=${name} what="stack" name=${name}
-      about=${`All its services are stopped and removed.${stack.source ? " It stops following its repository." : ""}`} command=${["stack", "rm", name, ...(volumes ? ["--volumes"] : [])]}
+      about=${`All its services are stopped and removed.${stack.source ? " It is disconnected from its repository." : ""}`} command=${["stack", "rm", name, ...(volumes ? ["--volumes"] : [])]}
       path=${`/stacks/${part(name)}`} parameters=${{ volumes: volumes || undefined }} back="stacks">
       <${Check} label="Delete its volumes and their data, too" value=${volumes} set=${setVolumes} />
     <//>
@@ -109,7 +109,7 @@ function Tab({ stack, tab, number }) {
     case "previews":
       return html`<${Previews} name=${name} />`;
     case "survival":
-      return html`<${Survival} title="What stops if a machine dies" path=${`/stacks/${part(name)}/survival`} namesNodes />`;
+      return html`<${Survival} title="What stops if a machine fails" path=${`/stacks/${part(name)}/survival`} namesNodes />`;
     default:
       return html`<${Contents} stack=${stack} />`;
   }

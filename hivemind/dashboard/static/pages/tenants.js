@@ -28,7 +28,7 @@ function List() {
   const { rows, error } = useRows("/tenants");
   return html`<${Page} title="Tenants" actions=${html`<${NewTenant} />`} command=${["tenant", "ls"]}>
     <${Table} label="tenants" rows=${rows} error=${error} columns=${COLUMNS} id=${(/** @type {any} */ tenant) => tenant.id} href=${(/** @type {any} */ tenant) => to("tenants", tenant.id)}
-      empty=${html`<${Empty} title="No tenants yet."><p>A tenant is a team that shares the cluster with others, and has namespaces, members and quotas of its own.</p><//>`} />
+      empty=${html`<${Empty} title="No tenants yet."><p>A tenant is a team that shares the cluster with others, and has its own namespaces, members and quotas.</p><//>`} />
   <//>`;
 }
 
@@ -40,7 +40,7 @@ function NewTenant() {
   const create = () =>
     goAfter(post("/tenants", { name: form.name.trim(), namespaces, isolation_level: form.isolation, resource_quotas: quotasOf(form) }), (made) => to("tenants", made.id));
   const command = ["tenant", "create", form.name || "NAME", ...namespaces, ...(form.isolation === "soft" ? [] : ["--isolation", form.isolation]), ...flagsOf(form)];
-  const isolations = [["soft", "nodes and network are shared"], ["network_only", "containers reach only those of the tenant"], ["hard", "the tenant has nodes of its own, too"]];
+  const isolations = [["soft", "nodes and network are shared"], ["network_only", "containers reach only the tenant's containers"], ["hard", "the tenant also has dedicated nodes"]];
   return html`<${Action} needs="POST /tenants" label="New tenant" kind="primary" icon="deploy" wide command=${command} opened=${() => reset()} run=${create}>
     <div class="pair">
       ${field("name", "Name", { required: true, more: { autofocus: true } })} ${field("namespaces", "Namespaces", { hint: "Comma-separated. They do not have to exist yet." })} ${field("isolation", "Isolation", { type: "choice", options: isolations })}

@@ -17,32 +17,32 @@ const NAMED = ["apps", "nodes", "jobs", "pipelines", "certificates"];
 /** By kind: what helps, and the page about it. @type {Record<string, [string, string, string?]>} */
 export const REMEDIES = {
   "app-failing": ["Check the status and the logs of its replicas. If a change broke it, roll it back under Revisions.", "apps"],
-  "site-failing": ["Check the failing requests and the app's last lines.", "apps", "requests"],
+  "site-failing": ["Check the failing requests and the app's latest logs.", "apps", "requests"],
   "responses-unconfirmed": ["Bring back the node with the replica, or add a node that has room for one.", "volumes"],
   "commits-unconfirmed": ["Correct the setting that the message names, or bring back the node with the database's copy.", "apps", "database"],
-  "database-at-risk": ["Correct the login or the setting that the message names before the database restarts.", "apps", "database"],
+  "database-at-risk": ["Correct the credentials or the setting that the message names before the database restarts.", "apps", "database"],
   "archive-late": ["Check that the backup schedule's target is reachable and accepts its key.", "apps", "database"],
   "archive-gap": ["Check which times can still be restored, and acknowledge the alert.", "apps", "database"],
   "rollout-failed": ["Check the logs of the failed replicas, correct the change and deploy again.", "apps", "revisions"],
   "new-image": ["Update the app with the same tag to roll the new image out.", "apps"],
-  "poll-failed": ["Check the repository's address, its branch and the secret with its login. The cluster asks again each minute.", "pipelines"],
-  "image-check-failed": ["Check the registry and the namespace's login for it. The cluster asks again within 15 minutes.", "apps"],
-  "data-left-behind": ["A replica left its anonymous volume on a lost node. Mount that volume by its name to return to the data, or delete it.", "apps"],
+  "poll-failed": ["Check the repository's URL, branch and credentials secret. The cluster retries every minute.", "pipelines"],
+  "image-check-failed": ["Check the registry and the namespace's login for it. The cluster retries within 15 minutes.", "apps"],
+  "data-left-behind": ["A replica left its anonymous volume on a lost node. Mount that volume by name to use the data again, or delete it.", "apps"],
   "volume-missing": ["Mount the disk with the data again, or restore a backup or a kept copy. To start empty, reset the volume.", "volumes"],
-  "volume-full": ["The alert ends when the volume has room again.", "volumes"],
-  "copy-late": ["Check the network and the disk of the copy's node. A late copy does not take over automatically.", "volumes"],
+  "volume-full": ["The alert resolves when the volume has free space again.", "volumes"],
+  "copy-late": ["Check the network and the disk of the copy's node. A lagging copy is not promoted automatically.", "volumes"],
   "copy-missing": ["Start the node that had the copy, or add a node that can have a storage pool.", "volumes"],
   "restore-failed": ["The volume may have only a part of a dump. Restore the dump again, or undo the restore.", "volumes"],
   "backup-unreadable": ["Repair the target, back the volume up now, and verify the new backup.", "volumes"],
   "target-shared": ["Shut down the cluster that is not in use, or give one of the two schedules another prefix or directory.", "volumes"],
   "disk-reverted": ["Check the node's volumes, and restore kept copies or backups that have newer data. Then acknowledge the alert.", "volumes"],
-  "clock-wrong": ["Set the machine's clock, and turn on a time service there.", "nodes"],
-  "daemon-restarting": ["Read the daemon's log on the machine: journalctl -u hivemind. The alert ends when the daemon has run for five minutes.", "nodes"],
+  "clock-wrong": ["Set the machine's clock, and enable time synchronization (NTP).", "nodes"],
+  "daemon-restarting": ["Read the daemon's log on the machine: journalctl -u hivemind. The alert resolves when the daemon has run for five minutes.", "nodes"],
   "out-of-memory": ["Give the node's apps memory limits, or the machine more memory. Then acknowledge the alert.", "nodes"],
   "rehearsal": ["Check your stacks and their data, and then delete this server.", "stacks"],
   "unresolved-secret": ["Change the password or key in the application, and then deploy the new value.", ""],
   "owner-lost": ["Check the object's settings, and adopt it.", "owners"],
-  "pool-failed": ["Repair or replace the disk with the node's storage pool. Volumes with copies go on at other nodes.", "volumes"],
+  "pool-failed": ["Repair or replace the disk with the node's storage pool. Replicated volumes fail over to other nodes.", "volumes"],
   "failover-waits": ["Start the lost machine, or promote a copy on the volume's page, which shows what would be lost.", "volumes"],
   "copy-kept": ["Check what the copy holds, and recover the files that you need. Then delete it.", "kept-copies"],
   "node-lost": ["Check the machine and its network. Its replicas start elsewhere; remove the node if it does not come back.", "nodes"],
@@ -54,7 +54,7 @@ export const REMEDIES = {
   "port-closed": ["Another program uses the port. Stop it, or publish another port.", "nodes"],
   "no-isolation": ["Load the kernel module br_netfilter on the machine, and install nftables.", "nodes"],
   "address-unheld": ["Install keepalived on the candidates, or connect one of them to the address's network.", "network/addresses"],
-  "address-contested": ["Let the firewalls pass VRRP, IP protocol 112, between the nodes.", "network/addresses"],
+  "address-contested": ["Allow VRRP (IP protocol 112) between the nodes in your firewalls.", "network/addresses"],
   "domains-closed": ["Install HAProxy on the machine, or free its ports 80 and 443.", "nodes"],
   "certificate-problem": ["Point the domain's DNS records at the nodes and open port 80, or upload a certificate.", "certificates"],
   "machine-failed": ["Check the cloud provider's error message.", "machines"],
@@ -63,7 +63,7 @@ export const REMEDIES = {
   "stack-backup-failed": ["Correct the cause, then run the backup again. Earlier recovery points are kept.", "backups"],
   "restore-test-failed": ["Correct the cause, back the stack up again, and verify the new recovery point.", "backups"],
   "backup-failed": ["Check the target of its schedule, and the secret.", "backups"],
-  "job-failed": ["Check the run's logs for the cause. The alert ends with the next successful run.", "jobs"],
+  "job-failed": ["Check the run's logs for the cause. The alert resolves with the next successful run.", "jobs"],
   "pipeline-failed": ["Check the run's log for the step that failed.", "pipelines"],
   "vulnerable-image": ["Update the app to an image without these vulnerabilities.", ""],
   "overlay-exhausted": ["Add a range of addresses to the overlay: hivemind overlay extend.", "network/overlay"],
@@ -103,7 +103,7 @@ export function Alerts({ rows }) {
         <div>
           <p><${Status} of=${alert.severity} tone=${alert.severity === "critical" ? "bad" : "busy"} /> <b>${alert.title}</b></p>
           <p>${prose(cause)}</p>
-          ${remedy && !cause.includes("`hivemind ") && html`<p class="faint">${isHomeless ? "Add a machine that fits, or change what the app asks for." : remedy}</p>`}
+          ${remedy && !cause.includes("`hivemind ") && html`<p class="faint">${isHomeless ? "Add a machine that fits, or lower the app's requirements." : remedy}</p>`}
           ${commands && html`<details class="more-fields"><summary>On the command line</summary><p>${prose(commands)}</p></details>`}
           <p class="faint">Started <${Ago} at=${alert.created_at} />${alert.acknowledged_by && `, acknowledged by ${alert.acknowledged_by}`}</p>
         </div>

@@ -16,10 +16,10 @@ export function Reboot({ id }) {
   const [acceptGap, setAcceptGap] = useState(false);
   const body = { ...(id ? { nodes: [id] } : { all: true }), accept_gap: acceptGap };
   return html`<${Action} needs="POST /cluster/reboot" label=${id ? "Reboot" : "Reboot all"} kind="danger" title=${id ? `Reboot ${id}?` : "Reboot all machines, one at a time?"}
-    about="A node is drained, rebooted and activated again. Nothing begins if that would lose the quorum or stop an app."
+    about="Each node is drained, rebooted and reactivated. The reboot is refused if it would lose the quorum or stop an app."
     command=${["node", "reboot", id ?? "--all", ...(acceptGap ? ["--accept-gap"] : [])]}
     opened=${() => setAcceptGap(false)} run=${() => post("/cluster/reboot", body)} done="Reboot started">
-    <${Check} label="Accept a gap" value=${acceptGap} set=${setAcceptGap}
+    <${Check} label="Allow downtime" value=${acceptGap} set=${setAcceptGap}
       hint="Reboot even if apps, floating addresses or the quorum stop while a machine is down." />
   <//>`;
 }
@@ -32,7 +32,7 @@ export function RebootProgress({ id }) {
   if (!running && !(run.status === "failed" && Date.now() - Date.parse(run.ended_at) < FAILURE_SHOWN_MS)) return null;
   const about = run.cancelling
     ? `The reboot already ends when ${run.node_id} is back. Ending it now leaves that node drained.`
-    : "No further machine is rebooted. A machine that is already down is awaited and activated.";
+    : "No more machines are rebooted. A machine that is already down is reactivated when it returns.";
   const cancel = html`<${Action} needs="POST /cluster/reboot/cancel" label="End reboot" about=${about}
     command=${["node", "reboot", "--cancel"]} run=${() => post("/cluster/reboot/cancel")} />`;
   return html`<${Panel} title="Reboot" kind="rollout" actions=${running && cancel}>

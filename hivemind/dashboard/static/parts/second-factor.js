@@ -13,7 +13,7 @@ import { Loading, prose } from "./state.js";
 const isOpen = new Store(false);
 
 export const SecondFactorButton = () =>
-  html`<button type="button" class="icon" title="Second factor" aria-label="Second factor" onClick=${() => isOpen.set(true)}><${Icon} name="secrets" /></button>`;
+  html`<button type="button" class="icon" title="Two-factor authentication" aria-label="Two-factor authentication" onClick=${() => isOpen.set(true)}><${Icon} name="secrets" /></button>`;
 
 /** The dialog opens by itself where the cluster requires a second factor that the user lacks. @param {{logOut: () => void}} props */
 export function SecondFactor({ logOut }) {
@@ -32,12 +32,12 @@ export function SecondFactor({ logOut }) {
   };
   return html`${codes
       ? html`<${Dialog} key="codes" title="Recovery codes" close=${close}>
-          <p>Each code works once in place of a code of your app. Keep them apart from your device: they are not shown again.</p>
+          <p>Each code works once in place of an authenticator code. Store them separately from your device: they are not shown again.</p>
           <pre class="secret">${codes.join("\n")}</pre>
           <footer><${CopyButton} text=${codes.join("\n")} /></footer>
         <//>`
       : (shown || mustEnrol) &&
-        html`<${Dialog} key="factor" title="Second factor" leave=${mustEnrol ? "Log out" : ""} close=${mustEnrol ? logOut : close}><${Steps} show=${setCodes} /><//>`}`;
+        html`<${Dialog} key="factor" title="Two-factor authentication" leave=${mustEnrol ? "Log out" : ""} close=${mustEnrol ? logOut : close}><${Steps} show=${setCodes} /><//>`}`;
 }
 
 /** @param {{show: (codes: string[]) => void}} props `show` gets new recovery codes */
@@ -69,10 +69,10 @@ function Steps({ show }) {
     setBusy(false);
   };
   const about = me.totp
-    ? `Your second factor is on, with ${me.recovery_codes_left} unused recovery codes. Turning it off ends all your logins.`
+    ? `Two-factor authentication is on, with ${me.recovery_codes_left} unused recovery codes. Turning it off ends all your sessions.`
     : secret
-      ? "Scan this with your authenticator app, or type the secret into it. Turning it on ends your other logins."
-      : `${me.must_enrol ? "This cluster requires a second factor. " : ""}Logins will need a code from an authenticator app besides your password.`;
+      ? "Scan this with your authenticator app, or enter the secret manually. Turning it on ends your other sessions."
+      : `${me.must_enrol ? "This cluster requires two-factor authentication. " : ""}Logins will need a code from an authenticator app in addition to your password.`;
   return html`<form onSubmit=${submit}>
     <p>${about}</p>
     ${secret

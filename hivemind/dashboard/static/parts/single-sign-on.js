@@ -51,9 +51,9 @@ async function advance(provider, query) {
     return "";
   }
   const begun = JSON.parse(sessionStorage.getItem(FLOW) ?? "null");
-  if (begun?.state !== query.get("state")) throw new Error("The provider's answer does not match a login started in this tab.");
+  if (begun?.state !== query.get("state")) throw new Error("The provider's response does not match a login started in this tab.");
   sessionStorage.removeItem(FLOW);
-  if (query.has("error")) throw new Error(`The provider has refused the login: ${query.get("error_description") || query.get("error")}`);
+  if (query.has("error")) throw new Error(`The provider refused the login: ${query.get("error_description") || query.get("error")}`);
   const { token } = await ask("/auth/sso/finish", { provider, flow: begun.flow, code: query.get("code"), state: begun.state, iss: query.get("iss") });
   setToken(token);
   location.replace(resolvePage(begun.next));
@@ -76,7 +76,7 @@ export function SignOn({ provider }) {
     ${problem
       ? html`<p class="problem" role="alert">${problem}</p><a class="button" href="./" target="_self">Back to the login</a>`
       : code
-        ? html`<p>Paste this into the terminal in which you ran <code>hivemind login --sso</code>. Give it to nobody else: it logs them in as you.</p>
+        ? html`<p>Paste this into the terminal in which you ran <code>hivemind login --sso</code>. Do not share it: anyone who has it can log in as you.</p>
           <textarea aria-label="Code" rows="6" readonly value=${code} onFocus=${(/** @type {any} */ event) => event.target.select()} />`
         : html`<p role="status">Logging in…</p>`}
   </div>`;

@@ -41,7 +41,7 @@ export function Terminal({ id, container = "" }) {
       socket.onmessage = ({ data }) => {
         if (typeof data !== "string") return show({ output: new Uint8Array(data).subarray(1) });
         exited = true;
-        setState(`The shell ended with status ${JSON.parse(data).exit_code}.`);
+        setState(`The shell exited with status ${JSON.parse(data).exit_code}.`);
       };
       socket.onclose = ({ reason }) => {
         if (opened || tries === 1) exited || setState(reason || "No connection to the container.");

@@ -60,7 +60,7 @@ const fields = (field, way) => html`<div class="pair">
   ${way === "email" &&
   html`${field("to", "To", { required: true, hint: "Comma-separated addresses." })} ${field("from", "From", { required: true })} ${field("server", "Mail server", { required: true, hint: "Such as smtp.example.com:587." })}
     ${field("tls", "Encryption", { type: "choice", options: [["starttls", "STARTTLS"], ["tls", "TLS"], ["off", "none"]] })} ${field("emailLogin", "Credentials secret", { as: SecretField, hint: "Optional. Its value is user:password, or the OAuth 2 client secret." })}
-    ${field("tokenUrl", "OAuth 2 token endpoint", { type: "url", hint: "Only for servers that take no passwords, such as Microsoft 365." })} ${field("clientId", "OAuth 2 client ID")} ${field("scope", "OAuth 2 scope")}`}
+    ${field("tokenUrl", "OAuth 2 token endpoint", { type: "url", hint: "Only for servers that do not accept passwords, such as Microsoft 365." })} ${field("clientId", "OAuth 2 client ID")} ${field("scope", "OAuth 2 scope")}`}
   ${way === "slack" && field("slack", "Webhook URL secret", { as: SecretField, required: true, hint: "Its value is the URL of a Slack or Mattermost incoming webhook." })}
   ${way === "discord" && field("discord", "Webhook URL secret", { as: SecretField, required: true, hint: "Its value is the URL of a channel's webhook." })}
   ${way === "telegram" && html`${field("bot", "Bot token secret", { as: SecretField, required: true })} ${field("chat", "Chat ID", { required: true, hint: "The chat's number, or @name of a channel." })}`}
@@ -102,5 +102,5 @@ export function NewReceiver() {
 export function Receivers() {
   const { rows, error } = useRows("/alert-receivers");
   return html`<${Table} label="receivers" rows=${rows} error=${error} columns=${COLUMNS} id=${(/** @type {any} */ one) => one.name}
-    empty=${html`<${Empty} title="No receivers yet."><p>Add one to be notified of alerts by email, in a chat, by a webhook or through Alertmanager.</p><//>`} />`;
+    empty=${html`<${Empty} title="No receivers yet."><p>Add one to get alerts by email, chat, webhook or Alertmanager.</p><//>`} />`;
 }

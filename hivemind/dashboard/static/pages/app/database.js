@@ -52,9 +52,9 @@ export function AppDatabase({ app }) {
       <${Facts} rows=${[
         ["Protection", html`<${Protection} database=${database} />`],
         ["Node", database.node_id],
-        ["Confirmed by", database.confirmed_by],
+        ["Synchronous standby", database.confirmed_by],
         ["Lag", database.lag_bytes !== null && bytes(database.lag_bytes)],
-        ["Without a copy", database.without_copy === "wait" ? "commits wait" : "commits go on"],
+        ["Without a copy", database.without_copy === "wait" ? "commits wait" : "commits continue"],
         ["Volume", volume && html`<a href=${to("volumes", volume, "", namespace)}>${volume}</a>`],
       ]} />
     <//>
@@ -67,18 +67,18 @@ function Archives({ database }) {
   const isReadable = archives.length > 0 && may("GET /databases/{app_name}/restore-ranges", namespace);
   const { data: found, error } = useLive(isReadable ? pathOf(database, "/restore-ranges") : null, { every: 30 });
   if (!archives.length) {
-    return html`<${Panel} title="Archive"><${Empty} title="No time can be restored.">
-      <p>Schedule backups of the files of volume <a href=${to("volumes", volume, "", namespace)}>${volume}</a>. The database can then go back to any second.</p>
+    return html`<${Panel} title="Archive"><${Empty} title="Point-in-time recovery is not available.">
+      <p>Schedule backups of the files of volume <a href=${to("volumes", volume, "", namespace)}>${volume}</a>. That enables point-in-time recovery.</p>
     <//><//>`;
   }
   return html`<${Panel} title="Archive">
       <${Table} plain label="archives" rows=${archives} columns=${ARCHIVES} id=${(/** @type {any} */ one) => one.schedule} />
     <//>
     ${isReadable &&
-    html`<${Panel} title="Times that can be restored" actions=${found?.ranges.length > 0 && html`<${Restore} database=${database} ranges=${found.ranges} />`}>
+    html`<${Panel} title="Recovery window" actions=${found?.ranges.length > 0 && html`<${Restore} database=${database} ranges=${found.ranges} />`}>
       ${found?.problems.map((/** @type {string} */ message) => html`<${Problem} key=${message} error=${{ message }} />`)}
       <${Table} plain label="ranges" rows=${found?.ranges} error=${error} columns=${RANGES} id=${(/** @type {any} */ one) => `${one.schedule} ${one.first} ${one.history}`}
-        empty=${html`<${Empty} title="None yet."><p>The first range begins when a base backup is done.</p><//>`} />
+        empty=${html`<${Empty} title="None yet."><p>The first range starts when a base backup has finished.</p><//>`} />
     <//>`}`;
 }
 
@@ -100,7 +100,7 @@ const POINTS = /** @type {[string, string][]} */ ([
 ]);
 
 const PLACES = /** @type {[string, string][]} */ ([
-  ["beside", "A new app beside the live database"],
+  ["beside", "A new app next to the live database"],
   ["replace", "The live database, which loses all later commits"],
 ]);
 
@@ -153,7 +153,7 @@ function Version({ database, app }) {
   const mount = app.volumes?.find((/** @type {any} */ one) => one.name === database.volume);
   const action =
     upgrade && !upgrade.finished_at
-      ? html`<${Action} key="cancel" needs="DELETE /databases/{app_name}/upgrade" namespace=${namespace} label="Cancel the upgrade" confirm="End it" about="The app gets its data and its image from before the upgrade."
+      ? html`<${Action} key="cancel" needs="DELETE /databases/{app_name}/upgrade" namespace=${namespace} label="Cancel the upgrade" confirm="End it" about="The app returns to its data and image from before the upgrade."
           command=${["database", "upgrade", name, "--cancel", ...inNamespace(namespace)]} run=${() => del(pathOf(database, "/upgrade"))} done="Upgrade cancelled" />`
       : html`<${Upgrade} database=${database} />`;
   return html`<${Panel} title="Version" actions=${action}>
@@ -179,7 +179,7 @@ function Upgrade({ database }) {
   const { values, field, reset } = useFields({ image: "", check: /** @type {boolean} */ (true) });
   const [image, check] = [values.image.trim(), values.check];
   const opened = () => reset(upgrade?.stage === "checked" ? { image: upgrade.image, check: false } : {});
-  return html`<${Action} needs="POST /databases/{app_name}/upgrade" namespace=${namespace} label="Upgrade" confirm=${check ? "Check" : "Upgrade"} title=${`Upgrade ${name} to a later major version`} opened=${opened}
+  return html`<${Action} needs="POST /databases/{app_name}/upgrade" namespace=${namespace} label="Upgrade" confirm=${check ? "Check" : "Upgrade"} title=${`Upgrade ${name} to a new major version`} opened=${opened}
     command=${["database", "upgrade", name, "--image", image || "IMAGE", ...(check ? ["--check"] : []), ...inNamespace(namespace)]}
     run=${() => post(pathOf(database, "/upgrade"), { image, check })} done=${check ? "Check started" : "Upgrade started"}>
     ${field("image", "Image", { required: true, hint: "Such as postgres:18.", more: { autofocus: true } })}

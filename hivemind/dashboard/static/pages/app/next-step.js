@@ -10,12 +10,12 @@ const CORRECTIONS = [
   [/no access to|pull access denied/i, "Check the image's name. For a private image, add the registry's credentials under Secrets."],
   [/image .*not found|manifest unknown|no such image/i, "Correct the image's name or tag."],
   [/cannot pull/, "Check the image's name, and that the nodes can reach its registry."],
-  [/no node fits/, "Add a machine that fits, or change what the app asks for."],
+  [/no node fits/, "Add a machine that fits, or lower the app's requirements."],
   [/out of memory|\bOOM/i, "Raise the memory limit."],
   [/nothing listens/i, "Use the port that the program listens on."],
   [/executable file not found|exited with code 12[67]\b/i, "Correct the command or the entrypoint."],
-  [/health check/, "Compare the health check with what the program answers, and look in the logs."],
-  [/exited with code/, "Look in the logs for a wrong variable, config file or command."],
+  [/health check/, "Compare the health check with the program's response, and check the logs."],
+  [/exited with code/, "Check the logs for a wrong variable, config file or command."],
 ];
 
 /**
@@ -38,7 +38,7 @@ function suggestStep({ name, namespace }, stack, reason, output) {
   const [, volume, node, state] = reason.match(/the data of volume (\S+) is on node (\S+), which is (down|drained)/) ?? [];
   if (volume) {
     const [home, data] = [link(to("nodes", node), node), link(to("volumes", volume, "", namespace), volume)];
-    return state === "down" ? html`Start the machine ${home}. If it is gone for good, restore a backup of the volume ${data}.` : html`Activate the node ${home}, or move the volume ${data}.`;
+    return state === "down" ? html`Start the machine ${home}. If it is permanently gone, restore a backup of the volume ${data}.` : html`Activate the node ${home}, or move the volume ${data}.`;
   }
   if (reason.includes("`hivemind ")) return null;
   if (/no space left on device|disk quota exceeded/i.test(`${reason}\n${output}`)) {

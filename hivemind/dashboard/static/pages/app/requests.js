@@ -41,9 +41,9 @@ export function AppRequests({ app: { name, namespace } }) {
       <${Table} plain label="requests" rows=${rows} error=${error} columns=${COLUMNS} id=${(/** @type {any} */ one) => String(one.at)} empty=${html`<p class="nothing">${status ? "No errors." : "No requests."}</p>`} />
     <//>
     ${(log.data || log.error) &&
-    html`<${Panel} title="Last lines" actions=${html`<a class="more" href=${to("apps", name, "logs", namespace)}>All logs</a>`}>
+    html`<${Panel} title="Latest logs" actions=${html`<a class="more" href=${to("apps", name, "logs", namespace)}>All logs</a>`}>
       <${Problem} error=${log.error} />
-      ${log.data && html`<pre class="last">${log.data.logs || "The app has written nothing."}</pre>`}
+      ${log.data && html`<pre class="last">${log.data.logs || "The app has no log output."}</pre>`}
     <//>`}
     <${Command} words=${["app", "requests", name, ...(status ? ["--status", status] : []), ...inNamespace(namespace)]} />
   `;

@@ -57,7 +57,7 @@ function Init({ label, kind }) {
 
 function Passphrase() {
   const { values: form, field, reset } = useFields(NO_PASSPHRASE);
-  return html`<${Action} needs="POST /backups/passphrase" label="Change passphrase" opened=${() => reset()} done="Passphrase changed" about="It applies to all recovery points. Keep it outside the cluster."
+  return html`<${Action} needs="POST /backups/passphrase" label="Change passphrase" opened=${() => reset()} done="Passphrase changed" about="The passphrase applies to all recovery points. Keep it outside the cluster."
     command=${["backup", "passphrase", "--passphrase-file", "passphrase.txt"]} run=${() => post("/backups/passphrase", { passphrase: readPassphrase(form) })}>${passphraseFields(field)}<//>`;
 }
 

@@ -80,7 +80,7 @@ function Settings({ stack, settings }) {
     run=${() => put(locate(stack), { schedule: form.schedule.trim() || null, exclude, max_freeze: form.freeze.trim() })}>
     ${field("schedule", "Schedule", { hint: "A cron expression, or off. Leave empty to follow the policy." })}
     ${field("exclude", "Exclude", { type: "area", hint: "Volumes and host paths that need no backup, one per line." })}
-    ${field("freeze", "Longest freeze", { required: true, hint: "How long containers may pause so that all volumes are captured together." })}
+    ${field("freeze", "Maximum freeze time", { required: true, hint: "How long containers may pause so that all volumes are captured together." })}
   <//>`;
 }
 

@@ -97,7 +97,7 @@ function InstallForm({ template, stack, done }) {
       ${template.needs_domain && field("domain", "Domain", { required: !stack, hint: "Point its DNS records at your nodes. The certificate is ordered automatically.", more: { placeholder: stack ? "as before" : "app.example.com" } })}
       ${template.variables.filter((/** @type {any} */ one) => one.is_required).map(ask)}
       ${field("place", "Backups", { hint: "Where each volume is backed up daily: s3://BUCKET/PREFIX, or a directory of the nodes. Leave it empty if the cluster's backup policy is enough." })}
-      ${isS3 && html`<div class="pair">${field("endpoint", "S3 endpoint", { hint: "By default AWS." })}${field("keyId", "Access key ID")}${field("key", "Secret access key", { type: "password" })}</div>`}
+      ${isS3 && html`<div class="pair">${field("endpoint", "S3 endpoint", { hint: "Leave empty for AWS." })}${field("keyId", "Access key ID")}${field("key", "Secret access key", { type: "password" })}</div>`}
       ${fields.place && field("passphrase", "Passphrase", { type: "password", hint: "Encrypts the backups. Keep it outside the cluster." })}
       ${fields.place && !fields.keepAll && field("keep", "Backups to keep", { type: "number", hint: "Older ones are deleted. Existing schedules are not changed.", more: { min: 1, placeholder: "7" } })}
       ${fields.place && field("keepAll", "Never delete backups")}
@@ -112,10 +112,10 @@ function InstallForm({ template, stack, done }) {
     <${Problem} error=${error} />
     ${plan &&
     html`<${Plan} objects=${plan.objects} warnings=${plan.warnings}>
-      ${plan.addresses.length > 0 && html`<p>Stack ${plan.name} answers at ${plan.addresses.join(", ")}.</p>`}
+      ${plan.addresses.length > 0 && html`<p>Stack ${plan.name} is served at ${plan.addresses.join(", ")}.</p>`}
       ${plan.wants.map((/** @type {string} */ text) => html`<p key=${text} class="warning">${text}</p>`)}
       ${plan.protection.map((/** @type {string} */ text) => html`<p key=${text}>${prose(text)}</p>`)}
-      ${plan.diff && html`<pre tabindex="0" aria-label="Changes of the files">${plan.diff}</pre>`}
+      ${plan.diff && html`<pre tabindex="0" aria-label="File changes">${plan.diff}</pre>`}
     <//>`}
     <${PlannedAction} planned=${Boolean(plan)} busy=${busy} label=${stack || plan?.diff ? "Update" : "Install"} run=${install} />
     <${Command} words=${["catalog", "install", template.id, ...(body.name ? ["--name", body.name] : []), ...(body.domain ? ["--domain", body.domain] : []), ...portFlags, ...durableFlags]} />
@@ -130,7 +130,7 @@ function Result({ answer: { name, addresses, logins, instructions, template, dep
   return html`<${Panel} title=${`Stack ${name}`} actions=${html`<a class="button" href=${to("stacks", name)}>Open the stack</a>`}>
     <${Problem} error=${error} />
     <${Facts} rows=${[["Status", stack && html`<${StackStatus} stack=${stack} />`], ["Address", addresses.length > 0 && addresses.map((/** @type {string} */ url) => html`<div key=${url}>${link(url)}</div>`)], ...account]} />
-    ${addresses.length > 0 && !logins.length && html`<p>The template names no login: see ${link(template.website) || "the app's manual"}. Log in as soon as it runs: many apps have a well-known first password, or make their first visitor the admin.</p>`}
+    ${addresses.length > 0 && !logins.length && html`<p>The template specifies no login: see ${link(template.website) || "the app's manual"}. Log in as soon as it runs: many apps have a well-known default password, or make their first visitor the admin.</p>`}
     ${instructions && html`<pre class="last" tabindex="0" aria-label="The template's instructions">${instructions}</pre>`}
   <//>
   ${stack && deploy && html`<${Panel} title=${`Deploy #${number}`} kind="rollout" actions=${html`<${CancelDeploy} stack=${name} deploy=${deploy} />`}><${DeployResult} stack=${stack} deploy=${deploy} /><//>`}`;

@@ -22,7 +22,7 @@ const newSpec = () => {
 };
 
 const DATABASES = [["", "no"], ["postgres", "PostgreSQL"]];
-const WITHOUT_COPY = [["", "commits go on"], ["wait", "commits wait"]];
+const WITHOUT_COPY = [["", "commits continue"], ["wait", "commits wait"]];
 
 /** The spec of the newest revision, with the number of replicas, which scaling has changed since. @param {string} app @param {string} namespace */
 const presentSpec = async (app, namespace) => specOf(await get(`/apps/${part(app)}`, { namespace }));
@@ -92,8 +92,8 @@ export function AppForm({ app = "", namespace = "" }) {
         ${field("cpu", "CPU limit", { type: "number", hint: "Cores, such as 0.5.", more: { min: 0, step: "any" } })} ${field("memory", "Memory limit", { hint: "Such as 512M." })}
         ${field("check", "Health check", { hint: "An HTTP path that responds while the app is healthy, such as /healthz." })}
         ${field("updates", "New versions", { hint: "When the tag moves, notify raises an alert and auto rolls it out. auto@1h checks every hour." })}
-        ${field("database", "Database", { type: "choice", options: DATABASES, hint: "A copy confirms each commit, and backups go back to any second." })}
-        ${(values.database || values.withoutCopy === "wait") && field("withoutCopy", "Without a copy", { type: "choice", options: WITHOUT_COPY, hint: "While no other node can confirm its commits." })}
+        ${field("database", "Database", { type: "choice", options: DATABASES, hint: "Replicates each commit synchronously, and enables point-in-time recovery." })}
+        ${(values.database || values.withoutCopy === "wait") && field("withoutCopy", "Without a copy", { type: "choice", options: WITHOUT_COPY, hint: "Applies while the database has no synchronous standby." })}
       </div>
     <//>`;
   return html`<form class="deploy" onSubmit=${review}>

@@ -39,7 +39,7 @@ export function AddDomain() {
     ${field("domain", "Domain", { required: true, hint: "Such as shop.example.com or shop.example.com/api. Point its DNS records at your nodes.", more: { autofocus: true } })}
     <${Target} field=${field} chosen=${values.app} line=${line} />
     ${field("https", "HTTPS", { hint: "The certificate is obtained and renewed automatically." })}
-    ${field("login", "Login for groups", { hint: "Only members of these groups get in, after the cluster's login. Separate them by commas, or leave this empty to admit everybody." })}
+    ${field("login", "Login for groups", { hint: "Only members of these groups get access, after logging in to the cluster. Comma-separated; leave empty to allow everyone." })}
   <//>`;
 }
 

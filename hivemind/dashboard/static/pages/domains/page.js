@@ -12,11 +12,11 @@ export function PageActions({ domain: { name, namespace, maintenance, page } }) 
   const common = { needs: "PATCH /domains/{domain}", namespace };
   return html`
     <${Action} ...${common} wide label="Error page" confirm="Save" title=${`Error page of ${name}`} command=${["domain", "page", name, text.trim() ? "page.html" : "--reset"]} done="Page saved"
-      about="Visitors get it while no replica answers, and during maintenance." opened=${() => setText(page)} run=${() => change({ page: text.trim() ? text : "" })}>
+      about="Shown to visitors during maintenance, or while no replica is available." opened=${() => setText(page)} run=${() => change({ page: text.trim() ? text : "" })}>
       <${Field} label="HTML" type="code" value=${text} set=${setText} hint="Up to 48 KiB, with its styles. Leave empty for the built-in page." more=${{ rows: 14 }} />
     <//>
     ${maintenance
-      ? html`<${Action} key="end" ...${common} label="End maintenance" kind="primary" run=${() => change({ maintenance: false })} done=${`${name} is open again`} />`
+      ? html`<${Action} key="end" ...${common} label="End maintenance" kind="primary" run=${() => change({ maintenance: false })} done=${`${name} is out of maintenance`} />`
       : html`<${Action} key="begin" ...${common} label="Begin maintenance" title=${`Put ${name} into maintenance?`} command=${["domain", "maintenance", name, "on"]} done=${`${name} is in maintenance`}
           about="All visitors get its error page until you end the maintenance. Its apps keep running, and you can deploy them." run=${() => change({ maintenance: true })} />`}
   `;

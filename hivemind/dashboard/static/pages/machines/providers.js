@@ -48,7 +48,7 @@ const fields = (field, { type }) => {
 /** Asks the provider for something that needs the credentials. @param {string} name */
 async function test(name) {
   const { types } = await get(`/cloud/providers/${part(name)}/types`);
-  note(`${name} answers: it has ${types.length} sizes of machines`);
+  note(`${name} is reachable and offers ${types.length} instance types`);
 }
 
 /** @type {import("../../parts/table.js").Column[]} */

@@ -88,7 +88,7 @@ async function create(spec) {
 export function NewAddress() {
   const providers = useRows(may("GET /cloud/providers") ? "/cloud/providers" : null).rows ?? [];
   const fields = (/** @type {any} */ field, /** @type {any} */ { provider }) => html`
-    ${field("address", "Address", { required: true, more: { autofocus: true }, hint: provider ? "A floating address that your account already has." : "An unused address in the nodes' subnet, outside the range of DHCP." })}
+    ${field("address", "Address", { required: true, more: { autofocus: true }, hint: provider ? "A floating address that your account already has." : "An unused address in the nodes' subnet, outside the DHCP range." })}
     <div class="pair">
       ${providers.length > 0 && field("provider", "Network", { type: "choice", options: [["", "LAN"], ...providers.map((one) => one.name)] })}
       ${field("interface", "Interface", { hint: "Leave empty to use the one whose subnet contains the address." })}

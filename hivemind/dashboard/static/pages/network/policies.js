@@ -64,7 +64,7 @@ const COLUMNS = [
   { title: "Not enforced on", value: (policy) => policy.not_enforced_on.join(", ") },
   actions(
     (policy) => html`<${SpecAction} needs="PUT /security/network-policies/{policy_name}" label="Edit" title=${`Edit ${policy.name}`} settings=${POLICY} fields=${fields} spec=${specOf(policy)} command=${["network-policy", "update", policy.name]}
-        save=${(/** @type {any} */ spec, /** @type {any} */ known) => replace(`/security/network-policies/${part(policy.name)}`, spec, known, specOf)} done=${`${policy.name} is changed`} />
+        save=${(/** @type {any} */ spec, /** @type {any} */ known) => replace(`/security/network-policies/${part(policy.name)}`, spec, known, specOf)} done=${`${policy.name} updated`} />
       <${Delete} needs="DELETE /security/network-policies/{policy_name}" name=${policy.name} about="Connections that only this policy blocks will be allowed." command=${["network-policy", "delete", policy.name]}
         path=${`/security/network-policies/${part(policy.name)}`} />`,
   ),

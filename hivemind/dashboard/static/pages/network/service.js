@@ -35,7 +35,7 @@ export function Service({ name }) {
   const actions = html`
     <${Action} needs="PUT /services/{service_name}" namespace=${namespace} label="Edit" title=${`Requests to ${name}`} command=${["service", "update", name, "--strategy", form.strategy || "round-robin", "--affinity", form.affinity, "--prefer", form.prefer, ...where]}
       opened=${() => reset({ strategy: service.load_balancing_strategy, affinity: service.session_affinity, prefer: service.prefer })}
-      run=${() => put(path, { load_balancing_strategy: form.strategy, session_affinity: form.affinity, prefer: form.prefer })} done=${`${name} is changed`}>
+      run=${() => put(path, { load_balancing_strategy: form.strategy, session_affinity: form.affinity, prefer: form.prefer })} done=${`${name} updated`}>
       ${field("strategy", "Distribution", { type: "choice", options: STRATEGIES })} ${field("affinity", "Clients", { type: "choice", options: [["none", "get any endpoint"], ["client-ip", "stay at one endpoint"]] })}
       ${field("prefer", "Nodes", { type: "choice", options: [["any", "send requests to all endpoints"], ["local", "prefer their own endpoints"]] })}
     <//>

@@ -10,7 +10,7 @@ export function NewDeployKey() {
   const { values: form, field, reset } = useFields({ name: "", namespace: "default" });
   const [made, setMade] = useState(/** @type {any} */ (null));
   const create = async () => setMade(await post("/security/secrets/keygen", { name: form.name.trim(), namespace: form.namespace.trim() }));
-  return html`<${Action} needs="POST /security/secrets/keygen" label="New deploy key" about="A secret with a new SSH key, with which a pipeline or a stack reads a private repository."
+  return html`<${Action} needs="POST /security/secrets/keygen" label="New deploy key" about="Generates an SSH key that lets a pipeline or stack read a private repository, and stores it as a secret."
       command=${["secret", "keygen", form.name || "NAME", ...inNamespace(form.namespace)]} opened=${() => reset()} run=${create}>
       ${field("name", "Name", { required: true, more: { autofocus: true } })} ${field("namespace", "Namespace", { required: true, hint: "For a stack, its name." })}
     <//>

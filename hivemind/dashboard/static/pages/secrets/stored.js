@@ -52,7 +52,7 @@ export function Stored({ kind, name }) {
         setText(shown);
         setFile(null);
       }}
-      run=${save} done=${`${name} is changed`}>
+      run=${save} done=${`${name} updated`}>
       ${!file && html`<${Field} label=${kind.contents} type=${secret ? "area" : "code"} value=${text} set=${setText} required more=${{ rows: secret ? 3 : 20, autofocus: true }} />`} <${FileField} file=${file} set=${setFile} line=${secret} />
     <//>
     <${Delete} needs=${kind.remove} namespace=${namespace} name=${name} command=${[kind.command, "rm", name, ...where]}

@@ -31,7 +31,7 @@ const makeColumns = (stack) => [
 
 /** @param {{stack: string, row: any}} props */
 const End = ({ stack, row }) => html`<${Action} needs="DELETE /apps/{app_name}" namespace=${stack} label="End" kind="danger" title=${`End preview ${row.name}?`}
-  about="Its apps and volumes are deleted. The request's next commit starts it again."
+  about="Its apps and volumes are deleted. The pull request's next commit recreates it."
   command=${["stack", "previews", "rm", stack, String(row.number)]} done="Preview ended" run=${() => del(`/stacks/${part(stack)}/previews/${row.number}`)} />`;
 
 /** @param {{name: string}} props */
@@ -49,7 +49,7 @@ export function Previews({ name }) {
         about="All previews are deleted with their volumes." command=${["stack", "previews", "disable", name]} done="Previews turned off" run=${() => save(null)} />`}`;
   const empty = settings
     ? html`<${Empty} title="No previews yet."><p>The repository's webhook must send pull requests.</p><//>`
-    : html`<${Empty} title="Previews are off."><p>With previews, each pull request gets a copy of the stack at an address of its own.</p><//>`;
+    : html`<${Empty} title="Previews are off."><p>With previews, each pull request gets a copy of the stack at its own URL.</p><//>`;
   return html`<${Panel} title="Previews of pull requests" actions=${actions}>
     <${Table} label="previews" rows=${rows} error=${error} columns=${makeColumns(name)} id=${(/** @type {any} */ row) => row.name} empty=${empty} />
   <//>`;
@@ -65,8 +65,8 @@ function Settings({ name, settings, save }) {
     about="When a preview ends, its volumes are deleted, too." opened=${() => setForm(read())}
     run=${() => save({ ...settings, ...form, domain: form.domain.trim(), limit: Number(form.limit) })}>
     <${Field} label="Domain" value=${form.domain} set=${set("domain")} required hint=${`Request 7 gets ${name}-pr-7 below it.`} more=${{ placeholder: "preview.example.com" }} />
-    <${Field} label="Limit" type="number" value=${form.limit} set=${set("limit")} required hint="Further previews wait for a place." more=${{ min: 1 }} />
-    <${Field} label="Lifetime" value=${form.lifetime} set=${set("lifetime")} required hint="After the request's latest commit." />
+    <${Field} label="Limit" type="number" value=${form.limit} set=${set("limit")} required hint="Additional previews are queued." more=${{ min: 1 }} />
+    <${Field} label="Lifetime" value=${form.lifetime} set=${set("lifetime")} required hint="Counted from the pull request's latest commit." />
     <${Check} label="Requests from forks get previews, too" value=${form.forks} set=${set("forks")} />
   <//>`;
 }

@@ -61,8 +61,8 @@ export function SourceAction({ pipeline, ...action }) {
     <${MoreFields}>
       ${field("path", "Folder", { hint: "Leave empty for the root of the repository." })}
       ${field("poll", "Polling interval", { hint: "Such as 5m. Leave empty to rely on a webhook." })}
-      ${field("status", "Commit statuses", { type: "choice", options: SERVERS, hint: "Shows each result beside its commit." })}
-      ${field("variablesSecret", "Variables from a secret", { as: SecretField, namespace, hint: "A secret in the form of a .env file." })}
+      ${field("status", "Commit statuses", { type: "choice", options: SERVERS, hint: "Shows each result next to its commit." })}
+      ${field("variablesSecret", "Variables from a secret", { as: SecretField, namespace, hint: "A secret in .env format." })}
       ${field("variables", "Variables", { type: "area", more: { rows: 3 }, hint: "KEY=VALUE, one per line." })}
       ${field("secretVariables", "Secret variables", { type: "area", more: { rows: 3 }, hint: "KEY=SECRET, one per line." })}
       ${field("files", "Files", { type: "area", more: { rows: 2 }, hint: "Relative to the folder, one per line. Leave empty for the usual ones." })}

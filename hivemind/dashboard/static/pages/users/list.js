@@ -19,7 +19,7 @@ const COLUMNS = [
   { title: "Role", value: (user) => user.role },
   { title: "Groups", value: (user) => user.groups?.join(", ") },
   { title: "Login", value: (user) => user.lapse ?? user.issuer ?? "password" },
-  { title: "Second factor", value: (user) => (user.totp ? "on" : "") },
+  { title: "2FA", value: (user) => (user.totp ? "on" : "") },
   since("Created", "created_at"),
   actions((user) => html`<${RowActions} user=${user} />`),
 ];
@@ -57,8 +57,8 @@ function RowActions({ user }) {
     <//>`}
     ${!own &&
     user.totp &&
-    html`<${Action} needs="DELETE /users/{user_id}/totp" label="Reset second factor" kind="danger" title=${`Remove the second factor of ${user.username}?`}
-      about="The user's sessions end, and the password alone is enough for the next login." command=${["totp", "reset", user.id]} run=${() => del(`${path}/totp`)} done=${`${user.username} has no second factor`} />`}
+    html`<${Action} needs="DELETE /users/{user_id}/totp" label="Reset 2FA" kind="danger" title=${`Reset two-factor authentication for ${user.username}?`}
+      about="The user's sessions end, and the password alone is enough for the next login." command=${["totp", "reset", user.id]} run=${() => del(`${path}/totp`)} done=${`Two-factor authentication is off for ${user.username}`} />`}
     ${!own &&
     html`<${DeleteUser} user=${user} path=${path} />`}
   `;
@@ -80,7 +80,7 @@ function Legacy({ user, heir, setHeir }) {
   if (!owned?.length) return null;
   const fate = (/** @type {any} */ row) => (heir ? `passes to ${heir}` : row.stops_with_owner ? "stops" : "passes to you");
   return html`<ul>${owned.map((row) => html`<li key=${describeOwned(row)}>${describeOwned(row)} ${fate(row)}</li>`)}</ul>
-    <${Field} label="Hand all of it to" type="choice" options=${[["", "nobody"], ...others]} value=${heir} set=${setHeir} />`;
+    <${Field} label="Transfer ownership to" type="choice" options=${[["", "nobody"], ...others]} value=${heir} set=${setHeir} />`;
 }
 
 export function NewUser() {

@@ -44,7 +44,7 @@ const providerFields = (field) => html`<div class="pair">
     ${field("dashboard", "Dashboard URL", { type: "url", required: true, hint: "The redirect URI is this URL with /sso/NAME." })} ${field("claim", "Groups claim")}
     ${field("scopes", "Scopes", { hint: "Comma-separated. By default profile, email, groups." })}
   </div>
-  ${field("mappings", "Mappings", { type: "area", hint: "One per line: acme:ops -> GROUP, or acme:shop -> TENANT/operator. Only these groups of the provider may log in; * is everybody." })}`;
+  ${field("mappings", "Mappings", { type: "area", hint: "One per line: acme:ops -> GROUP, or acme:shop -> TENANT/operator. Only these groups of the provider may log in; * allows everyone." })}`;
 
 /** @param {any} one */
 const pathOf = (one) => `/login-providers/${part(one.name)}`;
@@ -63,7 +63,7 @@ const COLUMNS = [
 ];
 
 export function NewLoginProvider() {
-  const all = (/** @type {any} */ field) => html`${field("name", "Name", { required: true, hint: "It ends the names of its users, as in ann@company.", more: { autofocus: true } })} ${providerFields(field)}`;
+  const all = (/** @type {any} */ field) => html`${field("name", "Name", { required: true, hint: "The suffix of its users' names, as in ann@company.", more: { autofocus: true } })} ${providerFields(field)}`;
   return html`<${SpecAction} needs="POST /login-providers" label="New provider" kind="primary" icon="deploy" settings=${PROVIDER} fields=${all} spec=${{ dashboard_url: document.baseURI.replace(/\/$/, "") }}
     save=${(/** @type {any} */ spec) => post("/login-providers", spec)} command=${["login-provider", "create"]} done="Provider created" />`;
 }
@@ -71,5 +71,5 @@ export function NewLoginProvider() {
 export function LoginProviders() {
   const { rows, error } = useRows("/login-providers");
   return html`<${Table} label="login providers" rows=${rows} error=${error} columns=${COLUMNS} id=${(/** @type {any} */ one) => one.name}
-    empty=${html`<${Empty} title="No login providers yet."><p>Add an OpenID Connect provider, and people log in with their company accounts.</p><//>`} />`;
+    empty=${html`<${Empty} title="No login providers yet."><p>Add an OpenID Connect provider for single sign-on with company accounts.</p><//>`} />`;
 }

@@ -51,7 +51,7 @@ export function Copies({ volume }) {
   const { move, failed_move: failed, pending_failover: pending, last_failover: last } = replication;
   const lossless = last?.lossless_databases?.join(", ");
   return html`<${Panel} title="Copies">
-    ${pending && html`<p class=${pending.problem ? "problem" : "warning"} role="status">${prose(pending.problem ? `No copy takes over: ${pending.problem}.` : "A copy is about to take over.")}</p>`}
+    ${pending && html`<p class=${pending.problem ? "problem" : "warning"} role="status">${prose(pending.problem ? `No automatic failover: ${pending.problem}.` : "A failover is about to start.")}</p>`}
     ${!move && failed && html`<p class="warning">${prose(`The volume did not move to ${goalOf(failed)}: ${failed.problem}.`)}</p>`}
     <${Facts} rows=${[
       ["Ready", `${replication.ready} of ${replication.wanted}`],
@@ -73,8 +73,8 @@ export const policyFields = (form, field) =>
   html`${field("copies", "Copies", { type: "number", more: { min: 1, max: 9 }, hint: "The number of nodes with the data, including the one that writes. A copy is not a backup." })}
   ${Number(form.copies) > 1
     ? html`${field("failover", "Failover", { type: "choice", options: [["auto", "automatic"], ["manual", "only when a user promotes a copy"]] })}
-      ${form.failover === "auto" && field("max_loss", "Maximum loss", { hint: "A copy takes over automatically only if its lag is below this, such as 30s." })}`
-    : field("pooled", "Keep the data in the storage pool", { hint: "For instant snapshots and a size limit. Volumes with copies are always in the pool." })}`;
+      ${form.failover === "auto" && field("max_loss", "Maximum loss", { hint: "Failover is automatic only if the replication lag is below this, such as 30s." })}`
+    : field("pooled", "Keep the data in the storage pool", { hint: "For instant snapshots and a size limit. Replicated volumes are always in the pool." })}`;
 
 /** The fields in which a form differs from `before`, as the body of a request and as flags. @param {any} form @param {any} before */
 export function readChanges(form, before) {
@@ -119,7 +119,7 @@ export function Promote({ volume }) {
   const path = `/volumes/${part(name)}/promote?namespace=${part(namespace)}`;
   const options = [["", "the newest"], ...copies.map((/** @type {any} */ copy) => [copy.node_id, `on ${copy.node_id}: ${copy.state}${copy.lag_s === null ? "" : `, ${formatLag(copy.lag_s)} old`}`])];
   return html`<${Action} needs="POST /volumes/{volume_name}/promote" namespace=${namespace} label="Promote" kind="danger" title=${`Promote a copy of ${name}?`}
-    command=${["volume", "promote", name, ...(node ? [node] : []), ...inNamespace(namespace)]} opened=${() => setNode("")} run=${() => post(path, { node })} done=${`Promotion of ${name} ordered`}>
+    command=${["volume", "promote", name, ...(node ? [node] : []), ...inNamespace(namespace)]} opened=${() => setNode("")} run=${() => post(path, { node })} done=${`Promotion of ${name} started`}>
     <${Field} label="Copy" type="choice" options=${options} value=${node} set=${setNode} />
     <${Loss} key=${node} path=${path} node=${node} />
   <//>`;

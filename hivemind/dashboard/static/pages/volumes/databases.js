@@ -25,7 +25,7 @@ const COLUMNS = [
   { title: "Protection", value: (database) => database.protection, show: (database) => html`<${Protection} database=${database} />` },
   { title: "Version", value: (database) => database.version, number: true },
   NODE,
-  { title: "Confirmed by", value: (database) => database.confirmed_by },
+  { title: "Synchronous standby", value: (database) => database.confirmed_by },
   { title: "Lag", value: (database) => database.lag_bytes, show: (database) => bytes(database.lag_bytes), number: true },
   {
     title: "Archive",
@@ -39,5 +39,5 @@ export function DatabaseList() {
   const { rows, error } = useRows("/databases", FOLLOW_DATABASES);
   return html`<${Table} sorted label="databases" rows=${rows} error=${error} columns=${COLUMNS} id=${(/** @type {any} */ one) => `${one.namespace}/${one.name}`}
     href=${(/** @type {any} */ one) => to("apps", one.name, "database", one.namespace)}
-    empty=${html`<${Empty} title="No databases yet."><p>With <code>x-hivemind: {database: postgres}</code> in its service, a PostgreSQL loses no commit with its machine, and goes back to any second.</p><//>`} />`;
+    empty=${html`<${Empty} title="No databases yet."><p>With <code>x-hivemind: {database: postgres}</code> in its service, PostgreSQL loses no commit with its machine, and supports point-in-time recovery.</p><//>`} />`;
 }

@@ -71,7 +71,7 @@ function Upload({ namespace, present, write }) {
   };
   return html`<${Action} needs=${WRITE} namespace=${namespace} label="Upload" title="Upload a file" confirm=${known ? "Replace" : "Upload"} opened=${() => setFile(null)} run=${run}>
     <div class="field"><label for="uploaded-file">File</label><input id="uploaded-file" type="file" onChange=${(/** @type {any} */ event) => setFile(event.target.files[0] ?? null)} /></div>
-    ${known && html`<p class="caution">This replaces the present ${known.name}, of ${bytes(known.size)}.</p>`}
+    ${known && html`<p class="caution">This replaces the existing ${known.name} (${bytes(known.size)}).</p>`}
   <//>`;
 }
 
@@ -100,7 +100,7 @@ function Edit({ file, namespace, path, write }) {
 
 /** Throws an Error for a file that an editor would damage. @param {ArrayBuffer} content */
 function decode(content) {
-  const refusal = new Error("This is no text in UTF-8 with one kind of line ending. Download it, and upload the changed file.");
+  const refusal = new Error("This file is not UTF-8 text with consistent line endings. Download it, and upload the changed file.");
   let text;
   try {
     text = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(content);

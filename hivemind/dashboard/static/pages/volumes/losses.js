@@ -38,8 +38,8 @@ export function Undo({ volume: { name, namespace } }) {
   const copy = useRows("/kept-copies").rows?.find((one) => one.is_undo && one.volume === name && one.namespace === namespace);
   const [shown, setShown] = useState(/** @type {any} */ (null));
   if (!copy) return null;
-  return html`<${Action} needs="POST /volumes/{volume_name}/undo" namespace=${namespace} label="Undo" title=${`Give ${name} its earlier data back?`} command=${["volume", "undo", name, ...inNamespace(namespace)]}
-    run=${() => post(`/volumes/${part(name)}/undo?namespace=${part(namespace)}`, { kept_copy: shown?.source ?? copy.id })} done=${`${name} has its earlier data again`}>
+  return html`<${Action} needs="POST /volumes/{volume_name}/undo" namespace=${namespace} label="Undo" title=${`Restore the previous data of ${name}?`} command=${["volume", "undo", name, ...inNamespace(namespace)]}
+    run=${() => post(`/volumes/${part(name)}/undo?namespace=${part(namespace)}`, { kept_copy: shown?.source ?? copy.id })} done=${`${name} has its previous data again`}>
     <${Loss} name=${name} namespace=${namespace} order=${{ by: "undo" }} seen=${setShown} />
   <//>`;
 }

@@ -23,7 +23,7 @@ const COLUMNS = [
   { title: "Schedule", value: (one) => one.name },
   { title: "Last backup", value: (one) => one.status, show: (one) => html`<${Status} of=${one.suspended ? "suspended" : one.status} />` },
   since("Last success", "last_success_at"),
-  { title: "Read back", wide: true, value: (one) => one.verification, show: (one) => one.verification && html`<${Status} of=${one.verification} />` },
+  { title: "Verification", wide: true, value: (one) => one.verification, show: (one) => one.verification && html`<${Status} of=${one.verification} />` },
   since("Next backup", "next_backup_at"),
 ];
 
@@ -78,7 +78,7 @@ function RowActions({ schedule }) {
       command=${["volume", "backup-schedule", "download", name, "FILE", ...(backup ? ["--backup", backup] : []), ...where]} about="The file is compressed, and not encrypted." opened=${() => setBackup("")} run=${save} done="Backup downloaded">
       <${Stored} path=${`${path}/backups${query}`} value=${backup} set=${setBackup} />
     <//>
-    <${Action} needs="POST /backup-schedules/{name}/verify" namespace=${namespace} label="Verify" disabled=${schedule.verification === "running"} run=${() => post(`${path}/verify${query}`)} done="The newest backup is being read back" />
+    <${Action} needs="POST /backup-schedules/{name}/verify" namespace=${namespace} label="Verify" disabled=${schedule.verification === "running"} run=${() => post(`${path}/verify${query}`)} done="Verifying the newest backup" />
     <${EditSchedule} schedule=${schedule} path=${path + query} />
     <${Action} needs="PUT /backup-schedules/{name}" namespace=${namespace} label=${schedule.suspended ? "Resume" : "Suspend"} run=${suspend} />
     <${Delete} needs="DELETE /backup-schedules/{name}" namespace=${namespace} what="schedule" name=${name} command=${["volume", "backup-schedule", "delete", name, ...where]}
@@ -107,7 +107,7 @@ function EditSchedule({ schedule: { name, namespace }, path }) {
     command=${["volume", "backup-schedule", "update", name, "--schedule", form.schedule, ...(form.keep ? ["--keep-count", form.keep] : []), ...inNamespace(namespace)]}>
     ${isOpen
       ? html`${field("schedule", "Schedule", { required: true, hint: "Such as 0 3 * * * or @daily." })} ${field("zone", "Time zone", { required: true })}
-          ${field("keep", "Backups to keep", { type: "number", more: { min: 1 }, hint: "With a lower number, the next backup deletes the older ones." })} ${field("verify", "Read back", { hint: "When to prove the newest backup, such as @weekly." })}`
+          ${field("keep", "Backups to keep", { type: "number", more: { min: 1 }, hint: "With a lower number, the next backup deletes the older ones." })} ${field("verify", "Verification schedule", { hint: "When to verify the newest backup, such as @weekly." })}`
       : first
         ? html`<${Problem} error=${first} />`
         : html`<${Loading} />`}

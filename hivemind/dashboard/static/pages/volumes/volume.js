@@ -120,7 +120,7 @@ function Actions({ volume }) {
       html`<${Action} needs="DELETE /volumes/{volume_name}/move" namespace=${namespace} label="Cancel move" run=${() => del(`${path}/move${query}`)} done=${`${name} stays on ${volume.node_id}`} />`}
       ${nodes.length > 1 &&
       html`<${Action} needs="POST /volumes/{volume_name}/move" namespace=${namespace} label="Move" title=${`Move ${name}`} command=${["volume", "move", name, text || "NODE", ...where]}
-        about=${volume.in_pool ? "Its data is copied while its apps run, with the volumes that they mount, too. The apps stop for the last changes, and start on the other node." : used || "Its data is copied to the other node. Apps that use it then run there."} opened=${() => setText(nodes.find((node) => node.id !== volume.node_id)?.id ?? "")} run=${() => post(`${path}/move${query}`, { node: text })} done=${`${name} moved to ${text}`}>
+        about=${volume.in_pool ? "Its data is copied while its apps run, together with their other volumes. The apps stop for the final sync, and start on the other node." : used || "Its data is copied to the other node. Apps that use it then run there."} opened=${() => setText(nodes.find((node) => node.id !== volume.node_id)?.id ?? "")} run=${() => post(`${path}/move${query}`, { node: text })} done=${`${name} moved to ${text}`}>
         <${Field} label="Node" type="choice" options=${nodes.map((node) => node.id).filter((id) => id !== volume.node_id)} value=${text} set=${setText} />
       <//>`}`}
     <${Delete} needs="DELETE /volumes/{volume_name}" namespace=${namespace} name=${name} command=${["volume", "delete", name, ...(force ? ["--force"] : []), ...where]}
@@ -153,7 +153,7 @@ function Snapshots({ volume }) {
           about="The volume is not affected." path=${`/volumes/${part(one.name)}${query}`} />`,
     ),
   ];
-  const add = html`<${Action} needs="POST /volumes/{volume_name}/snapshots" namespace=${namespace} label="New snapshot" about=${volume.in_pool ? "The files of this instant, on the same node. Its apps keep running." : used || "A copy on the same node."} command=${["volume", "snapshot", name, text || "SNAPSHOT_NAME", ...where]}
+  const add = html`<${Action} needs="POST /volumes/{volume_name}/snapshots" namespace=${namespace} label="New snapshot" about=${volume.in_pool ? "A point-in-time copy on the same node. Its apps keep running." : used || "A copy on the same node."} command=${["volume", "snapshot", name, text || "SNAPSHOT_NAME", ...where]}
     opened=${() => setText(`${name}-${new Date().toISOString().slice(0, 10)}`)} run=${() => post(`${path}/snapshots${query}`, { name: text.trim() })} done=${`${text} created`}>
     <${Field} label="Name" value=${text} set=${setText} required more=${{ autofocus: true }} />
   <//>`;
