@@ -112,7 +112,7 @@ def _make_unscanned_error(policy: SecurityPolicy, image: str, problem: GatewayEr
     """Return the error for an image without a scan. `problem`: why there is no result; None while the scan goes on."""
     text = f"security policy {policy.id!r} requires a scan of image {image}"
     if problem is None:
-        return Unavailable(f"{text}, which goes on; try again", retry_after_s=AGAIN_S)
+        return Unavailable(f"{text}, which is still running; try again", retry_after_s=AGAIN_S)
     if isinstance(problem, ImageNotScanned):
         return Conflict(f"{text}: {problem}")
     again_s = SCANNER_RETRY_S if isinstance(problem, ScannerMissing) else AGAIN_S

@@ -188,7 +188,7 @@ def _judge_steps(field: str, schedule: str) -> Iterator[str]:
 def _judge_together(value: Any, path: str) -> Iterator[str]:
     kind = type(value).__name__
     if kind in _POLICIES and getattr(value, "pooled", None) is False and (getattr(value, "copies", None) or 1) > 1:
-        yield f"{path}pooled: false has no effect, since a volume with copies is always in the storage pool"
+        yield f"{path}pooled: false has no effect, since a replicated volume is always in the storage pool"
     if kind == "ScheduleBody" and not any((*schedule_problems(value.schedule, "UTC"), *value.keep.problems())):
         first_s = next_due_s(value.schedule, "UTC", clock.now_s())
         period_s = next_due_s(value.schedule, "UTC", first_s) - first_s if math.isfinite(first_s) else math.inf

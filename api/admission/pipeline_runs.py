@@ -123,6 +123,6 @@ def admit_variables(state: State, author: Author, command: commands.AnyCommand, 
         return
     if owners.may_use_power(state, pipeline, now_s):
         raise PermissionDenied(
-            f"secret {short(secret.name)!r} has variables of stack {pipeline.namespace!r}, which has power over nodes,"
+            f"secret {short(secret.name)!r} has variables of stack {pipeline.namespace!r}, which has node access,"
             f" so this needs permission {PERMISSION}"
         )

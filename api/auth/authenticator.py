@@ -72,7 +72,7 @@ class Authenticator:
         if await self._learned(state):
             return await self._identify_password(username, password, address)
         error = AuthenticationFailed(
-            f"{username} has a second factor, so the password alone is not enough: log in, or use an API key"
+            f"{username} uses two-factor authentication, so a password is not enough: log in, or use an API key"
         )
         self._journal.note(
             user_id=user.id, address=address, action="password", target="", outcome=error.code, message=error.message

@@ -174,7 +174,7 @@ class Identity(Struct, frozen=True, kw_only=True):
         """Raise PermissionDenied if the user lacks a required second factor, unless `operation` helps to set it up."""
         if self.must_enrol and operation not in ENROLMENT:
             raise PermissionDenied(
-                f"this cluster requires a second factor, which {self.username} lacks:"
+                f"this cluster requires two-factor authentication, which {self.username} has not set up:"
                 " set it up in the dashboard, or run `hivemind totp enable`"
             )
 

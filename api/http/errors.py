@@ -245,7 +245,7 @@ _TRANSLATIONS: tuple[tuple[type[Exception], Callable[[Exception], ApiError]], ..
 _HTTP_MESSAGES: dict[int, tuple[type[ApiError], str]] = {
     400: (InvalidRequest, "the request is malformed"),
     404: (NotFound, "there is nothing at this path"),
-    405: (MethodNotAllowed, "this path does not answer this method"),
+    405: (MethodNotAllowed, "this path does not support this method"),
     408: (RequestTimeout, "the request took too long to arrive"),
     413: (PayloadTooLarge, "the request's body is too large"),
     415: (UnsupportedMediaType, "expected a body of type application/json"),

@@ -14,7 +14,7 @@ from consensus.rights.access import Access
 
 ALERT_RECEIVER = declare_plain_noun(
     AlertReceiver,
-    about="Send alerts to webhooks, chats, e-mail addresses and Alertmanager.",
+    about="Send alerts to webhooks, chat services, e-mail and Alertmanager.",
     columns={
         "NAME": "name",
         "MIN SEVERITY": "min_severity",

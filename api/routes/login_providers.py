@@ -19,7 +19,7 @@ from consensus.store.tables import get_row_table
 LOGIN_PROVIDER = replace(
     declare_plain_noun(
         LoginProvider,
-        about="Let people log in with their accounts at an OpenID Connect provider.",
+        about="Manage OpenID Connect providers for single sign-on (SSO).",
         columns={"NAME": "name", "ISSUER": "issuer", "CLIENT": "client_id", "MAPPINGS": "mappings.count"},
     ),
     access=Access.ADMIN,

@@ -10,7 +10,7 @@ from consensus.model.network_policy import NetworkPolicy
 
 NETWORK_POLICY = declare_plain_noun(
     NetworkPolicy,
-    about="Manage network policies, which restrict the traffic of containers.",
+    about="Manage network policies, which restrict container traffic.",
     columns={
         "NAME": "name",
         "NAMESPACE": "namespace",

@@ -113,7 +113,7 @@ async def _set_owner(call: Call, kind: DelegateKind, key: str) -> Response:
     item = describe_owned(call.state, delegate, call.now_s)
     warnings = list(_list_influences(state, delegate)) if item.node_power else []
     power = "with" if item.node_power else "without"
-    message = f"{kind} {item.name} acts for {item.owner}, {power} power over nodes"
+    message = f"{kind} {item.name} acts for {item.owner}, {power} node access"
     return Response(OwnerAnswer(**same_fields(OwnedItem, item), message=message, warnings=warnings))
 
 
@@ -156,7 +156,7 @@ def explain_leaving(call: Call, user_id: str, heir: str = "") -> list[str]:
         if fault:
             lines.append(f"{delegate.title} has stopped; `{owners.make_adoption_command(delegate, row)}` adopts it")
         elif row.owner is not None:
-            lines.append(f"{delegate.title} goes on for {row.owner.user_id}")
+            lines.append(f"{delegate.title} keeps running for {row.owner.user_id}")
     return lines
 
 
@@ -166,10 +166,10 @@ def _choose_power(
     """Return the object's power over nodes after the request. Raises PermissionDenied, InvalidRequest."""
     is_powerful = owners.is_powerful(delegate, known)
     if (wanted or is_powerful) and not call.author.may_change_nodes:
-        raise PermissionDenied(f"node_power: power over nodes needs permission {PERMISSION}")
+        raise PermissionDenied(f"node_power: node access needs permission {PERMISSION}")
     if delegate.kind != "pipeline" and wanted not in (None, is_powerful):
         has = "has" if is_powerful else "has no"
-        raise InvalidRequest(f"node_power: {delegate.title} {has} power over nodes by its settings; change those")
+        raise InvalidRequest(f"node_power: {delegate.title} {has} node access through its settings; change those")
     if wanted is not None:
         return NodePower(by=client) if wanted else None
     if is_powerful:
@@ -189,7 +189,7 @@ def _list_influences(state: State, delegate: Delegate) -> Iterator[str]:
     if delegate.kind == "pipeline":
         spec = state.pipelines[delegate.key].spec
         place = "a matching tag" if spec.triggers.tags else f"branch {spec.branch}"
-        yield f"whoever can push to {place} of {spec.repository_url} now has power over the nodes"
+        yield f"whoever can push to {place} of {spec.repository_url} now has node access"
         if secrets := sorted(set(spec.secrets.values())):
             yield f"it reads the secrets {', '.join(secrets)}, which only admins can change from now on"
     held = [key.partition("/")[2] for key in list_keys(state, "cluster_images", delegate.namespace or "")]

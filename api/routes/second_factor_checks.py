@@ -59,7 +59,7 @@ async def prove(call: Call, factor: SecondFactor, code: str) -> Proof:
         secret = call.deps.unseal(factor.secret_sealed)
     except CryptoError:
         raise Conflict(
-            "the cluster was restored without the key to your second factor: use a recovery code, or ask an admin for"
+            "the cluster was restored without the key to your 2FA secret: use a recovery code, or ask an admin for"
             f" `hivemind totp reset {factor.user_id}`"
         ) from None
     step = totp.find_step(secret, code, call.now_s)

@@ -75,7 +75,7 @@ async def begin_totp(call: Call) -> Response:
         raise translate_refusal(refuse_level(call.state.feature_level, level))
     user = call.state.users.get(user_id)
     if user is not None and not user.password_hash:
-        raise Conflict("you log in at a provider, so set up your second factor there")
+        raise Conflict("you log in at a provider, so set up two-factor authentication there")
     await check_own_password(call, body.password, field="password")
     secret = (repeatable_seed(call, "totp") or secrets.token_bytes(totp.SECRET_BYTES))[: totp.SECRET_BYTES]
     factor_id = hashlib.sha256(secret).hexdigest()[:16]
@@ -94,12 +94,12 @@ async def confirm_totp(call: Call) -> Response:
     body, identity = await call.decode_body(TotpCodeBody), call.identity
     factor = call.state.second_factors.get(identity.user_id)
     if factor is None or (factor.is_confirmed and not call.is_repeated):
-        raise Conflict("no second factor waits for its confirmation; POST /api/auth/totp creates one")
+        raise Conflict("no two-factor setup is pending; POST /api/auth/totp starts one")
     proof, codes = await _prove(call, factor, body.code), _make_recovery_codes(call, factor.id)
     hashes = tuple(map(totp.hash_recovery_code, codes))
     command = ConfirmSecondFactor(identity.user_id, proof, hashes, identity.token_id or "")
     raise_refusal(call, identity.user_id, await call.submit(command))
-    return _show_recovery_codes(call, codes, "The second factor is on, and your other logins have ended")
+    return _show_recovery_codes(call, codes, "Two-factor authentication is on, and your other sessions have ended")
 
 
 async def replace_recovery_codes(call: Call) -> Response:
@@ -115,14 +115,14 @@ async def disable_totp(call: Call) -> Response:
     """Turn your second factor off. All your logins end."""
     proof, user_id = await _prove_both_factors(call), call.identity.user_id
     raise_refusal(call, user_id, await call.submit(RemoveSecondFactor(user_id, proof)))
-    return Response(Message(id=user_id, message="The second factor is off; log in again"))
+    return Response(Message(id=user_id, message="Two-factor authentication is off; log in again"))
 
 
 async def reset_totp(call: Call) -> Response:
     """Remove the second factor of another user, who has lost the device. That user's logins end."""
     user = call.require_row(call.state.users, "user_id", "user")
     if user.id == call.identity.user_id:
-        raise Conflict("your own second factor is turned off with your password and a code: `hivemind totp disable`")
+        raise Conflict("turning off your own 2FA needs your password and a code: `hivemind totp disable`")
     delegation.require_rights(call, grants.of_user(call.state, user), what=f"user {user.username}")
     delegation.require_lasting(call, "a login without a second factor")
     await call.propose(RemoveSecondFactor(user.id))
@@ -133,7 +133,7 @@ async def _prove_both_factors(call: Call) -> Proof:
     body = await call.decode_body(TotpProofBody)
     factor = find_second_factor(call.state, call.identity.user_id)
     if factor is None:
-        raise Conflict("you have no second factor")
+        raise Conflict("you have not set up two-factor authentication")
     await check_own_password(call, body.password, field="password")
     return await _prove(call, factor, body.code)
 

@@ -19,7 +19,7 @@ def _known(state: State) -> dict[str, SecurityPolicy]:
 SECURITY_POLICY = replace(
     declare_plain_noun(
         SecurityPolicy,
-        about="Manage security policies, which say what images may run.",
+        about="Manage security policies, which restrict the images that may run.",
         columns={
             "ID": "id",
             "MAX SEVERITY": "max_severity",

@@ -8,7 +8,7 @@ from consensus.model.alert_receiver import Silence
 
 SILENCE = declare_plain_noun(
     Silence,
-    about="Manage silences, which keep alerts from receivers for some time.",
+    about="Manage silences, which mute alert notifications for some time.",
     columns={"NAME": "name", "KIND": "kind", "SUBJECT": "subject", "UNTIL": "until", "REASON": "reason"},
 )
 ROUTES = make_plain_routes(SILENCE, CreateSilence, UpdateSilence, DeleteSilence)

@@ -232,7 +232,7 @@ def _warn_of_promotion(
 ) -> Iterator[str]:
     if group.fence != "armed" and is_away(state, group.writer):
         yield (
-            f"node {group.writer} is not fenced: if that machine still runs, its containers go on accepting writes that"
+            f"node {group.writer} is not fenced: if that machine still runs, its containers keep accepting writes that"
             " the copy never gets. Turn it off first"
         )
     newest = _find_newest(copies)

@@ -294,7 +294,7 @@ async def _restored(
             done = await fill()
         except VolumeStorageFull as error:
             raise VolumeStorageFull(
-                f"{error}, so nothing was changed: the new data needs room beside the present one."
+                f"{error}, so nothing was changed: the new data needs space in addition to the current data."
                 f" `hivemind volume kept ls -n {volume.namespace}` lists earlier data that can be deleted"
             ) from error
         if volume.node_id != node_id or done.engine_name:

@@ -69,7 +69,7 @@ async def hand_over(call: Call, volume: Volume, to: str) -> list[str]:
         problem = "the move has ended, or the volume was deleted" if setback is None else setback.problem
         raise Conflict(f"volume {name!r} was not moved to node {to}: {problem}")
     command = f"hivemind volume info {in_command(volume.name, volume.namespace)}"
-    raise Unavailable(f"this node stops, and the move of volume {name!r} goes on: see `{command}`")
+    raise Unavailable(f"this node is stopping; the move of volume {name!r} continues: see `{command}`")
 
 
 async def cancel_volume_move(call: Call) -> Response:

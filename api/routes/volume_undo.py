@@ -144,7 +144,7 @@ async def _find_source(call: Call, volume: Volume, order: str) -> _Source | None
         except VolumeUnreachable as error:
             lack = str(error) if can_undo(call.state) else "not all nodes are upgraded yet"
     return _Source(
-        backup, "The dump", name.began_s, lack, "What apps write during the restore is lost for good.", reach
+        backup, "The dump", name.began_s, lack, "What apps write during the restore is permanently lost.", reach
     )
 
 

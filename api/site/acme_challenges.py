@@ -11,7 +11,7 @@ from consensus.replica.challenges import Challenges
 async def respond(challenges: Challenges, request: Request) -> Reply:
     """Return the response to an ACME challenge. Raises NotFound, MethodNotAllowed."""
     if request.method not in ("GET", "HEAD"):
-        raise MethodNotAllowed("this path does not answer this method", headers={"Allow": "GET, HEAD"})
+        raise MethodNotAllowed("this path does not support this method", headers={"Allow": "GET, HEAD"})
     text = await challenges.find_response(request.path)
     if text is None:
         raise NotFound("no certificate is ordered with this token")

@@ -33,7 +33,7 @@ async def respond(installer: Installer, request: Request, trusted_proxies: Seque
         InvalidRequest, MethodNotAllowed, consensus.errors.Unavailable.
     """
     if request.method not in ("GET", "HEAD"):
-        raise MethodNotAllowed("this path does not answer this method", headers={"Allow": "GET, HEAD"})
+        raise MethodNotAllowed("this path does not support this method", headers={"Allow": "GET, HEAD"})
     if request.path == SCRIPT:
         host = request.headers.get("host", "")
         if _HOST.fullmatch(host) is None:
@@ -64,7 +64,7 @@ async def record_progress(deps: Deps, request: Request, trusted_proxies: Sequenc
         InvalidRequest, MethodNotAllowed, PermissionDenied, consensus.errors.Unavailable.
     """
     if request.method != "POST":
-        raise MethodNotAllowed("this path does not answer this method", headers={"Allow": "POST"})
+        raise MethodNotAllowed("this path does not support this method", headers={"Allow": "POST"})
     query = request.parse_query()
     stage, text, proof = (query.text(name) or "" for name in ("stage", "text", "proof"))
     if stage not in STAGES:

@@ -84,7 +84,7 @@ def respond(
     if file is None:
         return None
     if request.method not in ("GET", "HEAD"):
-        raise MethodNotAllowed("this path does not answer this method", headers={"Allow": "GET, HEAD"})
+        raise MethodNotAllowed("this path does not support this method", headers={"Allow": "GET, HEAD"})
     body, policy = file.body, _make_policy(file, members)
     if file.app:
         # Relative links work at any depth, also behind a proxy that adds a prefix.

@@ -137,7 +137,11 @@ class MachineLoss:
         serving = sum(task.node_id != self._node_id and self._state.serves(task) for task in tasks)
         outcome, message, remedy = self._judge_move(app, here[0])
         if serving:
-            outcome, message, remedy = "survives", f"{serving} of its {len(tasks)} replicas go on at other nodes", ""
+            outcome, message, remedy = (
+                "survives",
+                f"{serving} of its {len(tasks)} replicas keep serving on other nodes",
+                "",
+            )
         return Fate(
             node_id=self._node_id,
             kind="app",

@@ -125,7 +125,7 @@ def _data_status(state: State, volume: Volume) -> tuple[str | None, str]:
         way = suggest_recovery(state, volume)
         parts = (
             describe_takeover(state, volume),
-            way and f"To go on without node {volume.node_id}, {way}.",
+            way and f"To continue without node {volume.node_id}, {way}.",
             describe_absent(state, volume),
         )
         return "unreachable", " ".join(filter(None, parts))

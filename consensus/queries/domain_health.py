@@ -90,4 +90,4 @@ def list_likely_causes(state: State, app: App) -> Iterator[str]:
         if other.name in state.stopped_apps:
             yield f"{short(other.name)} is stopped"
         elif tasks and not any(map(state.serves, tasks)):
-            yield f"{short(other.name)} has no replica that serves"
+            yield f"{short(other.name)} has no serving replica"

@@ -11,9 +11,9 @@ from hivemind.cli.lazy_commands import LazyCommands
 from hivemind.deferred_imports import clean_docstring
 
 EVERYDAY = "Everyday commands"
-FILES = "Files of apps"
+FILES = "Deploying from files and templates"
 NOUNS = "Resources, each with ls, info, create and others"
-CLUSTER = "The cluster"
+CLUSTER = "Cluster"
 ACCESS = "Access"
 MORE = "More"
 
@@ -112,20 +112,20 @@ SUMMARIES = {
     "logs": "Show the logs of apps, containers and jobs.",
     "exec": "Run a command in a container.",
     "cp": "Copy files into and out of containers.",
-    "port-forward": "Forward ports of this machine to a container, until Ctrl-C.",
+    "port-forward": "Forward local ports to a container, until Ctrl-C.",
     "inspect": "Show an app, job, container, node, service, volume or stack.",
     "stats": "Show the resource usage of containers.",
-    "usage": "Show the CPU, memory and network use of the last hours.",
+    "usage": "Show recent CPU, memory and network usage.",
     "scale": "Set the number of replicas of apps.",
     "restart": "Replace the replicas of apps one by one.",
     "stop": "Stop the containers of apps, until `app start`.",
-    "start": "Start stopped apps, with as many replicas as before.",
+    "start": "Start stopped apps with their previous replica count.",
     "rm": "Delete an app and its containers.",
     "deploy": "Deploy an app.",
-    "stack": "Run the services of compose files.",
-    "catalog": "Install known apps from templates.",
-    "apply": "Create or update what Kubernetes manifests describe.",
-    "delete": "Delete what Kubernetes manifests describe.",
+    "stack": "Deploy and manage compose projects.",
+    "catalog": "Install apps from templates.",
+    "apply": "Create or update resources from Kubernetes manifests.",
+    "delete": "Delete the resources in Kubernetes manifests.",
     "helm": "Install Helm charts.",
 }
 """What the help says of the commands of its first topics, so that it needs none of their modules."""

@@ -29,7 +29,7 @@ _BY_STATUS = {
 
 
 _IF_UNTRUSTED = (
-    "hivemind: somebody may be intercepting the connection. If the cluster was set up anew, run `hivemind admin ca"
+    "hivemind: somebody may be intercepting the connection. If the cluster was recreated, run `hivemind admin ca"
     " --fingerprint` on a node, and here `hivemind login --ca-fingerprint FINGERPRINT`"
 )
 _IF_UNKNOWN_CA = (

@@ -8,7 +8,7 @@ from hivemind.cli.templates.generated_groups import PlainNoun
 PLAIN_NOUNS = (
     PlainNoun(
         command="alert-receiver",
-        about="Send alerts to webhooks, chats, e-mail addresses and Alertmanager.",
+        about="Send alerts to webhooks, chat services, e-mail and Alertmanager.",
         one="an alert receiver",
         many="alert receivers",
         path="/alert-receivers",
@@ -29,7 +29,7 @@ PLAIN_NOUNS = (
     ),
     PlainNoun(
         command="silence",
-        about="Manage silences, which keep alerts from receivers for some time.",
+        about="Manage silences, which mute alert notifications for some time.",
         one="a silence",
         many="silences",
         path="/silences",
@@ -38,7 +38,7 @@ PLAIN_NOUNS = (
     ),
     PlainNoun(
         command="network-policy",
-        about="Manage network policies, which restrict the traffic of containers.",
+        about="Manage network policies, which restrict container traffic.",
         one="a network policy",
         many="network policies",
         path="/security/network-policies",
@@ -53,7 +53,7 @@ PLAIN_NOUNS = (
     ),
     PlainNoun(
         command="security-policy",
-        about="Manage security policies, which say what images may run.",
+        about="Manage security policies, which restrict the images that may run.",
         one="a security policy",
         many="security policies",
         path="/security/policies",
@@ -78,7 +78,7 @@ PLAIN_NOUNS = (
     ),
     PlainNoun(
         command="login-provider",
-        about="Let people log in with their accounts at an OpenID Connect provider.",
+        about="Manage OpenID Connect providers for single sign-on (SSO).",
         one="a login provider",
         many="login providers",
         path="/login-providers",

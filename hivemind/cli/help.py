@@ -22,13 +22,13 @@ _GAP = 2
 
 @click.command("help")
 @click.argument("topic", nargs=-1, shell_complete=lambda context, parameter, text: _list_topics(text))
-@click.option("--manual", is_flag=True, help="Show the page of the manual, where a command has the same name.")
+@click.option("--manual", is_flag=True, help="Show the manual page if a command has the same name.")
 @click.pass_context
 def help_command(context: click.Context, topic: Sequence[str], manual: bool) -> None:
-    """Show the help of a command, or a page of the manual.
+    """Show the help for a command, or a manual page.
 
     \b
-    hivemind help                the commands, and the topics of the manual
+    hivemind help                list commands and manual topics
     hivemind help app scale      a command
     hivemind help volumes        a topic
     """

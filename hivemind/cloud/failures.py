@@ -36,7 +36,9 @@ def _describe_problem(machine: CloudMachine, wall_s: float) -> str | None:
     if machine.phase is MachinePhase.FAILED and not machine.pool and age_s >= PATIENCE_S:
         return machine.message
     if machine.phase is MachinePhase.DELETING and age_s >= DELETED_WITHIN_S:
-        return f"its deletion has not ended, so it is still billed: {machine.message or 'the provider still lists it'}"
+        return (
+            f"its deletion has not finished, so it is still billed: {machine.message or 'the provider still lists it'}"
+        )
     return None
 
 
@@ -51,7 +53,7 @@ def explain_missing_node(machine: CloudMachine, joining: Joining, instance: Inst
     if stage is MachineStage.INSTALL_FAILED:
         return machine.message.rstrip(".") + no_way_out
     if stage is MachineStage.INSTALLING:
-        return f"its installation began, and did not end{no_way_out}"
+        return f"its installation started, but did not finish{no_way_out}"
     if stage is MachineStage.INSTALLED:
         return f"it has installed Hivemind, but no node has admitted it. It must reach {', '.join(joining.members)}"
     causes = [f"it has not reported to any node. It must reach {', '.join(joining.servers)}"]

@@ -125,9 +125,9 @@ def describe_error(node_id: str, reading: Reading) -> Problem:
     error_s = reading.machine_s - reading.agreed_s
     way = "ahead" if error_s > 0 else "behind"
     headline = f"the clock of node {node_id} is {way}"
-    source = "the time of the other nodes" if reading.is_confirmed else "the time that it had before, or another node's"
+    source = "the time of the other nodes" if reading.is_confirmed else "its previous time, or another node's"
     message = (
-        f"{headline} by {duration_text(abs(error_s))}: its daemon goes by {source}, but its containers do not."
-        " Set the clock, and turn on a time service there, as with `timedatectl set-ntp true`"
+        f"{headline} by {duration_text(abs(error_s))}: its daemon uses {source}, but its containers do not. Set the"
+        " clock, and enable time synchronization there, for example with `timedatectl set-ntp true`"
     )
     return Problem(Severity.WARNING, f"node/{node_id}", message, headline)

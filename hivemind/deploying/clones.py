@@ -117,7 +117,7 @@ def _confine(root: Path, path: Path, place: str) -> Path:
     try:
         found = path.resolve()
     except (OSError, RuntimeError, ValueError) as error:
-        raise InvalidInput(f"{place}: {path.name!r} is no valid path of the repository") from error
+        raise InvalidInput(f"{place}: {path.name!r} is not a valid path in the repository") from error
     if not found.is_relative_to(root):
         raise InvalidInput(f"{place}: {path.name!r} leads out of the repository")
     return found

@@ -125,16 +125,15 @@ def _describe_differences(name: str, edits: Edits) -> Iterator[str]:
     top, sync = edits.folder.path, edits.report
     if sync.conflicts:
         yield (
-            f"no edits of {_show(top)} are copied to volume {name}, because these files differ, and containers may have"
-            f" changed them: {_name_files(top, sync.conflicts)}. To replace them by yours, run"
-            f" `{_make_command(edits.choices, '--overwrite', top, sync.conflicts)}`; to copy only your other"
-            f" edits, run `{_make_command(edits.choices, '--keep', top, sync.conflicts)}`"
+            f"no edits of {_show(top)} are copied to volume {name}, because these files differ, and containers may"
+            f" have changed them: {_name_files(top, sync.conflicts)}. To replace them with yours, run"
+            f" `{_make_command(edits.choices, '--overwrite', top, sync.conflicts)}`; to copy only your other edits,"
+            f" run `{_make_command(edits.choices, '--keep', top, sync.conflicts)}`"
         )
     if sync.left:
         yield (
             f"volume {name} still has files that are gone here: {_name_files(top, sync.left)}. To delete them, run"
-            f" `{_make_command(edits.choices, '--overwrite', top, sync.left)}`;"
-            " --keep in its place ends this warning"
+            f" `{_make_command(edits.choices, '--overwrite', top, sync.left)}`; --keep instead silences this warning"
         )
 
 

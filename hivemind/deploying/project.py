@@ -171,8 +171,8 @@ def _note_differences(answer: dict[str, Any], report: Report) -> None:
     if {each["change"] for each in answer["objects"] if each["kind"] == "app"} == {"create"}:
         report(
             Notice(
-                "note: unlike under docker compose, services return after a power cut even without `restart`, a"
-                " restart makes new containers, so only files in volumes outlive it, and a new or changed service gets"
-                " the newest image of its tag"
+                "note: unlike under docker compose, services start again after a power cut even without `restart`, a"
+                " restart creates new containers, so only files in volumes survive it, and a new or changed service"
+                " gets the newest image of its tag"
             )
         )

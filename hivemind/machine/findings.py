@@ -22,8 +22,8 @@ VRRP = (0, "112")
 """keepalived's IP protocol, which has no ports."""
 MAX_CLOCK_DIFFERENCE_S = 30.0
 _CLOCK_ADVICE = (
-    "`apt install systemd-timesyncd`, or another NTP client. Certificates and tokens need a clock that is right to the"
-    " minute"
+    "`apt install systemd-timesyncd`, or another NTP client. Certificates and tokens need a clock that is accurate to"
+    " the minute"
 )
 _IMAGE_BYTES = 1 << 30
 SLOW_SYNC_S = 0.02
@@ -55,15 +55,15 @@ class Finding(Struct, frozen=True):
 def tls(setting: str, bind: str, *, has_certificate: bool) -> Finding:
     """Whether credentials can travel to the API in clear text. `setting` is the value of `tls`."""
     if has_certificate or setting == "auto":
-        return Finding("tls", Level.OK, "the API speaks only TLS")
+        return Finding("tls", Level.OK, "the API accepts only TLS")
     if setting == "required":
         return Finding("tls", Level.OK, "the API refuses plain HTTP from other machines")
     if ip_address(bind).is_loopback:
         return Finding("tls", Level.OK, "the API listens only on loopback")
     if setting == "off":
-        text = "the API speaks no TLS: passwords, tokens and secrets travel in clear text"
+        text = "the API does not use TLS: passwords, tokens and secrets travel in clear text"
         return Finding("tls", Level.NOTE, text, "remove `tls: off`, and log in again")
-    text = "the API speaks TLS, but browsers and programs that use http:// send their credentials in clear text"
+    text = "the API supports TLS, but browsers and programs that use http:// send their credentials in clear text"
     return Finding("tls", Level.NOTE, text, "once all of them use https://, set `tls: required`")
 
 
@@ -120,7 +120,7 @@ def engine(name: str, version: str) -> Finding:
     if name == "docker" and numbers and numbers < MIN_DOCKER:
         least = ".".join(map(str, MIN_DOCKER))
         text = f"{name} {version} is too old: expected {least} or newer"
-        return Finding("engine", Level.PROBLEM, text, "upgrade it, as by `apt install docker.io`")
+        return Finding("engine", Level.PROBLEM, text, "upgrade it, for example with `apt install docker.io`")
     return Finding("engine", Level.OK, f"{name} {version}")
 
 
@@ -129,7 +129,7 @@ def snap(data_root: str) -> list[Finding]:
     if not data_root.startswith("/var/snap/"):
         return []
     text = "Docker is a snap, which cannot mount most paths outside of /home"
-    return [Finding("engine", Level.NOTE, text, "move its data, and replace it by `apt install docker.io`")]
+    return [Finding("engine", Level.NOTE, text, "move its data, and replace it with `apt install docker.io`")]
 
 
 def clock(synchronised: bool | None, ahead_s: Mapping[str, float]) -> Finding:
@@ -142,14 +142,14 @@ def clock(synchronised: bool | None, ahead_s: Mapping[str, float]) -> Finding:
     wrong = {node: seconds for node, seconds in ahead_s.items() if abs(seconds) > MAX_CLOCK_DIFFERENCE_S}
     if wrong:
         node, seconds = max(wrong.items(), key=lambda item: abs(item[1]))
-        text = f"it is {abs(seconds):.0f} s {'ahead of' if seconds > 0 else 'behind'} that of {node}"
+        text = f"it is {abs(seconds):.0f} s {'ahead of' if seconds > 0 else 'behind'} the clock of {node}"
         return Finding("clock", Level.PROBLEM, text, _CLOCK_ADVICE)
     if synchronised:
         return Finding("clock", Level.OK, "it is synchronised")
     return Finding(
         "clock",
         Level.NOTE,
-        "the kernel does not know whether it is right" if synchronised is None else "it is not synchronised",
+        "the kernel does not know whether it is accurate" if synchronised is None else "it is not synchronised",
         _CLOCK_ADVICE,
     )
 
@@ -183,7 +183,7 @@ def proxy(version: str, problem: str = "") -> Finding:
     """`version`: the output of `haproxy -v`; "" if there is none, because of `problem`."""
     found = re.search(r"version (\d+)\.(\d+)\S*", version)
     if found is None:
-        return Finding("domains", Level.NOTE, f"this machine would not answer those of apps: {problem or version}")
+        return Finding("domains", Level.NOTE, f"this machine would not serve app domains: {problem or version}")
     if (int(found[1]), int(found[2])) < MIN_HAPROXY:
         needed = ".".join(map(str, MIN_HAPROXY))
         return Finding("domains", Level.NOTE, f"HAProxy has {found[0]}", f"domains of apps need {needed} or newer")
@@ -205,7 +205,7 @@ def pool(place: str, support: Support, *, has_data: bool) -> Finding:
     advice = "see `hivemind help storage-pool`"
     if has_data:
         return Finding("pool", Level.PROBLEM, f"the storage pool in {place} cannot be used: {support.problem}", advice)
-    return Finding("pool", Level.NOTE, f"no storage pool, so no volumes with copies: {support.problem}", advice)
+    return Finding("pool", Level.NOTE, f"no storage pool, so no replicated volumes: {support.problem}", advice)
 
 
 def bridge_filter(*, is_loaded: bool, is_running: bool) -> Finding:

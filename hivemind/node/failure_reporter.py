@@ -88,8 +88,8 @@ class FailureReporter:
             problems[part] = Problem(severity, resource, message)
         if self._safe_mode:
             message = (
-                f"{node} runs in safe mode: it does not start, stop or check containers, and schedules nothing while it"
-                " leads; start it again without --safe-mode"
+                f"{node} runs in safe mode: it does not start, stop or check containers, and schedules nothing while"
+                " it is the leader; restart it without --safe-mode"
             )
             problems[SAFE_MODE] = Problem(Severity.CRITICAL, resource, message)
         return problems

@@ -31,9 +31,9 @@ def describe_kill(node_id: str, kill: OomKill, at_s: float) -> Problem:
     who = f"the containers of node {node_id} together" if kill.of_containers else f"node {node_id}"
     message = (
         f"{who} ran out of memory at {format_utc(at_s)[:16].replace('T', ' ')} UTC, and the kernel killed"
-        f" {f'the process {kill.process}' if kill.process else 'a process'}; `hivemind ps -a` shows the containers that"
-        " have ended: give apps memory limits, or the machine more memory."
-        f" `hivemind alert ack {_KIND.id_of(node_id)}` ends this alert"
+        f" {f'the process {kill.process}' if kill.process else 'a process'}; `hivemind ps -a` shows the containers"
+        " that have exited: give apps memory limits, or the machine more memory. `hivemind alert ack"
+        f" {_KIND.id_of(node_id)}` resolves this alert"
     )
     return Problem(Severity.WARNING, f"node/{node_id}", message)
 

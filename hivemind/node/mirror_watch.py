@@ -55,7 +55,7 @@ def _find_cause(group: VolumeGroup, link: Link, now_s: float, limit_s: float) ->
     if link.problem:
         return link.problem if is_behind or link.failed_s - link.failing_s > FAILING_S else ""
     if now_s - link.heard_at_s > limit_s:
-        return f"node {link.node_id} has not answered for more than {limit_s:g} s"
+        return f"node {link.node_id} has not responded for more than {limit_s:g} s"
     # A first copy takes as long as it takes.
     if is_behind and Mirror(link.node_id, current=True) in group.mirrors:
         return f"it is more than {limit_s:g} s behind, because the data changes faster than it can be sent"
@@ -66,8 +66,8 @@ def _describe(group: VolumeGroup, node_id: str, cause: str) -> Problem:
     names = ", ".join(f"{group.namespace}/{short(name)}" for name in group.volumes[:3])
     more = f" and {len(group.keys) - 3} more" if len(group.keys) > 3 else ""
     message = (
-        f"the copy of volume{'s' * (len(group.keys) > 1)} {names}{more} on node {node_id} is late: {cause}."
-        f" If node {group.writer} is lost now, the newer data is lost with it (`hivemind help volume-copies`)"
+        f"the copy of volume{'s' * (len(group.keys) > 1)} {names}{more} on node {node_id} is lagging: {cause}. If node"
+        f" {group.writer} is lost now, the newer data is lost with it (`hivemind help volume-copies`)"
     )
     return Problem(Severity.WARNING, f"volume/{group.volumes[0]}", message)
 

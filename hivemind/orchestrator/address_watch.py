@@ -74,8 +74,8 @@ def _judge(
 ) -> Iterator[tuple[AlertKind, str]]:
     """Yield the message for each kind of alert: "" if it does not apply, and nothing if the answers do not tell."""
     contested = (
-        f"nodes {name_nodes(holders)} hold floating address {row.address} at the same time, so connections break."
-        " A firewall may drop VRRP (IP protocol 112) between them, or they are not on the same LAN"
+        f"nodes {name_nodes(holders)} hold floating address {row.address} simultaneously, so connections break. A"
+        " firewall may drop VRRP (IP protocol 112) between them, or they are not on the same LAN"
     )
     yield AlertKind.ADDRESS_CONTESTED, contested if len(holders) > 1 else ""
     candidates = list_candidates(state, row)
@@ -93,9 +93,9 @@ def _judge(
         )
     elif not (silent and may_be_held):
         reasons = [f"{node_id}: {each.problem}" for node_id, each in sorted(found.items()) if each.problem][:_REASONS]
-        reasons += [f"no answer from {name_nodes(node.id for node in silent)}"] if silent else []
-        who = "no node that answers" if silent else "no node"
-        why = "; ".join(reasons) or "keepalived runs, but has not taken it"
+        reasons += [f"no response from {name_nodes(node.id for node in silent)}"] if silent else []
+        who = "no node that responds" if silent else "no node"
+        why = "; ".join(reasons) or "keepalived is running, but has not taken it"
         yield AlertKind.ADDRESS_UNHELD, f"{who} holds floating address {row.address}: {why}"
 
 

@@ -108,8 +108,8 @@ def _node_problems(state: State) -> Iterator[tuple[tuple[AlertKind, str], Proble
     for node in state.nodes.values():
         if node.status is NodeStatus.LOST:
             message = (
-                f"node {node.id} is lost: {node.status_message}; check the machine and its network,"
-                f" or only if it is gone for good, remove it with `hivemind node rm {node.id} --force`"
+                f"node {node.id} is lost: {node.status_message}; check the machine and its network, or only if it is"
+                f" permanently gone, remove it with `hivemind node rm {node.id} --force`"
             )
             yield (AlertKind.NODE_LOST, node.id), Problem(Severity.CRITICAL, f"node/{node.id}", message)
         if node.holds_tasks:
@@ -151,8 +151,8 @@ def _site_problem(state: State, app: App) -> Problem | None:
     requests = f"hivemind app requests {argument}" + ("" if found[0][1].is_slow else " --status 5xx")
     causes = "".join(f"; {cause}" for cause in islice(list_likely_causes(state, app), _REASONS))
     message = (
-        f"{describe_trouble(*found[0])}{f', and {others} more of its domains' if others else ''}{causes};"
-        f" see the requests with `{requests}`, and the app's last lines with `hivemind logs {argument} --tail 20`"
+        f"{describe_trouble(*found[0])}{f', and {others} more of its domains' if others else ''}{causes}; see the"
+        f" requests with `{requests}`, and the app's latest logs with `hivemind logs {argument} --tail 20`"
     )
     is_preview = app.spec.namespace in state.previews
     return Problem(Severity.WARNING if is_preview else Severity.CRITICAL, f"app/{app.name}", message)
@@ -197,9 +197,9 @@ def _data_problem(state: State, app: str) -> Problem | None:
     places = ", ".join(f"{volume.name} on {volume.node_id}" for volume in left[-_REASONS:])
     more = f" and {len(left) - _REASONS} more" if len(left) > _REASONS else ""
     message = (
-        f"replicas of {app} run without their earlier data, which stays in volume {places}{more}:"
-        " mount it by its name to return to it,"
-        f" or delete it with `hivemind volume rm {in_command(left[-1].name, left[-1].namespace)}`"
+        f"replicas of {app} are running without their previous data, which is still in volume {places}{more}: mount it"
+        " by name to use it again, or delete it with `hivemind volume rm"
+        f" {in_command(left[-1].name, left[-1].namespace)}`"
     )
     return Problem(Severity.WARNING, f"app/{app}", message)
 

@@ -233,7 +233,7 @@ def _list_news(state: State, app: App) -> Iterator[tuple[AlertKind, str]]:
     waiting = [new for new in list_new_images(state, app) if not is_automatic or (new.tried and not app.rollout)]
     if waiting:
         news = ", ".join(f"{new.image} is now {new.found.digest}" for new in waiting)
-        why = ", which the app has tried or had before" if is_automatic else ""
+        why = ", which the app has already tried or run" if is_automatic else ""
         command = f"hivemind app update {in_command(app.name, app.spec.namespace)} --image {app.spec.image}"
         is_own = any(new.image == app.spec.image for new in waiting)
         yield AlertKind.NEW_IMAGE, news + why + (f"; `{command}` rolls it out" if is_own else "")

@@ -89,7 +89,6 @@ def _describe(job: Job, run: Run) -> str:
     name, namespace = short(job.name), job.spec.namespace
     outcome = "failed" if run.status is JobRunStatus.FAILED else f"has failed {run.failures} times"
     return (
-        f"run {run.number} of job {job.name} {outcome}: {run.message};"
-        f" `hivemind job logs {name} {run.id} -n {namespace}` shows its output,"
-        f" and `hivemind job run {name} -n {namespace} --wait` tries again"
+        f"run {run.number} of job {job.name} {outcome}: {run.message}; `hivemind job logs {name} {run.id} -n"
+        f" {namespace}` shows its output, and `hivemind job run {name} -n {namespace} --wait` retries it"
     )

@@ -21,13 +21,14 @@ def print_survival(output: str, answer: Mapping[str, Any], *, is_qualified: bool
     for node_id, fates in groupby(
         sorted(answer["fates"], key=lambda each: each["node_id"]), lambda each: each["node_id"]
     ):
-        lines.append(f"If {node_id} dies:")
+        lines.append(f"If {node_id} fails:")
         for fate in fates:
             name = f"{fate['namespace']}/{fate['name']}" if is_qualified and fate["name"] else fate["name"]
             lines.append(f"  {fate['outcome']:9} {fate['kind']}{name and f' {name}'}: {fate['message']}")
             if fate["kind"] == "volume":
                 lines.append(
-                    f"  {'':9} Last backup: {fate['backed_up_at'] or 'none'}; proved: {fate['verified_at'] or 'never'}"
+                    f"  {'':9} Last backup: {fate['backed_up_at'] or 'none'}; verified:"
+                    f" {fate['verified_at'] or 'never'}"
                 )
             if fate["remedy"]:
                 lines.append(f"  {'':9} Next: {fate['remedy']}")

@@ -85,7 +85,7 @@ def wait_for_replicas(
     """
     full = name if connection.namespace is None else f"{connection.namespace}/{name}"
     with explain_interrupt(
-        f"{name} goes on starting: `hivemind wait {full}` waits again, `hivemind stop {full}` ends it"
+        f"{name} is still starting: `hivemind wait {full}` resumes waiting, `hivemind stop {full}` stops it"
     ):
         with show_bar(f"{name}: starting") as progress:
             result = connection.run(lambda client: _wait(client, name, timeout_s, progress, is_deploy=is_deploy))
@@ -108,12 +108,12 @@ def describe_unserved_domains(app: dict[str, Any]) -> list[str]:
     """Return a warning if an app with a domain has completed, which otherwise counts as success."""
     if app["status"] != "completed" or not app.get("domains"):
         return []
-    logs = f"hivemind logs {app['namespace']}/{app['name']}"
+    logs = f"hivemind logs {app['name']} -n {app['namespace']}"
     return [f"{app['name']} has exited with code 0, so nothing serves {', '.join(app['domains'])}; see `{logs}`"]
 
 
 async def _wait(client: Client, name: str, timeout_s: float, progress: Bar, *, is_deploy: bool) -> _Result:
-    result = _Result("no answer yet")
+    result = _Result("no response yet")
     look_once = partial(_look, client, name, progress, _CrashWatch(), is_deploy=is_deploy)
 
     async def look() -> bool:

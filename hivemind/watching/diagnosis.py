@@ -32,8 +32,11 @@ _STEPS = (
         " disks; `hivemind help disk-space` says how to free space",
     ),
     ("pull", "check the image's name; `hivemind registry login HOST` gives access to a private registry"),
-    ("no node fits", "`hivemind node ls` shows what is free; `hivemind app update {app}` changes what the app needs"),
-    ("nothing listens on", "give the route or the published port the number on which the program listens, at 0.0.0.0"),
+    (
+        "no node fits",
+        ("`hivemind node ls` shows what is free; `hivemind app update {app}` changes the app's requirements"),
+    ),
+    ("nothing listens on", "set the route or the published port to the port that the program listens on, at 0.0.0.0"),
     (
         "health check",
         "`hivemind logs {app}` shows its output, `hivemind app update {app} --health-http [PORT]/PATH` changes it",

@@ -27,7 +27,7 @@ def wait_for_rollout(connection: Connection, deployment_id: str, timeout_s: floa
     Exits 1 if it fails, is rolled back or paused, or after `timeout_s`.
     """
     status = f"`hivemind deployment status {deployment_id}` shows it, `hivemind deployment rollback` undoes it"
-    with explain_interrupt(f"{deployment_id} goes on: {status}"), show_bar(f"{deployment_id}: starting") as progress:
+    with explain_interrupt(f"{deployment_id} continues: {status}"), show_bar(f"{deployment_id}: starting") as progress:
         last = connection.run(lambda client: follow(client, deployment_id, timeout_s, progress))
     if last["status"] != "completed":
         outcome = _PROBLEMS.get(last["status"], f"is not finished after {timeout_s:g} s")
@@ -70,7 +70,7 @@ def _describe_progress(status: Mapping[str, Any]) -> str:
 
 
 async def follow(client: Client, deployment_id: str, timeout_s: float, progress: Bar) -> dict[str, Any]:
-    status: dict[str, Any] = {"status": "unknown", "message": "no answer yet"}
+    status: dict[str, Any] = {"status": "unknown", "message": "no response yet"}
 
     async def look() -> bool:
         nonlocal status

@@ -223,9 +223,9 @@ class Archiving:
     async def _report_gap(self, schedule: str, gap: str) -> None:
         self._ordered_s.pop(schedule, None)
         message = (
-            f"the WAL archive of database {short(self._app)} by schedule {short(schedule)} has a gap: {gap}."
-            f" `hivemind database info {in_command(self._app, self._spec.namespace)}` shows what can be restored, and"
-            f" `hivemind alert ack {AlertKind.ARCHIVE_GAP.id_of(self._app)}` ends this alert"
+            f"the WAL archive of database {short(self._app)} by schedule {short(schedule)} has a gap: {gap}. `hivemind"
+            f" database info {in_command(self._app, self._spec.namespace)}` shows what can be restored, and `hivemind"
+            f" alert ack {AlertKind.ARCHIVE_GAP.id_of(self._app)}` resolves this alert"
         )
         await self._match_alert(AlertKind.ARCHIVE_GAP, Severity.WARNING, message)
 
@@ -260,7 +260,7 @@ class Archiving:
             return archive.problem
         if archive.until_s is None and running is not None and running.listing is not None:
             command = self._map_schedules()[name].command
-            return f"it has no base backup for them, which `{command}` makes"
+            return f"it has no base backup for them; `{command}` creates one"
         return "it does not respond, or is too slow for the WAL"
 
     async def _record_late_archives(self, status: dict[str, ArchiveStatus]) -> None:

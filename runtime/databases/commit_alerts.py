@@ -42,8 +42,8 @@ class CommitAlerts:
             self._confirmed_s = trio.current_time()
         is_late = trio.current_time() - self._confirmed_s > (UNCONFIRMED_S if is_serving else STARTING_S)
         if blocked_s > BLOCKED_S:
-            cause = status.problem or "its copy does not keep up"
-            message = f"the commits of database {short(self._app)} are blocked, as they wait for a standby: {cause}"
+            cause = status.problem or "its copy cannot keep up"
+            message = f"the commits of database {short(self._app)} are blocked, waiting for a standby: {cause}"
             await self._match(kind, Severity.CRITICAL, message)
         elif is_well:
             await self._match(kind, Severity.WARNING, "")
@@ -53,11 +53,14 @@ class CommitAlerts:
     async def _raise_unconfirmed(self, status: ServerStatus) -> None:
         severity, effect = Severity.WARNING, "If its node is lost, there is no automatic failover"
         if status.commits == "waiting":
-            severity, effect = Severity.CRITICAL, "They wait until one does"
+            severity, effect = Severity.CRITICAL, "Commits wait until it has one"
         elif status.commits == "alone" and must_wait(self._deps.get_state(), self._app):
-            severity, effect = Severity.CRITICAL, "They go on despite `without_copy: wait`, with no automatic failover"
+            severity, effect = (
+                Severity.CRITICAL,
+                ("Commits continue despite `without_copy: wait`, with no automatic failover"),
+            )
         cause = status.problem or "its copy is not complete yet"
-        message = f"no copy confirms the commits of database {short(self._app)}: {cause}. {effect}"
+        message = f"database {short(self._app)} has no synchronous standby: {cause}. {effect}"
         await self._match(AlertKind.COMMITS_UNCONFIRMED, severity, message)
 
     async def match_risk(self, risk: str) -> None:

@@ -238,13 +238,23 @@ def _value(default: Any) -> str:
 
 # ---- the commands
 
+_FEWEST_LINKED = 3
+"""Fewer flags are quicker to read in place than to look up."""
+
+
+class _Flag(Struct, frozen=True):
+    name: str
+    usage: str
+    help: str
+
 
 def command_lines() -> Iterator[str]:
     shared, lists = _flags_of("status"), _flags_of("namespace", "ls")
-    yield from ("Almost all commands have these flags:", "", *_table(shared.values()))
-    yield from ("And all lists these:", "", *_table(each for name, each in lists.items() if name not in shared))
+    yield from ("Almost all commands have these flags:", "", *_table(map(_flag, shared.values())))
+    yield from ("All lists also have these:", "", *_table(_flag(lists[name]) for name in lists if name not in shared))
+    described: dict[_Flag, str] = {}
     for name, command in sorted(cli.commands.items()):
-        yield from _command(f"hivemind {name}", command, {*shared, *lists}, "##")
+        yield from _command(f"hivemind {name}", command, {*shared, *lists}, described, "##")
 
 
 def _flags_of(*path: str) -> dict[str, click.Option]:
@@ -254,20 +264,44 @@ def _flags_of(*path: str) -> dict[str, click.Option]:
     return {each.opts[0]: each for each in command.params if isinstance(each, click.Option) and not each.hidden}
 
 
-def _command(path: str, command: click.Command, shared: set[str], heading: str) -> Iterator[str]:
-    """A section for the command and each one below it. `shared` are flags that are explained elsewhere."""
+def _command(
+    path: str, command: click.Command, shared: set[str], described: dict[_Flag, str], heading: str
+) -> Iterator[str]:
+    """Yield a section for the command and for each subcommand.
+
+    Args:
+        shared: the flags that the top of the page describes.
+        described: flag → the first command whose section describes it. This function adds to it.
+    """
     yield from (f"{heading} {path}", "")
     if isinstance(command, click.Group):
         yield from _help(command)
         for name, each in sorted(command.commands.items()):
-            yield from _command(f"{path} {name}", each, shared, "###")
+            yield from _command(f"{path} {name}", each, shared, described, "###")
         return
-    usage = " ".join(command.collect_usage_pieces(click.Context(command, info_name=path)))
-    yield from ("```text", f"{path} {usage}".rstrip(), "```", "")
+    usage = command.collect_usage_pieces(click.Context(command, info_name=path))
+    if usage != [command.options_metavar]:
+        yield from ("```text", " ".join([path, *usage]), "```", "")
     yield from _help(command)
-    own = [each for each in command.params if isinstance(each, click.Option) and each.opts[0] not in shared]
     if "Short for `" not in (command.help or ""):
-        yield from _table(each for each in own if not each.hidden)
+        options = (each for each in command.params if isinstance(each, click.Option) and not each.hidden)
+        yield from _flag_lines(path, [_flag(each) for each in options if each.opts[0] not in shared], described)
+
+
+def _flag_lines(path: str, flags: list[_Flag], described: dict[_Flag, str]) -> Iterator[str]:
+    """Yield a table of the flags. A group that an earlier section describes is only named, with a link."""
+    earlier: dict[str, list[_Flag]] = {}
+    for flag in flags:
+        if flag in described:
+            earlier.setdefault(described[flag], []).append(flag)
+    linked = {other: group for other, group in earlier.items() if len(group) >= _FEWEST_LINKED}
+    own = [flag for flag in flags if described.get(flag) not in linked]
+    yield from _table(own)
+    for other, group in linked.items():
+        names = ", ".join(f"`{flag.name}`" for flag in group)
+        yield from (f"As for [`{other.removeprefix('hivemind ')}`](#{anchor(other)}): {names}.", "")
+    for flag in own:
+        described.setdefault(flag, path)
 
 
 def _help(command: click.Command) -> Iterator[str]:
@@ -285,13 +319,12 @@ def _help(command: click.Command) -> Iterator[str]:
         yield ""
 
 
-def _table(options: Iterable[click.Option]) -> Iterator[str]:
-    rows = list(options)
-    if not rows:
-        return
-    yield from ("| flag | meaning |", "| --- | --- |")
-    for option in rows:
-        record = option.get_help_record(click.Context(cli))
-        assert record is not None
-        yield f"| `{_cell(record[0])}` | {_cell(record[1])} |"
-    yield ""
+def _flag(option: click.Option) -> _Flag:
+    record = option.get_help_record(click.Context(cli))
+    assert record is not None
+    return _Flag(max(option.opts, key=lambda name: name.startswith("--")), *record)
+
+
+def _table(flags: Iterable[_Flag]) -> Iterator[str]:
+    if rows := [f"| `{_cell(flag.usage)}` | {_cell(flag.help)} |" for flag in flags]:
+        yield from ("| flag | meaning |", "| --- | --- |", *rows, "")

@@ -137,7 +137,7 @@ async def test_a_long_scan_is_not_waited_for(vulnerable: World, admin: Any, monk
     monkeypatch.setattr(image_checks, "WAIT_S", 0.0)
     await admin.send("POST", "/security/policies", POLICY)
     status, error = await admin.send("POST", "/deploy", {"name": "web", "image": "nginx:latest"})
-    assert (status, error["message"].endswith("which goes on; try again")) == (503, True)
+    assert (status, error["message"].endswith("which is still running; try again")) == (503, True)
 
 
 async def test_nothing_is_scanned_with_the_logins_of_another_namespace(vulnerable: World, admin: Any) -> None:

@@ -436,5 +436,5 @@ async def test_manifests_warn_if_they_take_an_app_out_of_its_stack(dry_run: bool
     _, answer = await applied(admin, objects, namespace="shop", dry_run=dry_run)
     assert answer["warnings"] == [
         "app web: leaves the stack 'shop', and loses the settings that it had there;"
-        " `hivemind app rollback web -n shop` takes that back"
+        " `hivemind app rollback web -n shop` reverts that"
     ]

@@ -16,7 +16,7 @@ from tests.support.waiting import wait_until
 APP = "shown"
 LINES = 5
 NOTHING_HERE = "there is nothing at this path"
-WRONG_METHOD = "this path does not answer this method"
+WRONG_METHOD = "this path does not support this method"
 _EXAMPLE = "/apps/web-server"
 HOST_PORT = 18080
 

@@ -62,7 +62,7 @@ def test_rehearsal_on_an_empty_server_and_restore_after_a_plain_install(tmp_path
             return machine.shell(f"hivemind exec web -n shop sh -c '{fetch}'")
 
         print(output := install(spare, program, f"{RESTORE} --rehearsal"))
-        assert "The rehearsal succeeded" in output
+        assert "The test restore succeeded" in output
         assert check(spare) == "blocked"
         lab.power_off(spare)
 

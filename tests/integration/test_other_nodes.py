@@ -29,6 +29,6 @@ def test_reads_writes_and_exec_go_on_at_another_node(tmp_path):
         assert run("whoami").stderr == ""
         cluster.node(1).kill9()
         leader(cluster, [2, 3])
-        assert "does not answer; using https://" in run("run", "--name", "web", "hivemind/whoami").stderr
+        assert "is not responding; using https://" in run("run", "--name", "web", "hivemind/whoami").stderr
         (container,) = json.loads(run("ps", "-o", "json").stdout)
         assert run("exec", container["id"], "echo", "hi").stdout == "hi\n"

@@ -161,7 +161,7 @@ def test_paths_of_the_nodes(project: Project, tmp_path_factory: pytest.TempPathF
     assert "/etc/hosts" not in said
     (home / ".cfg").mkdir()
     wait_until(lambda: "running" in project.run("ps", "-n", project.name).output, 60, "the container")
-    assert "web will use that of" in project.deploy()
+    assert "web will use the path on" in project.deploy()
 
 
 def test_a_file_named_with_dots(project: Project, monkeypatch: pytest.MonkeyPatch) -> None:

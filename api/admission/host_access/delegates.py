@@ -15,7 +15,7 @@ def authorise_guarded(state: State, author: Author, pipeline: Pipeline, what: st
     """Raise PermissionDenied if `pipeline` has power over nodes, and the user has not. `what` names the input."""
     if state.feature_level >= OWNERS and not author.may_change_nodes and owners.is_guarded(state, pipeline):
         raise PermissionDenied(
-            f"{what}: pipeline {short(pipeline.name)!r} has power over nodes, so this needs permission"
+            f"{what}: pipeline {short(pipeline.name)!r} has node access, so this needs permission"
             f" {author.lacked_permission}"
         )
 

@@ -23,5 +23,5 @@ def note_takeovers(namespace: str, planned: Iterable[Planned]) -> Iterator[Note]
             if (name := each.before.labels.get(label)) and name != each.after.labels.get(label):
                 text = f"leaves the {Owner(label, name)}, and loses the settings that it had there"
                 if each.kind == "app":
-                    text += f"; `hivemind app rollback {each.name} -n {namespace}` takes that back"
+                    text += f"; `hivemind app rollback {each.name} -n {namespace}` reverts that"
                 yield Note(f"{each.kind} {each.name}", text)

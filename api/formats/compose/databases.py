@@ -44,7 +44,7 @@ def suggest_databases(apps: Mapping[str, AppSpec], volumes: Mapping[str, Volume]
         yield Note(
             f"services.{name}",
             f"with `{EXTENSION}: {{database: postgres}}`, this PostgreSQL loses no commit with its machine if a second"
-            " node has a copy, and its backups go back to any second: see `hivemind help postgres`",
+            " node has a copy, and supports point-in-time recovery: see `hivemind help postgres`",
         )
 
 

@@ -49,5 +49,5 @@ async def warn_of_node_paths(call: Call, apps: Iterable[WorkloadSpec]) -> list[s
             warnings.append(f"{start}. Until a node has it, {names} will wait: {way_out}")
         else:
             nodes = ", ".join(having[:5]) + (", …" if having[5:] else "")
-            warnings.append(f"{start}. {names} will use that of {'one of ' if having[1:] else ''}{nodes}")
+            warnings.append(f"{start}. {names} will use the path on {'one of ' if having[1:] else ''}{nodes}")
     return warnings

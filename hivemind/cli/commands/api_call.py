@@ -23,9 +23,9 @@ _METHODS = ("GET", "POST", "PUT", "PATCH", "DELETE")
 def api_call(
     session: Session, words: tuple[str, ...], queries: tuple[str, ...], data: str | None, file: Path | None
 ) -> None:
-    """Send a request to the API, and print the answer.
+    """Send an API request and print the response.
 
-    PATH is relative to /api, and may include a query string. The page /api/docs of any node lists all operations.
+    PATH is relative to /api and may include a query string. /api/docs on any node lists all operations.
 
     Example: hivemind api POST /batch -f operations.yaml
     """

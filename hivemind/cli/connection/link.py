@@ -93,7 +93,7 @@ def make_login_link(servers: Sequence[str], expected: str | None) -> Link:
     if known and ca is not None and _find_successor(server, known[0]) == ca:
         return _make_pinned_link(servers, ca)
     if known:
-        found = "no longer speaks TLS with a cluster's CA" if ca is None else f"has the CA {_compute_fingerprint(ca)}"
+        found = "no longer offers TLS with a cluster's CA" if ca is None else f"has the CA {_compute_fingerprint(ca)}"
         advice = "" if ca is not None else "; `hivemind context rm NAME` forgets the pin"
         raise UntrustedServer(f"{server} {found}, but {_compute_fingerprint(known[0])} is pinned{advice}")
     if ca is None:
@@ -250,7 +250,7 @@ def _ask(server: str, ca: str) -> None:
             refused=True,
         )
     click.echo(f"{found}\n\n    {_compute_fingerprint(ca)}\n\n{_COMPARE}.", err=True)
-    if not click.confirm("Is it the same?", err=True):
+    if not click.confirm("Does it match?", err=True):
         raise click.Abort
 
 

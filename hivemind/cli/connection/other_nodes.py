@@ -37,9 +37,9 @@ def choose_node(link: Link) -> tuple[Link, socket.socket | None]:
         problem = f"{link.servers[0]}: {error}"
     chosen = _find_member([*link.servers, *others], link.ca)
     if chosen is None:
-        raise ServerUnreachable(f"{problem}; no other node answers either: {', '.join(others)}", refused=True)
+        raise ServerUnreachable(f"{problem}; no other node responds either: {', '.join(others)}", refused=True)
     if chosen != link.servers[0]:
-        print_remark(f"note: {link.servers[0]} does not answer; using {chosen}")
+        print_remark(f"note: {link.servers[0]} is not responding; using {chosen}")
     return Link([chosen], link.ca), None
 
 

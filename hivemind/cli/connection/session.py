@@ -202,10 +202,10 @@ def _check_server(context: click.Context, parameter: click.Parameter, value: str
     return value
 
 
-_SERVER_HELP = "URL of any node, or several separated by commas for failover."
+_SERVER_HELP = "URL of any node, or a comma-separated list for failover."
 _TOKEN_HELP = "API token (default: the token saved by `login`)."
-_CONTEXT_HELP = "Cluster of `context ls` (default: that of the last login)."
-_NAMESPACE_HELP = "Namespace of the resources that the command reads, changes or creates; . is the stack of the folder."
+_CONTEXT_HELP = "Context to use (default: the last login)."
+_NAMESPACE_HELP = "Namespace to use; . is the stack in the current directory."
 _OUTPUT_HELP = "Output format."
 
 
@@ -246,7 +246,7 @@ def _read_template(file: Path) -> str:
     from hivemind.cli.inputs.data_source import read_file
     from hivemind.cli.inputs.spec_file import decode_text
 
-    return decode_text(read_file(file), file, fault="is no template").replace("\r\n", "\n")
+    return decode_text(read_file(file), file, fault="is not a template").replace("\r\n", "\n")
 
 
 OUTPUTS = Outputs(["table", "json", "yaml"])
@@ -295,7 +295,7 @@ def pass_session(
         "--server",
         envvar="HIVEMIND_SERVER",
         default=_find_default_server,
-        show_default=f"that of the last login, else {DEFAULT_SERVER}",
+        show_default=f"the last login, else {DEFAULT_SERVER}",
         callback=_check_server,
         help=_SERVER_HELP,
     )

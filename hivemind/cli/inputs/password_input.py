@@ -9,17 +9,17 @@ import warnings
 import click
 
 password_stdin_option = click.option("--password-stdin", is_flag=True, help="Read the password from standard input.")
-code_option = click.option("--code", help="Code of your second factor, or a recovery code. Prompted for if needed.")
+code_option = click.option("--code", help="Two-factor code or recovery code. Prompted for if needed.")
 
 
-def ask_code(text: str = "Code of your authenticator app, or a recovery code") -> str:
+def ask_code(text: str = "Authenticator code, or a recovery code") -> str:
     """Ask for the code of a second factor. Without a terminal, it is a line of standard input.
 
     Raises click.UsageError if there is none.
     """
     code = str(click.prompt(text, err=True)) if sys.stdin.isatty() else sys.stdin.readline().strip()
     if not code:
-        raise click.UsageError("there is no terminal to ask for the code of your second factor: use --code")
+        raise click.UsageError("there is no terminal to ask for your two-factor code: use --code")
     return code
 
 
@@ -39,7 +39,7 @@ def ask_password(text: str, *, twice: bool = False) -> str:
     if not password:
         raise click.UsageError("there is no terminal to ask for the password: use --password-stdin")
     if twice and sys.stdin.readline().rstrip("\r\n") not in ("", password):
-        raise click.UsageError("the second password differs from the first one")
+        raise click.UsageError("the passwords do not match")
     return password
 
 

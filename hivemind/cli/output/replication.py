@@ -46,7 +46,7 @@ def list_copy_notes(rows: Sequence[Mapping[str, Any]]) -> Iterator[str]:
             continue
         notes = _describe_changes(replication)
         if replication["wanted"] > 1 and replication["copies"] and not replication["auto_failover"]:
-            notes.setdefault("failing_over", f"does not fail over by itself: {replication['manual_because']}")
+            notes.setdefault("failing_over", f"does not fail over automatically: {replication['manual_because']}")
         yield from (f"{row['name']}: {note}" for note in notes.values())
 
 
@@ -113,7 +113,9 @@ def _describe_changes(replication: Mapping[str, Any]) -> dict[str, str]:
     elif failed := replication["failed_move"]:
         changes["failed_move"] = f"did not move to {_name_goal(failed)} at {failed['at']}: {failed['problem']}"
     if pending := replication["pending_failover"]:
-        progress = f"no copy takes over: {pending['problem']}" if pending["problem"] else "a copy is about to take over"
+        progress = (
+            f"no automatic failover: {pending['problem']}" if pending["problem"] else ("a failover is about to start")
+        )
         changes["failing_over"] = f"the writer is lost, and {progress}"
     return changes
 

@@ -47,24 +47,32 @@ _PLAIN = {
     "ipc": "ipc",
 }
 CONTAINER_OPTIONS = (
-    click.option("--entrypoint", help='Replace the image\'s entrypoint; "" removes it.'),
+    click.option("--entrypoint", help='Override the image\'s entrypoint; "" removes it.'),
     click.option("--workdir", "-w", metavar="PATH", help="Working directory in the container."),
-    click.option("--user", "-u", metavar="USER[:GROUP]", help="User of the container's processes, by name or number."),
-    click.option("--group-add", multiple=True, metavar="GROUP", help="Add a group to the processes (repeatable)."),
-    click.option("--read-only/--no-read-only", default=None, help="Make the container's root file system read-only."),
+    click.option("--user", "-u", metavar="USER[:GROUP]", help="User name or ID to run as."),
+    click.option("--group-add", multiple=True, metavar="GROUP", help="Add a supplementary group (repeatable)."),
+    click.option("--read-only/--no-read-only", default=None, help="Mount the root file system read-only."),
     click.option("--cap-add", multiple=True, metavar="CAPABILITY", help="Add a Linux capability (repeatable)."),
     click.option("--cap-drop", multiple=True, metavar="CAPABILITY", help="Drop a capability, or ALL (repeatable)."),
     click.option("--privileged/--no-privileged", default=None, help="Give the container full access to its node."),
-    click.option("--security-opt", multiple=True, metavar="OPTION", help="Such as no-new-privileges (repeatable)."),
+    click.option(
+        "--security-opt",
+        multiple=True,
+        metavar="OPTION",
+        help="Security option, such as no-new-privileges (repeatable).",
+    ),
     click.option(
         "--device",
         multiple=True,
         metavar="PATH[:PATH][:rwm]",
-        help="Add a device of the node, also by a CDI name such as nvidia.com/gpu=0 (repeatable).",
+        help="Add a host device, by path or by CDI name such as nvidia.com/gpu=0 (repeatable).",
     ),
-    click.option("--gpus", metavar="N|all|device=ID,…", help="Reserve GPUs, or share all of the node; 0 for none."),
+    click.option("--gpus", metavar="N|all|device=ID,…", help="Reserve GPUs, or share all of the node's; 0 for none."),
     click.option(
-        "--ulimit", multiple=True, metavar="NAME=SOFT[:HARD]", help="Limit such as nofile=1024:2048 (repeatable)."
+        "--ulimit",
+        multiple=True,
+        metavar="NAME=SOFT[:HARD]",
+        help="Resource limit, such as nofile=1024:2048 (repeatable).",
     ),
     click.option("--pids-limit", type=click.IntRange(min=1), help="Maximum number of processes."),
     click.option("--shm-size", help="Size of /dev/shm, such as 256M."),
@@ -75,20 +83,20 @@ CONTAINER_OPTIONS = (
     click.option("--hostname", help="Host name in the container."),
     click.option("--add-host", multiple=True, metavar="NAME:ADDRESS", help="Add an entry to /etc/hosts (repeatable)."),
     click.option(
-        "--dns", multiple=True, metavar="ADDRESS", help="Use a DNS server other than the cluster's (repeatable)."
+        "--dns", multiple=True, metavar="ADDRESS", help="Use this DNS server instead of the cluster's (repeatable)."
     ),
-    click.option("--dns-search", multiple=True, metavar="DOMAIN", help="Look up short names in a domain (repeatable)."),
-    click.option("--dns-option", "--dns-opt", multiple=True, help="Option of resolv.conf (repeatable)."),
+    click.option("--dns-search", multiple=True, metavar="DOMAIN", help="Add a DNS search domain (repeatable)."),
+    click.option("--dns-option", "--dns-opt", multiple=True, help="Set a resolv.conf option (repeatable)."),
     click.option("--sysctl", multiple=True, metavar="NAME=VALUE", help="Set a kernel parameter (repeatable)."),
     click.option(
         "--network",
         "--net",
         multiple=True,
         metavar="NAME|host|none",
-        help="Join a network, whose containers reach each other (repeatable); or use the node's own, or none.",
+        help="Join a network (repeatable), or use the host's network, or none.",
     ),
-    click.option("--pid", type=click.Choice(["host"]), help="Show the container the processes of its node."),
-    click.option("--ipc", type=click.Choice(["host"]), help="Share the node's shared memory and semaphores."),
+    click.option("--pid", type=click.Choice(["host"]), help="Use the host's PID namespace."),
+    click.option("--ipc", type=click.Choice(["host"]), help="Use the host's IPC namespace."),
     click.option(
         "--env-field",
         multiple=True,

@@ -16,14 +16,14 @@ ENV_OPTIONS = (
         "-e",
         multiple=True,
         metavar="KEY[=VALUE]",
-        help="Set an environment variable; without VALUE, to that of this shell (repeatable).",
+        help="Set an environment variable; without VALUE, copy it from this shell (repeatable).",
     ),
     click.option(
         "--env-file",
         "env_files",
         multiple=True,
         type=click.Path(exists=True, allow_dash=True, path_type=Path),
-        help="Set the variables in a file of KEY=VALUE lines (repeatable).",
+        help="Read variables from a file of KEY=VALUE lines (repeatable).",
     ),
     click.option("--env-rm", multiple=True, metavar="KEY", help="Remove an environment variable (repeatable)."),
 )

@@ -43,14 +43,14 @@ MOUNT_OPTIONS = (
         "secrets",
         multiple=True,
         metavar=_DATA_FORM,
-        help="Use a secret as the file PATH (default: /run/secrets/NAME) or as a variable (repeatable).",
+        help="Mount a secret at PATH (default: /run/secrets/NAME), or set it as a variable (repeatable).",
     ),
     click.option(
         "--config",
         "configs",
         multiple=True,
         metavar=_DATA_FORM,
-        help="Use a config file as the file PATH (default: /NAME) or as a variable (repeatable).",
+        help="Mount a config file at PATH (default: /NAME), or set it as a variable (repeatable).",
     ),
     click.option(
         "--volume",
@@ -60,10 +60,10 @@ MOUNT_OPTIONS = (
         multiple=True,
         type=_Mount(),
         metavar=_VOLUME_FORM,
-        help="Mount a volume, an anonymous volume, or a file or directory of the node, at PATH (repeatable).",
+        help="Mount a named volume, anonymous volume or host path at PATH (repeatable).",
     ),
     click.option(
-        "--tmpfs", multiple=True, metavar=_TMPFS_FORM, help="Mount an empty directory in memory at PATH (repeatable)."
+        "--tmpfs", multiple=True, metavar=_TMPFS_FORM, help="Mount an in-memory directory at PATH (repeatable)."
     ),
 )
 """The flags of commands that take a spec. `add_mounts` reads them."""

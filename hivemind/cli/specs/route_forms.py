@@ -12,7 +12,7 @@ DOMAIN_OPTION = click.option(
     "domains",
     multiple=True,
     metavar="[http://]DOMAIN[/PATH][=PORT]",
-    help="Answer this domain on ports 80 and 443 of all nodes, with a certificate; http:// without one (repeatable).",
+    help="Serve this domain on ports 80 and 443 of all nodes, with a TLS certificate; http:// for none (repeatable).",
 )
 
 

@@ -22,7 +22,7 @@ _OPTIONS = (
     click.option(
         "--resolve-image/--no-resolve-image",
         default=None,
-        help="Pin the tag to the image that the registry has now (default: yes).",
+        help="Pin the tag to its current digest (default: yes).",
     ),
     click.option("--replicas", type=click.IntRange(min=0), help="Number of replicas (default: 1)."),
     click.option("--global", "mode", flag_value="global", default=None, help="Run one replica on every suitable node."),
@@ -34,8 +34,8 @@ _OPTIONS = (
         "ports",
         multiple=True,
         metavar="[[ADDRESS:]HOST:]CONTAINER[/PROTO]",
-        help="Expose a port; with HOST, publish it on all nodes, or at one ADDRESS (repeatable). With ,mode=host"
-        " appended, only the nodes of the replicas answer, and these see the client's address.",
+        help="Expose a port; with HOST, publish it on all nodes, or on one ADDRESS (repeatable). With ,mode=host, only"
+        " nodes with a replica listen, and replicas see the client's address.",
     ),
     DOMAIN_OPTION,
     *ENV_OPTIONS,
@@ -53,13 +53,13 @@ _OPTIONS = (
     ),
     click.option("--cpu-limit", "--cpus", "--limit-cpu", type=CORES, help="CPU limit of each replica, in cores."),
     click.option("--memory-limit", "--limit-memory", "-m", help="Memory limit of each replica."),
-    click.option("--health-command", "--health-cmd", help="Command to run in the container to check its health."),
+    click.option("--health-command", "--health-cmd", help="Health check command to run in the container."),
     click.option("--health-http", metavar="[PORT]/PATH", help="HTTP path to check, such as 8080/healthz or /healthz."),
     click.option("--health-tcp", metavar="PORT", type=click.IntRange(1, 65535), help="TCP port to check."),
     click.option("--health-interval", help="Time between health checks, such as 30s."),
     click.option("--health-timeout", help="Maximum time for one health check, such as 5s."),
     click.option("--health-retries", type=int, help="Consecutive failures that make a replica unhealthy."),
-    click.option("--health-start-period", help="Time after the start in which failures do not count."),
+    click.option("--health-start-period", help="Startup period in which failures do not count."),
     click.option(
         "--no-health-check",
         "--no-healthcheck",
@@ -80,18 +80,18 @@ _OPTIONS = (
     click.option(
         "--autoscale",
         metavar="MIN-MAX@PERCENT|off",
-        help="Scale from MIN to MAX replicas, to use PERCENT of the reserved CPU.",
+        help="Autoscale between MIN and MAX replicas, targeting PERCENT of the reserved CPU.",
     ),
     click.option(
         "--image-updates",
         metavar="notify|auto[@INTERVAL]|off",
-        help="Report a new image of the tag, or roll it out (default interval: 6h).",
+        help="Report or roll out new images of the tag (default interval: 6h).",
     ),
     click.option(
         "--depends-on",
         multiple=True,
         metavar="APP[:started]",
-        help="Start after this app is healthy, or has only started (repeatable).",
+        help="Start after this app is healthy, or just started (repeatable).",
     ),
     click.option(
         "--min-available", metavar="N|PERCENT", help="Replicas that must stay available during drains (default: all)."
@@ -105,21 +105,21 @@ _OPTIONS = (
     click.option(
         "--database",
         type=click.Choice(["postgres", "off"]),
-        help="Have a copy confirm each commit, and archive the WAL: see `hivemind help postgres`.",
+        help="Replicate each commit synchronously, and archive the WAL: see `hivemind help postgres`.",
     ),
     click.option(
         "--without-copy",
         type=click.Choice(["continue", "wait"]),
-        help="What a database does while no copy can confirm its commits (default: continue).",
+        help="What a database does without a synchronous standby (default: continue).",
     ),
     click.option(
-        "--toleration", multiple=True, metavar="KEY[=VALUE][:EFFECT]", help="Tolerate a taint of nodes (repeatable)."
+        "--toleration", multiple=True, metavar="KEY[=VALUE][:EFFECT]", help="Tolerate a node taint (repeatable)."
     ),
     click.option("--stop-signal", help="Signal to stop a replica (default: the image's, else SIGTERM)."),
     click.option(
-        "--stop-grace-period", "--stop-timeout", help="Time before a stopping replica is killed, such as 30s."
+        "--stop-grace-period", "--stop-timeout", help="Grace period before a stopping replica is killed, such as 30s."
     ),
-    click.option("--drain-timeout", help="Time without new requests before a replica is stopped."),
+    click.option("--drain-timeout", help="Time to drain requests before a replica is stopped."),
     click.option("--priority-class", help="Priority class, which decides scheduling order and preemption."),
 )
 

@@ -41,7 +41,7 @@ _OPTIONS = (
     click.option("--monitor", help="Rolling: time to monitor the replicas after the last batch."),
     click.option("--min-healthy", help="Time that a replica must be healthy before it counts as ready."),
     click.option("--progress-deadline", help="Fail after this time without progress."),
-    click.option("--max-failure-ratio", type=click.FloatRange(0, 1), help="Share of failed replicas to tolerate."),
+    click.option("--max-failure-ratio", type=click.FloatRange(0, 1), help="Fraction of failed replicas to tolerate."),
     click.option(
         "--on-failure", type=click.Choice(["pause", "continue", "rollback"]), help="Action if the update fails."
     ),

@@ -16,7 +16,7 @@ unset_option = click.option(
     "--unset",
     multiple=True,
     metavar="FIELD[.KEY]",
-    help="Reset a field of the spec to its default, such as node_affinity or env.DEBUG (repeatable).",
+    help="Reset a spec field to its default, such as node_affinity or env.DEBUG (repeatable).",
 )
 
 

@@ -59,7 +59,7 @@ def make_group(noun: PlainNoun) -> click.Group:
             session.ask(lambda client: client.put(item_path.format(name=path_part(name)), read_body(file))),
         )
 
-    add_list(group, noun.path, noun.key, noun.columns, f"List the {noun.many}.", qualified=False)
+    add_list(group, noun.path, noun.key, noun.columns, f"List {noun.many}.", qualified=False)
     add_request(group, "info", "GET", item_path, f"Show {noun.one}.")
     add_request(group, "delete", "DELETE", item_path, f"Delete {noun.one}.")
     return group

@@ -24,9 +24,7 @@ if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
     from hivemind.client.models import Scalar
 
-choose_container = click.option(
-    "--container", "-c", help="The name of an init container or a sidecar (default: the main container)."
-)
+choose_container = click.option("--container", "-c", help="Init container or sidecar (default: the main container).")
 _PRINT_S = 2.0
 _TIME = "RFC 3339, Unix seconds, or a time ago such as 5m"
 
@@ -78,13 +76,11 @@ _OPTIONS = (
     ),
     click.option("--since", callback=parse_moment, help=f"Show logs since this time ({_TIME})."),
     click.option("--until", callback=parse_moment, help=f"Show logs until this time ({_TIME})."),
-    click.option("--timestamps", "-t", is_flag=True, help="Begin each line with its time."),
+    click.option("--timestamps", "-t", is_flag=True, help="Show timestamps."),
     click.option("--grep", "-g", metavar="TEXT", help="Only lines that contain this text; --tail then counts these."),
-    click.option("--ignore-case", "-i", is_flag=True, help="Search for capital and small letters alike."),
+    click.option("--ignore-case", "-i", is_flag=True, help="Ignore case when searching."),
     # The log of a container that was restarted begins before the restart.
-    click.option(
-        "--previous", "-p", is_flag=True, help="Also the logs of replicas that were removed within the last day."
-    ),
+    click.option("--previous", "-p", is_flag=True, help="Include replicas removed within the last day."),
     choose_container,
     # Each line names its container anyway, where there are several.
     click.option("--prefix", is_flag=True, hidden=True, expose_value=False),

@@ -77,7 +77,7 @@ _WHOLE = re.compile(r"\{\{\s*json\s+\.\s*\}\}")
 _PLACEHOLDER = re.compile(r"\{\{\s*(?P<json>json\s+)?\.(?P<name>[\w.-]*)\s*\}\}")
 _OPTIONS = (
     click.option("--quiet", "-q", is_flag=True, help="Print only names or IDs."),
-    click.option("--no-headers", is_flag=True, help="Print the table without its header."),
+    click.option("--no-headers", is_flag=True, help="Omit the table header."),
     click.option(
         "--filter",
         "-f",
@@ -90,13 +90,14 @@ _OPTIONS = (
         "--format",
         "template",
         metavar="TEMPLATE",
-        help="Print each row so, such as '{{.Name}} {{.Status}}'; `table TEMPLATE` adds a header, `json` prints JSON.",
+        help="Format each row with a template such as '{{.Name}} {{.Status}}'; `table TEMPLATE` adds a header, `json`"
+        " prints JSON.",
     ),
-    click.option("--watch", "-w", is_flag=True, help="Print the list again when it changes, until Ctrl-C."),
+    click.option("--watch", "-w", is_flag=True, help="Print the list again on each change, until Ctrl-C."),
     click.option(
         "--selector", "-l", "selectors", multiple=True, metavar="KEY=VALUE", help="Only rows with this label."
     ),
-    click.option("--all-namespaces", "-A", is_flag=True, help="List all namespaces, whatever HIVEMIND_NAMESPACE is."),
+    click.option("--all-namespaces", "-A", is_flag=True, help="List all namespaces, ignoring HIVEMIND_NAMESPACE."),
 )
 _HABITS = (
     click.option("--no-trunc", "is_wide", is_flag=True, hidden=True),

@@ -91,7 +91,7 @@ def wait_until_drained(session: Session, node_id: str, timeout_s: float, moved: 
             click.echo(f"  {container['id']}: {container['message']}", err=True)
         sys.exit(Exit.GENERAL)
     if silent := session.run(lambda client: _wait_for_apps(client, moved, max(0.0, end_s - time.monotonic()))):
-        click.echo(f"hivemind: {node_id} is empty, but not all of its apps answer again", err=True)
+        click.echo(f"hivemind: {node_id} is empty, but not all of its apps are serving again", err=True)
         for namespace, name in silent:
             click.echo(f"  `hivemind app info {name} -n {namespace}` says why {name} does not", err=True)
         sys.exit(Exit.GENERAL)
@@ -113,7 +113,7 @@ def _list_news(drain: dict[str, Any]) -> Iterator[str]:
 
 
 async def _wait(client: Client, node_id: str, timeout_s: float, show: Any) -> dict[str, Any] | None:
-    drain: dict[str, Any] | None = {"total": 0, "done": 0, "remaining": [{"id": node_id, "message": "no answer yet"}]}
+    drain: dict[str, Any] | None = {"total": 0, "done": 0, "remaining": [{"id": node_id, "message": "no response yet"}]}
 
     async def look() -> bool:
         nonlocal drain

@@ -24,7 +24,7 @@ _LONGEST_PAUSE_S = 5.0
 """Keeps a long wait under the API's 1,000 requests an hour."""
 _ANSWER_S = 40.0
 _LEAST_PATIENCE_S = 120.0
-_GOES_ON = "The reboot goes on: `hivemind node reboot --status` follows it, and `--cancel` ends it"
+_GOES_ON = "The reboot continues: `hivemind node reboot --status` follows it, and `--cancel` cancels it"
 
 
 def follow_reboot(session: Session, *, until_end: bool) -> Run | None:
@@ -57,7 +57,7 @@ async def _follow(client: Client, run: Run, bar: Bar) -> Run:
                 bar.say(_GOES_ON)
                 raise
             if not is_silent:
-                bar.say("waiting for the server to answer again")
+                bar.say("waiting for the server to respond again")
             is_silent = True
             continue
         heard_at_s, is_silent = trio.current_time(), False
@@ -66,7 +66,7 @@ async def _follow(client: Client, run: Run, bar: Bar) -> Run:
             pause_s = pause_s if now["stage"] == run["stage"] else _SHORTEST_PAUSE_S
             run = now
         elif now is not None and now["started_at"] > run["started_at"]:
-            raise click.ClickException("this reboot has ended, and another has begun: `--status` follows that")
+            raise click.ClickException("this reboot has ended, and another has started: `--status` follows that one")
     return run
 
 
@@ -74,7 +74,7 @@ async def _read(client: Client) -> Run | None:
     with trio.move_on_after(_ANSWER_S):
         run: Run | None = (await client.get(_PATH))["reboot"]
         return run
-    raise ServerUnreachable(f"no answer within {_ANSWER_S:g} s")
+    raise ServerUnreachable(f"no response within {_ANSWER_S:g} s")
 
 
 def describe_stage(run: Run) -> str:
@@ -98,5 +98,5 @@ def report_reboot(session: Session, run: Run | None) -> None:
         # A machine that got its order needs a person, and no further order.
         ordered = [*run["rebooted"], run["node_id"]] if run["stage"] == "rebooting" else run["rebooted"]
         if rest := [node_id for node_id in run["nodes"] if node_id not in ordered]:
-            click.echo(f"hivemind: `hivemind node reboot {' '.join(rest)}` goes on with the rest", err=True)
+            click.echo(f"hivemind: `hivemind node reboot {' '.join(rest)}` continues with the rest", err=True)
         sys.exit(Exit.GENERAL)

@@ -52,7 +52,7 @@ async def _wait(
             is_passing = error.status in (429, 502, 503, 504) if isinstance(error, ApiError) else True
             if not is_passing or isinstance(error, UntrustedServer) or trio.current_time() - heard_at_s > _SILENCE_S:
                 raise
-            remark(f"no news from {client.server} now; waiting")
+            remark(f"no response from {client.server}; waiting")
         else:
             heard_at_s = trio.current_time()
             remark("")

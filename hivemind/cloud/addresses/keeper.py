@@ -269,7 +269,9 @@ async def _wait_for_arrival(driver: AddressDriver, address: str, host: Host) -> 
     deadline = trio.current_time() + ARRIVES_WITHIN_S
     while (found := await driver.find_address(address)).host_id != host.id or found.is_moving:
         if trio.current_time() >= deadline:
-            raise CloudRefusal(f"the provider took the order, but has not carried it out in {ARRIVES_WITHIN_S:.0f} s")
+            raise CloudRefusal(
+                f"the provider accepted the request, but has not completed it in {ARRIVES_WITHIN_S:.0f} s"
+            )
         await trio.sleep(_LOOK_S)
 
 

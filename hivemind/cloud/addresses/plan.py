@@ -82,7 +82,9 @@ def decide(
     """
     holder = _find_holder(state, row, survey, own_hosts)
     if holder is None and (stranger := _describe_stranger(survey, own_hosts)):
-        return Decision(problem=f"it is assigned to {stranger}; unassign it at the provider, and a node takes it")
+        return Decision(
+            problem=f"it is assigned to {stranger}; unassign it at the provider, so that a node can take it"
+        )
     fitness = Fitness.DOWN
     if holder is not None and not survey.reports.get(holder, NodeReport()).problem:
         fitness = rate(row, state.nodes[holder], wall_s)
@@ -170,7 +172,7 @@ def _find_obstacle(state: State, row: FloatingAddress, survey: Survey, node: Nod
     if node.status is not NodeStatus.READY:
         return f"its status is {node.status}"
     if node.id not in survey.reports:
-        return "it does not answer"
+        return "it does not respond"
     host = survey.machines.get(node.id)
     if host is None:
         return f"provider {row.provider} lists no machine with its public or hardware address"

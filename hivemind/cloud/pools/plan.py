@@ -212,7 +212,7 @@ class _Pool:
         provider = self.row.provider
         if trouble := self._known.troubles.get(provider):
             return f": {trouble}"
-        return f", because {provider} does not {'offer' if self._offer is None else 'tell'} it"
+        return f", because {provider} does not {'offer' if self._offer is None else 'report'} it"
 
     # -- the report
 

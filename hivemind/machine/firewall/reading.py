@@ -72,7 +72,7 @@ def _read_tables() -> list[Table]:
     try:
         native = nftables.parse(listed, known)
     except ValueError as error:
-        raise _Unreadable(f"the output of nft is no JSON: {error}") from error
+        raise _Unreadable(f"the output of nft is not JSON: {error}") from error
     # The daemon's own tables enforce networks and policies, which are meant to drop packets.
     return [table for table in (*modern, *legacy, *native) if not table.name.startswith("hivemind")]
 

@@ -89,10 +89,10 @@ def choose_copy(
 
 def _explain_incomplete(group: VolumeGroup, node_id: str, found: Mapping[str, MirrorStatus] | None) -> str:
     if not found:
-        return f"node {node_id} {'does not answer' if found is None else 'has none'}"
+        return f"node {node_id} {'does not respond' if found is None else 'has none'}"
     name = next(name for name in group.volumes if group.keys[name] not in found)
     command = f"`hivemind volume reset {in_command(name, group.namespace)}`"
-    return f"node {node_id} lacks volume {short(name)}; after {command}, which starts it empty, the others can go on"
+    return f"node {node_id} lacks volume {short(name)}; after {command}, which starts it empty, the others can continue"
 
 
 def _make_choice(
@@ -132,7 +132,7 @@ def _explain_unsafe(group: VolumeGroup, found: Mapping[str, MirrorStatus], choic
 def describe_waiting(state: State, group: VolumeGroup, failover: Failover) -> str:
     """Return the message of the alert about a failover that waits for a person."""
     name = merge_policies(state, group.volumes).volume
-    cause = explain_outage(state, group) or "does not find the data"
+    cause = explain_outage(state, group) or "cannot find the data"
     if failover.lacks_copy:
         ways = suggest_kept_copy(state, state.volumes[name]), suggest_recovery(state, state.volumes[name])
         way = ", or ".join(filter(None, ways)) or "see `hivemind help lost-data`"

@@ -85,10 +85,12 @@ class VolumeKeeper:
             try:
                 await self._raft.wait_applied(await self._raft.read_barrier(timeout_s=_CONFIRM_S))
             except RaftError as error:
-                raise VolumeUnreachable(f"node {self._nodes.node_id} cannot confirm that it leads: {error}") from error
+                raise VolumeUnreachable(
+                    f"node {self._nodes.node_id} cannot confirm that it is the leader: {error}"
+                ) from error
             await self._bound_lags(leases, request)
         if leases is None or leases is not self._leases:
-            raise VolumeUnreachable(f"node {self._nodes.node_id} does not lead")
+            raise VolumeUnreachable(f"node {self._nodes.node_id} is not the leader")
         return leases.grant(self._fsm.state, request.node_id, request.copies, trio.current_time())
 
     async def _bound_lags(self, leases: Leases, request: LeaseRequest) -> None:

@@ -58,7 +58,7 @@ async def test_a_machine_that_ssh_does_not_reach(
 
     monkeypatch.setattr(subprocess, "run", run)
     done = await hivemind("node", "add", "--sudo", "ann@host")
-    assert (done.exit_code, "ssh ended with 255" in done.stderr) == (1, True)
+    assert (done.exit_code, "ssh exited with 255" in done.stderr) == (1, True)
     assert not world.fsm.state.join_tokens
     ((argv, script),) = ran
     assert argv == ["ssh", "--", "ann@host", "sudo -n sh -s"]

@@ -305,7 +305,7 @@ async def test_an_app_is_edited(
         ("true", 0, "unchanged", 0),
         ("false", 1, "Editing failed", 0),
         ("sed -i s/nginx:latest/nginx:2/", 0, "started", 0),
-        ("sed -i s/image:.*/image:/", Exit.USAGE, "tries them again", 1),
+        ("sed -i s/image:.*/image:/", Exit.USAGE, "retries them", 1),
     ):
         result = await hivemind("app", "edit", "web", "-d", EDITOR=command, VISUAL="")
         assert (result.exit_code, output in result.output) == (code, True), result.output

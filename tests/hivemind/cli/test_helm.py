@@ -79,4 +79,4 @@ async def test_charts_in_folders(hivemind: Hivemind, tmp_path: Path, monkeypatch
         done = await hivemind("helm", *line.split())
         assert (done.exit_code, done.stdout.strip()) == (0, output), done.output
     assert (tmp_path / "copy" / "web" / "values.yaml").read_text() == "port: 80\n"
-    assert "copy/web exists already" in (await hivemind("helm", "pull", "./web", "-d", "copy", "--untar")).stderr
+    assert "copy/web already exists" in (await hivemind("helm", "pull", "./web", "-d", "copy", "--untar")).stderr

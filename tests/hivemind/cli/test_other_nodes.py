@@ -53,7 +53,7 @@ def test_strangers_get_nothing_when_no_member_is_left(hivemind, start, log_in):
     strangers = [start(None), start(OTHER)]
     power_off(log_in(*strangers))
     done = hivemind(*STATUS)
-    assert (done.exit_code, "no other node answers" in done.stderr) == (Exit.CONNECTION, True)
+    assert (done.exit_code, "no other node responds" in done.stderr) == (Exit.CONNECTION, True)
     assert [each.requests for each in strangers] == [[], []]
 
 

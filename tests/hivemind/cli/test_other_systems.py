@@ -218,7 +218,7 @@ def test_a_command_for_nodes_ends_with_one_line(command: str, monkeypatch: pytes
     monkeypatch.chdir(tmp_path)
     done = CliRunner().invoke(cli, command.split(), prog_name="hivemind")
     assert (done.exit_code, done.stdout) == (1, "")
-    assert re.fullmatch(rf"hivemind: `hivemind {command.split()[0]}.*` is for the machine of a node, .*\n", done.stderr)
+    assert re.fullmatch(rf"hivemind: `hivemind {command.split()[0]}.*` must run on a node's machine, .*\n", done.stderr)
     assert not list(tmp_path.iterdir())
 
 

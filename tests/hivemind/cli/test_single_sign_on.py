@@ -49,7 +49,7 @@ def test_the_port_waits_for_the_answer_to_its_own_login(monkeypatch: pytest.Monk
 def test_the_wait_for_the_browser_ends(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(webbrowser, "open", lambda url: False)
     monkeypatch.setattr(single_sign_on, "WAIT_S", 0.0)
-    with pytest.raises(click.ClickException, match="nobody has logged in"):
+    with pytest.raises(click.ClickException, match="no login within"):
         sign_on(FakeSession("company"), None, has_browser=True)
 
 
@@ -57,7 +57,7 @@ def test_a_code_can_be_pasted(monkeypatch: pytest.MonkeyPatch) -> None:
     texts = iter((f" {ANSWER} ", "code=c", "state=ours&error=access_denied"))
     monkeypatch.setattr(click, "prompt", lambda *arguments, **options: next(texts))
     assert sign_on(FakeSession("company", "other"), "company", has_browser=False) == FINISH
-    for expected in ("expected the whole text", "refused the login: 'access_denied'"):
+    for expected in ("expected the full text", "refused the login: 'access_denied'"):
         with pytest.raises(click.ClickException, match=expected):
             sign_on(FakeSession("company"), None, has_browser=False)
 

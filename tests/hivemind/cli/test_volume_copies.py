@@ -78,7 +78,7 @@ async def test_columns_and_details_of_copies_appear_only_with_copies(world: Any,
     assert "not automatic: failover is set to manual" in details
     rows = json.loads((await hivemind("volume", "ls", "-o", "json")).stdout)
     assert [note.partition(": failover")[0] for note in list_copy_notes(rows)] == [
-        f"{name}: does not fail over by itself" for name in ("data", "wal")
+        f"{name}: does not fail over automatically" for name in ("data", "wal")
     ]
 
 
@@ -87,7 +87,7 @@ async def test_a_narrow_terminal_keeps_the_copies_and_gets_notes(world: Any, hiv
     monkeypatch.setattr("click.testing._NamedTextIOWrapper.isatty", lambda stream: True)
     result = await hivemind("volume", "ls", COLUMNS="50")
     assert result.stdout.splitlines()[0].split()[:5] == ["NAME", "TYPE", "NODE", "COPIES", "LAG"]
-    assert "data: does not fail over by itself: db has the host's network" in " ".join(result.stderr.split())
+    assert "data: does not fail over automatically: db has the host's network" in " ".join(result.stderr.split())
 
 
 @pytest.mark.parametrize(("flags", "answer", "code"), [((), "n\n", 1), ((), "", 1), (("--dry-run",), "", 0)])
@@ -107,7 +107,7 @@ async def test_nothing_is_promoted_without_a_yes(world: Any, hivemind: Any, flag
     [
         ("finish", 0, "is on node node-2 now: it has the data up to 2025-06-15T15:06:39Z; up to 1.0s of writes"),
         ("delay", Exit.GENERAL, "no copy was promoted: node node-2 has no complete copy"),
-        ("none", Exit.GENERAL, "the promotion goes on: `hivemind volume info data -n shop`"),
+        ("none", Exit.GENERAL, "the promotion continues: `hivemind volume info data -n shop`"),
     ],
 )
 async def test_a_promotion_waits_for_the_leader(world: Any, hivemind: Any, end: str, code: int, text: str) -> None:
@@ -179,7 +179,7 @@ async def test_a_drain_waits_until_the_apps_answer_again(world: Any, hivemind: A
         nursery.start_soon(end_replica)
         drained = await hivemind("node", "drain", "node-1", "--wait", "--timeout", "3")
     assert drained.exit_code == Exit.GENERAL
-    assert "node-1 is empty, but not all of its apps answer again" in drained.stderr
+    assert "node-1 is empty, but not all of its apps are serving again" in drained.stderr
 
 
 async def test_a_move_waits_for_the_restore_of_a_dump(world: Any, hivemind: Any) -> None:

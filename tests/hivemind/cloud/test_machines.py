@@ -230,7 +230,7 @@ def report(world: World, stage: MachineStage | None, text: str = "") -> None:
         (None, {}, "These addresses are private, so `network` must be", "install"),
         (None, {"state": "stopped"}, "the provider shows it as stopped", "reach"),
         (None, {"id": "another", "operation": "another"}, "the provider no longer has it", "reach"),
-        (MachineStage.INSTALLING, {}, "did not end. It has no public address", "reach"),
+        (MachineStage.INSTALLING, {}, "did not finish. It has no public address", "reach"),
         (
             MachineStage.INSTALL_FAILED,
             {"public_ip": "192.0.2.1"},

@@ -81,7 +81,7 @@ def test_an_old_engine_is_a_problem(name: str, version: str, level: Level) -> No
             Level.NOTE,
             "HAProxy has version 2.2.9",
         ),
-        ("", Level.NOTE, "this machine would not answer those of apps: haproxy is not installed"),
+        ("", Level.NOTE, "this machine would not serve app domains: haproxy is not installed"),
     ],
 )
 def test_domains_need_a_recent_haproxy(version: str, level: Level, text: str) -> None:

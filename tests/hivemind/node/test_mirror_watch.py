@@ -51,11 +51,11 @@ def test_the_alert_has_the_cause_and_ends_with_a_fresh_round(world):
     assert watch(world, **(FULL | {"failing_s": NOW_S - 5})) == []
     assert watch(world, lag_s=None) == []
     (message,) = watch(world, **FULL)
-    assert "the copy of volume shop/data on node b is late: on node b: no room." in message
+    assert "the copy of volume shop/data on node b is lagging: on node b: no room." in message
     assert watch(world, lag_s=None, began_s=NOW_S) == [message]
     assert watch(world) == []
 
-    assert "has not answered for more than 60 s" in watch(world, lag_s=70, heard_at_s=NOW_S - 70)[0]
+    assert "has not responded for more than 60 s" in watch(world, lag_s=70, heard_at_s=NOW_S - 70)[0]
     group = find_group(world.state, "shop/data")
     world.feed.accepted(c.ReportMirror(group.id, group.epoch, "b"))
     assert "changes faster than it can be sent" in watch(world, lag_s=70)[0]

@@ -64,7 +64,8 @@ def test_only_lasting_problems_are_alerts(leader):
 def test_a_silent_node_may_be_the_holder(leader):
     assert leader.see(n1=FIT) == {}
     message = leader.see(n1=UNFIT)["address-unheld"]
-    assert message == f"no node that answers holds floating address {ADDRESS}: n1: {UNFIT.problem}; no answer from n2"
+    why = f"n1: {UNFIT.problem}; no response from n2"
+    assert message == f"no node that responds holds floating address {ADDRESS}: {why}"
 
 
 def test_an_address_without_candidates_has_an_alert_until_it_is_deleted(leader):

@@ -397,7 +397,7 @@ def test_a_copy_that_lags_more_than_max_loss_waits_for_an_order():
     cluster.lose_writer()
     assert isinstance(cluster.choose(n2=40), Choice)
     assert "above max_loss (30 s)" in cluster.choose(n2=41)
-    assert "node n2 does not answer" in cluster.choose()
+    assert "node n2 does not respond" in cluster.choose()
     cluster.accepted(c.PromoteCopy("data"))
     assert isinstance(cluster.choose(n2=4000), Choice)
 

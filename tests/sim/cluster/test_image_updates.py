@@ -121,7 +121,7 @@ def test_auto_tries_each_digest_once_and_a_rollback_lasts(simulate, registry, no
     web.ask("app", "rollback", "web")
     web.wait_running(NEW)
     [message] = wait_until(lambda: web.list_alerts("new-image"), 60, "the alert", poll_s=2)
-    assert ("tried or had before" in message, web.show()["image_digest"]) == (True, NEW)
+    assert ("already tried or run" in message, web.show()["image_digest"]) == (True, NEW)
 
 
 def test_a_rebuild_for_another_architecture_restarts_nothing_and_retries_nothing(simulate, registry):

@@ -110,7 +110,7 @@ def test_all_machines_reboot_once_and_in_turn_while_the_replicas_run(start, mach
         done = reboot(cluster, "--all")
 
     assert done.returncode == 0, done.stderr
-    assert "waiting for the server to answer again" in done.stderr
+    assert "waiting for the server to respond again" in done.stderr
     assert sorted(machines.commands) == [node.name for node in cluster.nodes]
     assert done.stdout == f"Rebooted {', '.join(machines.commands)}\n"
     assert (machines.commands[-1], machines.most_down, min(fewest)) == (first_leader.name, 1, 2)
@@ -168,7 +168,7 @@ def test_the_run_stops_at_a_machine_that_does_not_return(start, machines):
     done = reboot(cluster, lost.name, spared.name, "--timeout", "30", at=at)
     assert (done.returncode, machines.commands, list_inactive(cluster, at)) == (1, [lost.name], [lost.name])
     assert "the machine is not back" in done.stderr
-    assert f"`hivemind node reboot {spared.name}` goes on" in done.stderr
+    assert f"`hivemind node reboot {spared.name}` continues" in done.stderr
     assert list_alerts(cluster, at)[0]["severity"] == "critical"
 
     refused = reboot(cluster, spared.name, at=at)

@@ -50,7 +50,7 @@ def test_the_answer_is_what_happens(tmp_path, nodes):
             assert all(each["remedy"] for each in of_node["fates"] if each["outcome"] in ("lost", "waits"))
             assert client.get("/api/stacks/shop").json()["data"]["protection"] == "none"
             assert "lost      volume shop/data: all its data is lost" in run("node", "survival", doomed)
-            assert f"If {doomed} dies:" in run("stack", "survival", "shop")
+            assert f"If {doomed} fails:" in run("stack", "survival", "shop")
 
             cluster.node(1).kill9()
             time.sleep(60)

@@ -28,13 +28,15 @@ def api_key() -> None:
     """Manage API keys. A key has at most the permissions of its creator."""
 
 
-add_list(api_key, "/auth/api-keys", "api_keys", _COLUMNS, "List your API keys. Admins see the keys of all users.")
+add_list(api_key, "/auth/api-keys", "api_keys", _COLUMNS, "List your API keys (admins: all keys).")
 
 
 @api_key.command()
 @click.argument("name")
 @click.option("--role", help="Role of the key, at most your own (default: your own, and your roles in tenants).")
-@click.option("--expires-in", help="Lifetime, such as 30d or 12h (default: unlimited, or that of the key in use).")
+@click.option(
+    "--expires-in", help="Lifetime, such as 30d or 12h (default: unlimited, or the lifetime of the key in use)."
+)
 @pass_session
 def create(session: Session, name: str, role: str | None, expires_in: str | None) -> None:
     """Create an API key. The key is shown only once."""
@@ -46,7 +48,7 @@ def create(session: Session, name: str, role: str | None, expires_in: str | None
 @click.argument("key", **SEVERAL)
 @pass_session
 def delete(session: Session, key: Sequence[str]) -> None:
-    """Revoke API keys, by their names or IDs. Keys that were created with them are revoked, too."""
+    """Revoke API keys by name or ID, and all keys that were created with them."""
     ids = _resolve_ids(fetch_all_rows(session, "/auth/api-keys", "api_keys"), key)
     run_for_each(session, ids, lambda client, key_id: client.delete(f"/auth/api-keys/{path_part(key_id)}"))
 

@@ -15,13 +15,13 @@ _COLUMNS = {"NAME": "name", "CURRENT": "current", "SERVER": "server", "LOGGED IN
 
 @click.group()
 def context() -> None:
-    """Choose between clusters. `hivemind login` adds them, and HIVEMIND_SERVER takes precedence."""
+    """Switch between clusters. `hivemind login` adds a context; HIVEMIND_SERVER overrides it."""
 
 
 @context.command("ls")
 @list_options(_COLUMNS)
 def ls(session: Session) -> list[Row]:
-    """List the clusters that `login` has saved."""
+    """List saved contexts."""
     saved = contexts.load()
     return [
         {
@@ -38,7 +38,7 @@ def ls(session: Session) -> list[Row]:
 @context.command()
 @click.argument("name")
 def use(name: str) -> None:
-    """Use this cluster from now on."""
+    """Set the current context."""
     contexts.use(name)
     click.echo(f"Now using {name}")
 
@@ -46,7 +46,7 @@ def use(name: str) -> None:
 @context.command()
 @click.argument("name", nargs=-1, required=True)
 def rm(name: Sequence[str]) -> None:
-    """Forget clusters and their pinned CAs. Their tokens stay valid until they expire, unless you log out first."""
+    """Delete contexts and their pinned CAs. Their tokens stay valid until they expire, unless you log out first."""
     for each in name:
         contexts.remove(each)
         click.echo(f"Removed {each}")

@@ -13,11 +13,11 @@ _COLUMNS = {"NAME": "name", "ROLES": "roles", "MEMBERS": "members", "CREATED": "
 
 @click.group()
 def group() -> None:
-    """Manage groups of users. Members have the roles of the group and their own."""
+    """Manage user groups. Members get the group's roles in addition to their own."""
 
 
-add_list(group, "/groups", "groups", _COLUMNS, "List the groups.")
-add_request(group, "info", "GET", "/groups/{name}", "Show one group.")
+add_list(group, "/groups", "groups", _COLUMNS, "List groups.")
+add_request(group, "info", "GET", "/groups/{name}", "Show a group.")
 
 
 @group.command()

@@ -23,15 +23,15 @@ from hivemind.terminal.printing import show
 @click.argument("registry", required=False, metavar="")
 @click.option("--username", "-u", envvar="HIVEMIND_USERNAME", default="admin", show_default=True)
 @click.option("--password", "-p", envvar="HIVEMIND_PASSWORD", help="Prompted for if not given.")
-@click.option("--context", "name", help="Name under which to save the cluster (default: the server's host).")
+@click.option("--context", "name", help="Name of the new context (default: the server's host).")
 @click.option(
     "--ca-fingerprint",
     envvar=FINGERPRINT_VARIABLE,
-    help="Accept only the cluster with this CA; `hivemind admin ca --fingerprint` on a node prints it.",
+    help="Expected CA fingerprint, from `hivemind admin ca --fingerprint` on a node.",
 )
-@click.option("--sso", is_flag=True, help="Log in at the cluster's OpenID Connect provider, in a browser.")
+@click.option("--sso", is_flag=True, help="Log in with single sign-on (OpenID Connect) in a browser.")
 @click.option("--provider", help="The provider for --sso, if the cluster has several.")
-@click.option("--no-browser", is_flag=True, help="For --sso: print an address, and ask for the code that it leads to.")
+@click.option("--no-browser", is_flag=True, help="With --sso: print the login URL, and prompt for the resulting code.")
 @code_option
 @password_stdin_option
 @partial(pass_session, with_context=False)
@@ -48,10 +48,10 @@ def login(
     provider: str | None,
     no_browser: bool,
 ) -> None:
-    """Log in, and save the server and the token for all commands. `hivemind context` changes between clusters.
+    """Log in, and save the server and token as a context. `hivemind context` switches between clusters.
 
-    The first login pins the cluster's CA. From then on, all commands use TLS and accept only the nodes of this cluster.
-    If the node of the login is off, they use another one.
+    The first login pins the cluster's CA. All later commands use TLS and accept only this cluster's nodes. If the saved
+    node is down, they fail over to another.
     """
     if registry is not None:
         raise click.UsageError(
@@ -82,7 +82,7 @@ def _save(session: Session, link: Link, name: str | None, data: dict[str, Any]) 
     contexts.log_in(name, session.server, data["token"], link.newest_ca, data.get("servers", ()) if link.ca else ())
     click.echo(f"Logged in to {','.join(link.servers)} as {data['username']} until {data['expires_at']}")
     if data.get("must_enrol"):
-        click.echo("This cluster requires a second factor: run `hivemind totp enable` first.", err=True)
+        click.echo("This cluster requires two-factor authentication: run `hivemind totp enable` first.", err=True)
 
 
 def _request_token(session: Session, username: str, password: str, code: str | None) -> Any:
@@ -117,7 +117,7 @@ def _choose_link(session: Session, fingerprint: str | None) -> Link:
 @click.command()
 @pass_session
 def whoami(session: Session) -> None:
-    """Show as which user, with which role, and at which server the commands run."""
+    """Show the current user, role and server."""
     answer = session.ask(lambda client: client.get("/auth/me"))
     show(session.output, {**answer, "server": ",".join(session.link.servers)})
 
@@ -125,7 +125,7 @@ def whoami(session: Session) -> None:
 @click.command()
 @pass_session
 def logout(session: Session) -> None:
-    """Log out: revoke the token, and delete the saved copy."""
+    """Log out: revoke the token and delete the saved copy."""
     try:
         session.ask(lambda client: client.post("/auth/logout"))
     except ApiError as error:

@@ -18,7 +18,7 @@ _COLUMNS = {
 
 @click.group()
 def namespace() -> None:
-    """Show namespaces, in which the names of apps, jobs, services, volumes and secrets are unique."""
+    """Show namespaces, which scope the names of apps, jobs, services, volumes and secrets."""
 
 
-add_list(namespace, "/namespaces", "namespaces", _COLUMNS, "List the namespaces that you may see.")
+add_list(namespace, "/namespaces", "namespaces", _COLUMNS, "List the namespaces that you can access.")

@@ -31,10 +31,10 @@ _COLUMNS = {
 
 @click.group()
 def owner() -> None:
-    """Show and change for whom pipelines, schedules, image updates, receivers and exports act."""
+    """Manage the owners whose permissions pipelines, schedules, image updates, receivers and exports use."""
 
 
-add_list(owner, "/owners", "objects", _COLUMNS, "List what acts without a request, with its owners.")
+add_list(owner, "/owners", "objects", _COLUMNS, "List automations and their owners.")
 
 
 @owner.command("set")
@@ -44,14 +44,14 @@ add_list(owner, "/owners", "objects", _COLUMNS, "List what acts without a reques
 @click.option(
     "--node-power/--no-node-power",
     default=None,
-    help="Grant your power over nodes, or take it from a pipeline. A working owner stays, unless --to names another.",
+    help="Grant your node access, or revoke it from a pipeline. A valid owner is kept unless --to is given.",
 )
 @pass_session
 def set_owner(session: Session, kind: str, name: str, to: str | None, node_power: bool | None) -> None:
-    """Adopt an object, give it to somebody, or grant it power over nodes.
+    """Change the owner of an automation, or grant it node access.
 
-    KIND is pipeline (also for a stack from git), job, backup-schedule, image-updates (NAME is the app), alert-receiver
-    or export (NAME is logging or tracing).
+    KIND is pipeline (also for a git stack), job, backup-schedule, image-updates (NAME is the app), alert-receiver or
+    export (NAME is logging or tracing).
     """
     if kind == "export" and name not in ("logging", "tracing"):
         raise click.BadParameter(f"expected logging or tracing, got {name!r}", param_hint="NAME")

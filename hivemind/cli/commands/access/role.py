@@ -29,8 +29,8 @@ def _format_row(role: Row) -> Row:
     return {**role, "permissions": list(map(_format_permission, role["permissions"]))}
 
 
-add_list(role, "/roles", "roles", _COLUMNS, "List the roles.", row=_format_row)
-add_request(role, "info", "GET", "/roles/{name}", "Show one role.")
+add_list(role, "/roles", "roles", _COLUMNS, "List roles.", row=_format_row)
+add_request(role, "info", "GET", "/roles/{name}", "Show a role.")
 
 
 @role.command()
@@ -39,7 +39,7 @@ add_request(role, "info", "GET", "/roles/{name}", "Show one role.")
 @click.option("--description", default="")
 @pass_session
 def create(session: Session, name: str, permissions: tuple[str, ...], description: str) -> None:
-    """Create a role. A permission with the scope namespace/NAME is limited to that namespace."""
+    """Create a role. The scope namespace/NAME limits a permission to that namespace."""
     body = {"name": name, "permissions": list(map(_parse_permission, permissions)), "description": description}
     show(session.output, session.ask(lambda client: client.post("/roles", body)))
 
@@ -50,12 +50,12 @@ def create(session: Session, name: str, permissions: tuple[str, ...], descriptio
 @click.option("--description", default="")
 @pass_session
 def update(session: Session, name: str, permissions: tuple[str, ...], description: str) -> None:
-    """Replace the permissions and the description of a role."""
+    """Replace a role's permissions and description."""
     body = {"permissions": list(map(_parse_permission, permissions)), "description": description}
     show(session.output, session.ask(lambda client: client.put(f"/roles/{name}", body)))
 
 
-add_request(role, "delete", "DELETE", "/roles/{name}", "Delete a role that no user or group has.")
+add_request(role, "delete", "DELETE", "/roles/{name}", "Delete an unassigned role.")
 
 
 def _parse_permission(text: str) -> dict[str, str]:

@@ -36,7 +36,7 @@ def sign_on(session: Session, provider: str | None, *, has_browser: bool) -> dic
         reason = query.get("error_description") or query["error"]
         raise click.ClickException(f"the provider has refused the login: {reason!r}")
     if not {"provider", "code", "state"} <= query.keys():
-        raise click.ClickException("expected the whole text that the browser shows, which begins with provider=")
+        raise click.ClickException("expected the full text shown in the browser, which starts with provider=")
     body = {"flow": flow["flow"], **{key: query.get(key) for key in ("provider", "code", "state", "iss")}}
     answer: dict[str, Any] = session.ask(lambda client: client.post("/auth/sso/finish", body), anonymous=True)
     return answer
@@ -67,7 +67,7 @@ def _choose_provider(session: Session, wanted: str | None) -> str:
 
 def _ask_for_code(start: Callable[[int], dict[str, str]]) -> tuple[dict[str, str], Query]:
     flow = start(0)
-    click.echo(f"Open this address in a browser, and log in:\n\n{flow['authorization_url']}\n", err=True)
+    click.echo(f"Open this URL in a browser, and log in:\n\n{flow['authorization_url']}\n", err=True)
     return flow, dict(parse_qsl(click.prompt("Code that the browser shows", err=True).strip()))
 
 
@@ -96,13 +96,13 @@ def _wait_for_redirect(start: Callable[[int], dict[str, str]]) -> tuple[dict[str
     with ThreadingHTTPServer(("127.0.0.1", 0), Receiver) as server:
         flow = start(server.server_port)
         url = flow["authorization_url"]
-        click.echo(f"Log in in your browser. If none opens, use this address, or --no-browser:\n\n{url}\n", err=True)
+        click.echo(f"Log in with your browser. If none opens, use this URL, or --no-browser:\n\n{url}\n", err=True)
         threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
         # For a command in $BROWSER, `open` returns only when the browser has ended.
         threading.Thread(target=webbrowser.open, args=(url,), daemon=True).start()
         try:
             return flow, answers.get(timeout=WAIT_S)
         except Empty:
-            raise click.ClickException(f"nobody has logged in within {WAIT_S / 60:g} minutes") from None
+            raise click.ClickException(f"no login within {WAIT_S / 60:g} minutes") from None
         finally:
             server.shutdown()

@@ -24,7 +24,7 @@ _COLUMNS = {
 _QUOTAS = {
     "cpu": ("cpu_limit", "Cores."),
     "memory": ("memory_limit", "Memory, such as 16G."),
-    "storage": ("storage_limit", "Sizes of local volumes together."),
+    "storage": ("storage_limit", "Total size of local volumes."),
     "containers": ("max_containers", "Number of containers."),
     "services": ("max_services", "Number of services."),
 }
@@ -34,12 +34,12 @@ _USED = ("cpu_usage", "memory_usage", "storage_usage", "container_count", "servi
 
 @click.group()
 def tenant() -> None:
-    """Manage tenants: teams with namespaces, members and quotas of their own."""
+    """Manage tenants: teams with their own namespaces, members and quotas."""
 
 
 def add_quota_options(command: Any) -> Any:
     for name, (_, text) in reversed(_QUOTAS.items()):
-        command = click.option(f"--{name}", help=f"{text} `none` lifts the quota.")(command)
+        command = click.option(f"--{name}", help=f"{text} `none` removes the quota.")(command)
     return command
 
 
@@ -67,7 +67,7 @@ def _parse_labels(pairs: tuple[str, ...]) -> dict[str, str]:
 
 
 _ISOLATION = click.Choice(["soft", "network_only", "hard"])
-add_list(tenant, "/tenants", "tenants", _COLUMNS, "List the tenants that you may see.")
+add_list(tenant, "/tenants", "tenants", _COLUMNS, "List the tenants that you can access.")
 
 
 def _format_row(answer: Row) -> Row:
@@ -85,7 +85,7 @@ add_request(
     "info",
     "GET",
     "/tenants/{tenant}",
-    "Show a tenant with its quotas, use and members.",
+    "Show a tenant's quotas, usage and members.",
     readable=_format_row,
 )
 
@@ -93,9 +93,9 @@ add_request(
 @tenant.command()
 @click.argument("name")
 @click.argument("namespaces", metavar="[NAMESPACE]…", nargs=-1)
-@click.option("--isolation", type=_ISOLATION, default="soft", show_default=True, help="Isolation from others.")
+@click.option("--isolation", type=_ISOLATION, default="soft", show_default=True, help="Isolation from other tenants.")
 @click.option("--owner", help="User ID of the owner (default: you).")
-@click.option("--description", default="", help="Text for people.")
+@click.option("--description", default="", help="Description.")
 @click.option("--label", "labels", multiple=True, metavar="KEY=VALUE", help="Label (repeatable).")
 @add_quota_options
 @pass_session
@@ -109,7 +109,7 @@ def create(
     labels: tuple[str, ...],
     **quotas: str | None,
 ) -> None:
-    """Create a tenant with some namespaces, which need not exist yet."""
+    """Create a tenant. Its namespaces need not exist yet."""
     body = {
         "name": name,
         "namespaces": list(namespaces),
@@ -125,9 +125,9 @@ def create(
 @tenant.command()
 @click.argument("tenant_id", metavar="TENANT")
 @click.option("--name", help="New name.")
-@click.option("--isolation", type=_ISOLATION, help="Isolation from others.")
+@click.option("--isolation", type=_ISOLATION, help="Isolation from other tenants.")
 @click.option("--owner", help="User ID of the new owner.")
-@click.option("--description", help="Text for people.")
+@click.option("--description", help="Description.")
 @add_quota_options
 @pass_session
 def update(
@@ -139,7 +139,7 @@ def update(
     description: str | None,
     **quotas: str | None,
 ) -> None:
-    """Change a tenant. What is not given stays."""
+    """Update the given settings of a tenant."""
     given = {"name": name, "isolation_level": isolation, "owner_id": owner, "description": description}
     body: dict[str, Any] = {field: value for field, value in given.items() if value is not None}
     if changed := make_quotas(quotas):
@@ -149,8 +149,8 @@ def update(
 
 @tenant.command()
 @click.argument("tenant_id", metavar="TENANT")
-@click.option("--cascade", is_flag=True, help="Delete everything in its namespaces, too, except volumes.")
-@click.option("--volumes", is_flag=True, help="With --cascade: delete the volumes with their data, too.")
+@click.option("--cascade", is_flag=True, help="Also delete everything in its namespaces except volumes.")
+@click.option("--volumes", is_flag=True, help="With --cascade: also delete the volumes and their data.")
 @pass_session
 def delete(session: Session, tenant_id: str, cascade: bool, volumes: bool) -> None:
     """Delete a tenant."""
@@ -159,15 +159,15 @@ def delete(session: Session, tenant_id: str, cascade: bool, volumes: bool) -> No
     show(session.output, answer.data)
 
 
-add_request(tenant, "suspend", "POST", "/tenants/{tenant}/suspend", "Stop the containers of a tenant. Data stays.")
-add_request(tenant, "resume", "POST", "/tenants/{tenant}/resume", "Start the containers of a tenant again.")
+add_request(tenant, "suspend", "POST", "/tenants/{tenant}/suspend", "Stop a tenant's containers. Data is kept.")
+add_request(tenant, "resume", "POST", "/tenants/{tenant}/resume", "Start a suspended tenant's containers.")
 add_request(tenant, "remove-member", "DELETE", "/tenants/{tenant}/members/{user}", "Remove a member from a tenant.")
 
 
 @tenant.command("add-namespace")
 @click.argument("tenant_id", metavar="TENANT")
 @click.argument("name", metavar="NAMESPACE")
-@click.option("--move", is_flag=True, help="Take the namespace from the tenant that has it.")
+@click.option("--move", is_flag=True, help="Move the namespace from its current tenant.")
 @pass_session
 def add_namespace(session: Session, tenant_id: str, name: str, move: bool) -> None:
     """Add a namespace to a tenant."""
@@ -180,7 +180,7 @@ def add_namespace(session: Session, tenant_id: str, name: str, move: bool) -> No
 @click.argument("name", metavar="NAMESPACE")
 @pass_session
 def remove_namespace(session: Session, tenant_id: str, name: str) -> None:
-    """Remove a namespace from a tenant. What is in it stays."""
+    """Remove a namespace from a tenant. Its resources are kept."""
     path = f"/tenants/{path_part(tenant_id)}/namespaces/{path_part(name)}"
     show(session.output, session.ask(lambda client: client.request("DELETE", path)).data)
 
@@ -189,10 +189,10 @@ def remove_namespace(session: Session, tenant_id: str, name: str) -> None:
 @click.argument("tenant_id", metavar="TENANT")
 @click.argument("username")
 @click.option("--role", type=click.Choice(["viewer", "operator"]), default="viewer", show_default=True)
-@click.option("--new", is_flag=True, help="Create the user. The command asks for the password.")
+@click.option("--new", is_flag=True, help="Create the user, and prompt for a password.")
 @pass_session
 def add_member(session: Session, tenant_id: str, username: str, role: str, new: bool) -> None:
-    """Give a user a role in the namespaces of a tenant."""
+    """Give a user a role in a tenant's namespaces."""
     body: dict[str, Any] = {"username": username, "role": role}
     if new:
         body["password"] = click.prompt("Password", hide_input=True, confirmation_prompt=True)

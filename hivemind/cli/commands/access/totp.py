@@ -16,16 +16,16 @@ from hivemind.terminal.printing import show
 
 @click.group()
 def totp() -> None:
-    """Manage the second factor of logins: codes from an authenticator app."""
+    """Manage two-factor authentication (2FA) with an authenticator app."""
 
 
 @totp.command()
 @password_stdin_option
 @pass_session
 def enable(session: Session, password_stdin: bool) -> None:
-    """Set up your second factor: show the secret for an authenticator app, and ask for its first code.
+    """Set up two-factor authentication: show the secret for an authenticator app, and prompt for its first code.
 
-    Without a terminal, `hivemind totp confirm CODE` is the second step. The dashboard shows the secret as a QR code.
+    Without a terminal, finish with `hivemind totp confirm CODE`. The dashboard shows the secret as a QR code.
     """
     body = {"password": _get_password(password_stdin)}
     show(session.output, session.ask(lambda client: client.post("/auth/totp", body)))
@@ -46,7 +46,7 @@ def enable(session: Session, password_stdin: bool) -> None:
 @click.argument("code")
 @pass_session
 def confirm(session: Session, code: str) -> None:
-    """Turn on the second factor from `totp enable` with its first code, and print the recovery codes."""
+    """Finish `totp enable` with the first code, and print the recovery codes."""
     _confirm(session, code)
 
 
@@ -55,7 +55,7 @@ def confirm(session: Session, code: str) -> None:
 @password_stdin_option
 @pass_session
 def recovery_codes(session: Session, code: str | None, password_stdin: bool) -> None:
-    """Replace your recovery codes, and print the new ones."""
+    """Replace your recovery codes and print the new ones."""
     body = {"password": _get_password(password_stdin), "code": code or ask_code()}
     _show_codes(session, session.ask(lambda client: client.post("/auth/totp/recovery-codes", body)))
 
@@ -65,12 +65,18 @@ def recovery_codes(session: Session, code: str | None, password_stdin: bool) -> 
 @password_stdin_option
 @pass_session
 def disable(session: Session, code: str | None, password_stdin: bool) -> None:
-    """Turn your second factor off, as before a change of the device. All your logins end."""
+    """Disable your two-factor authentication, for example to change devices. Ends all your sessions."""
     body = {"password": _get_password(password_stdin), "code": code or ask_code()}
     show(session.output, session.ask(lambda client: client.post("/auth/totp/disable", body)))
 
 
-add_request(totp, "reset", "DELETE", "/users/{user_id}/totp", "Remove the second factor of a user who has lost it.")
+add_request(
+    totp,
+    "reset",
+    "DELETE",
+    "/users/{user_id}/totp",
+    "Reset two-factor authentication for a user who has lost the device.",
+)
 
 
 def _get_password(from_stdin: bool) -> str:

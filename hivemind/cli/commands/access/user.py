@@ -28,8 +28,8 @@ def user() -> None:
     """Manage users."""
 
 
-add_list(user, "/users", "users", _COLUMNS, "List the users.")
-add_request(user, "info", "GET", "/users/{user_id}", "Show one user.")
+add_list(user, "/users", "users", _COLUMNS, "List users.")
+add_request(user, "info", "GET", "/users/{user_id}", "Show a user.")
 
 
 @user.command()
@@ -47,14 +47,14 @@ def create(session: Session, username: str, role: str, password: str | None, pas
 
 @user.command()
 @click.argument("user_id", **SEVERAL)
-@click.option("--hand-to", metavar="USER", help="Who gets all that acts for the user.")
+@click.option("--hand-to", metavar="USER", help="New owner of the user's automations.")
 @add_yes_option
 @pass_session
 def delete(session: Session, user_id: Sequence[str], hand_to: str | None, yes: bool) -> None:
-    """Delete a user, and revoke the user's tokens and API keys.
+    """Delete a user, and revoke their tokens and API keys.
 
-    Without --hand-to, what acts for the user stops if it takes code from outside, sends data out or has power over
-    nodes. The rest becomes yours.
+    Without --hand-to, the user's automations stop if they fetch external code, send data out or have node access. You
+    become the owner of the rest.
     """
 
     async def delete_one(client: AsyncRequests, name: str) -> Any:
@@ -92,18 +92,18 @@ async def _list_owned(client: AsyncRequests, name: str) -> list[dict[str, Any]]:
 @click.argument("role")
 @pass_session
 def role(session: Session, user_id: str, role: str) -> None:
-    """Change the role of a user."""
+    """Change a user's role."""
     show(session.output, session.ask(lambda client: client.put(f"/users/{user_id}/role", {"role": role})))
 
 
 @user.command()
 @click.argument("user_id")
 @click.option("--own", is_flag=True, help="Prompt for the current password (default: for your own account).")
-@click.option("--keep-api-keys", is_flag=True, help="Leave the user's API keys valid.")
+@click.option("--keep-api-keys", is_flag=True, help="Keep the user's API keys valid.")
 @password_stdin_option
 @pass_session
 def password(session: Session, user_id: str, own: bool, keep_api_keys: bool, password_stdin: bool) -> None:
-    """Change the password of a user, and revoke the user's tokens and API keys."""
+    """Change a user's password, and revoke their tokens and API keys."""
     body: dict[str, Any] = {"keep_api_keys": True} if keep_api_keys else {}
     if own or session.ask(lambda client: client.get("/auth/me"))["user_id"] == user_id:
         body["current_password"] = ask_password("Current password")

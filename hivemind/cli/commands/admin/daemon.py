@@ -34,7 +34,7 @@ def _add_settings(command: Any) -> Any:
 @click.option("--config", type=click.Path(path_type=Path), help="YAML file with settings [HIVEMIND_CONFIG].")
 @_add_settings
 def daemon(config: Path | None, **flags: Any) -> None:
-    """Run a node. Without --join and without existing state, it founds a new cluster."""
+    """Run a node. Without --join or existing state, it creates a new cluster."""
     require_linux()
     import_daemon_libraries()
     # Imported here, so that other commands do not load the server's libraries.

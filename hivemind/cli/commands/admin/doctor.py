@@ -14,16 +14,14 @@ from hivemind.terminal.remarks import Exit
 
 
 @click.command()
-@click.option(
-    "--config", type=click.Path(dir_okay=False, path_type=Path), help="The daemon's settings, as for `daemon`."
-)
-@click.option("--data-dir", metavar="DIRECTORY", help="The daemon's data directory, as for `daemon`.")
+@click.option("--config", type=click.Path(dir_okay=False, path_type=Path), help="Daemon config file, as for `daemon`.")
+@click.option("--data-dir", metavar="DIRECTORY", help="Data directory, as for `daemon`.")
 @click.option("-o", "--output", type=click.Choice(["text", "json"]), default="text", show_default=True)
 def doctor(config: Path | None, data_dir: str | None, output: str) -> None:
-    """Check whether this machine can run a node, and say what to do where it cannot.
+    """Check whether this machine can run a node, and suggest fixes.
 
-    Checks ports, engine, overlay, firewall, clock, MTU, disk, storage pool, memory, and the machines in `join`.
-    Changes nothing. The exit code is 1 if there is a problem.
+    Checks ports, engine, overlay, firewall, clock, MTU, disk, storage pool, memory and the `join` addresses. Changes
+    nothing. Exits 1 if it finds a problem.
     """
     require_linux()
     import msgspec

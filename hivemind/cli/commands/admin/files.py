@@ -36,15 +36,15 @@ def make_data_dir_option(*names: str, required: bool, text: str) -> Callable[[Ca
 
 @click.command()
 @make_data_dir_option("--from", "data_dir", required=False, text="Read the data directory of a stopped node instead.")
-@click.option("--stale", is_flag=True, help="Accept an older state; works without a leader.")
+@click.option("--stale", is_flag=True, help="Accept stale state; works without a leader.")
 @_FILE
 @pass_session
 def backup(session: Session, data_dir: Path | None, stale: bool, file: Path) -> None:
     """Back up the cluster's state to FILE.
 
-    The backup is a checksummed copy of the state at one log index. It does not include the contents of volumes. Secrets
-    stay encrypted: keep a copy of the directory `identity` from a node's data directory, whose key decrypts them
-    (`admin restore --key-from`). `backup init` backs up all of this automatically.
+    The backup is a checksummed copy of the state at one log index, without volume data. Secrets stay encrypted: keep a
+    copy of a node's `identity` directory, which holds the key (`admin restore --key-from`). `backup init` backs up all
+    of this automatically.
     """
     from hivemind.recovery import backup_file
 
@@ -74,14 +74,14 @@ def backup(session: Session, data_dir: Path | None, stale: bool, file: Path) -> 
 
 @click.command()
 @make_data_dir_option("--from", "data_dir", required=True, text="Data directory of the stopped node to recover from.")
-@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@click.option("--yes", is_flag=True, help="Skip the confirmation prompt.")
 def recover(data_dir: Path, yes: bool) -> None:
-    """Recover from a lost quorum: make one stopped node the only voter.
+    """Recover from quorum loss: make one stopped node the only voter.
 
-    Choose the node with the highest log index (`hivemind admin inspect`). The cluster keeps everything in that node's
-    log, including writes that were never acknowledged, and loses what only other nodes had. Do not start the other
-    nodes with their old files: move their data directories aside, and join them as new nodes. The command lists
-    what only they had, such as images and the data of volumes.
+    Choose the node with the highest log index (`hivemind admin inspect`). The cluster keeps that node's whole log,
+    including unacknowledged writes, and loses what only other nodes had; the command lists it, such as images and
+    volume data. Do not start the other nodes with their old files: move their data directories aside and join them as
+    new nodes.
     """
     require_linux()
     from hivemind.recovery import offline
@@ -101,7 +101,7 @@ def recover(data_dir: Path, yes: bool) -> None:
 def inspect(path: Path, output: str) -> None:
     """Summarize a backup FILE, or the DATA_DIR of a stopped node: log index, voters and contents.
 
-    A backup's date is the time of the last change in it.
+    A backup's date is the time of its last change.
     """
     from hivemind.recovery import backup_file
 
@@ -123,7 +123,7 @@ def inspect(path: Path, output: str) -> None:
 )
 @click.option("--fingerprint", is_flag=True, help="Print only its fingerprint, for `hivemind login`.")
 def ca(data_dir: Path | None, fingerprint: bool) -> None:
-    """Print the cluster's CA certificate, by which clients recognise its nodes."""
+    """Print the cluster's CA certificate, which clients use to verify nodes."""
     require_linux()
     from hivemind.client import pinning
     from hivemind.config import default_data_dir
@@ -133,7 +133,7 @@ def ca(data_dir: Path | None, fingerprint: bool) -> None:
     try:
         identity = Identity.load(data_dir or default_data_dir())
     except IdentityMissing as error:
-        fail(f"{error}: run this command on a node, or name its data directory by --data-dir")
+        fail(f"{error}: run this command on a node, or give its data directory with --data-dir")
     except IdentityBroken as error:
         fail(error)
     else:

@@ -16,5 +16,5 @@ def require_linux(usage: str = "") -> None:
     """
     if sys.platform != "linux":
         command = f"{click.get_current_context().command_path} {usage}".rstrip()
-        click.echo(f"hivemind: `{command}` is for the machine of a node, and nodes need Linux: run it there", err=True)
+        click.echo(f"hivemind: `{command}` must run on a node's machine, and nodes need Linux", err=True)
         sys.exit(Exit.GENERAL)

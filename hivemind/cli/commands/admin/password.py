@@ -20,9 +20,9 @@ from hivemind.terminal.remarks import Exit
 )
 @click.option("--user", default="admin", show_default=True, help="User whose password is reset.")
 def reset_password(data_dir: Path | None, user: str) -> None:
-    """Generate a new password for an admin, and print it. The user's tokens, API keys and second factor end.
+    """Generate and print a new admin password. Revokes the user's tokens and API keys, and disables their 2FA.
 
-    Run the command on the machine of a node, as the user of its daemon: it must be able to read the data directory.
+    Run it on a node as the daemon's user, because it reads the data directory.
     """
     require_linux()
     from hivemind.config import default_data_dir

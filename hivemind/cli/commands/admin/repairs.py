@@ -25,8 +25,8 @@ _FROM = make_data_dir_option("--from", "data_dir", required=True, text="Data dir
 def skip_entry(index: Sequence[int], data_dir: Path) -> None:
     """Skip the log entry INDEX, which cannot be applied.
 
-    Stop all daemons, and run this on each node. The entry's command is lost; all later entries stay. An entry that can
-    be applied is refused. The files from before are copied to a folder in the data directory.
+    Stop all daemons, then run this on each node. The entry's command is lost; later entries are kept. An entry that can
+    be applied is refused. The old files are copied to a folder in the data directory.
     """
     require_linux()
     from hivemind.recovery import repairs
@@ -50,15 +50,13 @@ def _parse_position(context: click.Context, parameter: click.Parameter, value: s
 @click.argument("table")
 @click.argument("key")
 @_FROM
-@click.option(
-    "--at", metavar="INDEX:TERM", callback=_parse_position, help="Place in the log that the first node printed."
-)
+@click.option("--at", metavar="INDEX:TERM", callback=_parse_position, help="Log position printed by the first node.")
 def drop_row(table: str, key: str, data_dir: Path, at: tuple[int, int] | None) -> None:
     """Remove the row KEY of TABLE, such as `apps web`, from the state of a stopped node.
 
-    This is for a row that ends the daemons even in safe mode. Stop all daemons, and begin on the node with the highest
-    committed_index (`hivemind admin inspect`); it prints the command for the other nodes. Volumes cannot be dropped.
-    The files from before are copied to a folder in the data directory.
+    Use this for a row that crashes the daemons even in safe mode. Stop all daemons, and start on the node with the
+    highest committed_index (`hivemind admin inspect`), which prints the command for the other nodes. Volumes cannot be
+    dropped. The old files are copied to a folder in the data directory.
     """
     require_linux()
     from hivemind.recovery import repairs
@@ -76,8 +74,8 @@ def drop_row(table: str, key: str, data_dir: Path, at: tuple[int, int] | None) -
 def renew(data_dir: Path) -> None:
     """Renew the certificate of a stopped node.
 
-    This is for a cluster that was off until its certificates expired. Check the machine's clock, run this on each node,
-    and start the daemons.
+    Use this if the certificates expired while the cluster was down. Check the clock, run this on each node, and start
+    the daemons.
     """
     require_linux()
     from hivemind.recovery import offline
@@ -91,4 +89,4 @@ def renew(data_dir: Path) -> None:
 def _show(done: Repair) -> None:
     click.echo(done.message)
     if done.copy is not None:
-        click.echo(f"The files from before are in {done.copy}.")
+        click.echo(f"The old files are in {done.copy}.")

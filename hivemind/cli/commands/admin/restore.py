@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 CONFIG_OPTION = click.option(
     "--config",
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="The daemon's config file, which may set the data directory and the node's name.",
+    help="Daemon config file, which may set the data directory and node name.",
 )
 
 
@@ -39,15 +39,13 @@ CONFIG_OPTION = click.option(
 @location_options
 @point_option
 @click.option("--cluster", metavar="ID", help="Cluster to restore, if LOCATION has several.")
-@click.option("--rehearsal", is_flag=True, help="Test the restore: suspend everything that reaches outside.")
+@click.option("--rehearsal", is_flag=True, help="Test restore: suspend everything that contacts external systems.")
 @make_data_dir_option(
     "--key-from",
     required=False,
-    text="With FILE: data directory of an old node, or a copy of its `identity`; the key decrypts the secrets.",
+    text="With FILE: an old node's data directory, or a copy of its `identity`, to decrypt the secrets.",
 )
-@click.option(
-    "--reset-admin-password", "reset_admin", is_flag=True, help="Generate a new admin password, and print it."
-)
+@click.option("--reset-admin-password", "reset_admin", is_flag=True, help="Generate and print a new admin password.")
 def restore(
     file: str,
     data_dir: Path | None,
@@ -57,13 +55,13 @@ def restore(
     reset_admin: bool,
     **options: Any,
 ) -> None:
-    """Recreate a lost cluster from its backups. `./scripts/install --restore` runs this command for you.
+    """Disaster recovery: recreate a lost cluster from backups. `./scripts/install --restore` runs this for you.
 
-    LOCATION is the directory or s3://BUCKET/PREFIX of `backup init`, and restores everything. A FILE from
-    `admin backup` has only the state, without volumes and images.
+    LOCATION is the directory or s3://BUCKET/PREFIX given to `backup init`, and restores everything. A FILE from `admin
+    backup` restores only the state, without volumes and images.
 
-    The command creates the data directory of the first node; start its daemon afterwards. The CA and the join token
-    are new, and users must log in again. The command lists what the new cluster lacks.
+    Creates the first node's data directory, and lists what the new cluster lacks; start the daemon afterwards. The CA
+    and join token are new, and users must log in again.
     """
     require_linux()
     data_dir, name = find_node(config, data_dir, name)
@@ -190,7 +188,7 @@ def _show_state(done: Restoration) -> None:
 
     click.echo(f"Restored {done.apps} apps and {done.users} users from index {done.index} as cluster {done.cluster}.")
     date, age = format_utc(done.date_s)[:16].replace("T", " "), duration_text(max(1.0, time.time() - done.date_s))
-    click.echo(f"The backup is from {date} UTC, {age} ago. Later changes are lost, also those of passwords.")
+    click.echo(f"The backup is from {date} UTC, {age} ago. Later changes are lost, including password changes.")
     ranges, encryption = ", ".join((*done.network.ranges, *done.network.ranges6)), done.network.encryption
     click.echo(f"Its network is as before: {ranges}, services {done.network.service_range}, encryption {encryption}.")
 

@@ -20,13 +20,13 @@ _CONFIG = Path("/etc/hivemind/config.yaml")
     type=click.Path(dir_okay=False, path_type=Path),
     default=_CONFIG,
     show_default=True,
-    help="The daemon's settings; created without any if the file does not exist.",
+    help="Daemon config file; created empty if missing.",
 )
-@click.option("--print", "only_print", is_flag=True, help="Print the unit, and change nothing.")
+@click.option("--print", "only_print", is_flag=True, help="Only print the unit.")
 def install_service(config: Path, only_print: bool) -> None:
-    """Run the daemon on this machine as a systemd service, now and after each boot.
+    """Install the daemon as a systemd service that starts now and at boot.
 
-    Repeat the command after the program has moved; it restarts the daemon, and containers keep running.
+    Run it again if the program has moved. The daemon restarts; containers keep running.
     """
     require_linux()
     from hivemind.config import ConfigError, has_identity, load
@@ -44,12 +44,12 @@ def install_service(config: Path, only_print: bool) -> None:
     except (service.ServiceError, OSError) as error:
         click.echo(f"hivemind: {error}", err=True)
         sys.exit(Exit.GENERAL)
-    click.echo(f"{service.NAME} runs, with the settings in {config}.")
+    click.echo(f"{service.NAME} is running with the settings in {config}.")
     if settings.runtime == "auto" and service.runs_without_containers(settings):
         click.echo(
             "warning: this node runs the commands of apps as root on the machine itself, without containers or images."
-            f" To change that, install Docker, set `runtime: docker` in {config}, and repeat this command;"
-            " `runtime: process` ends this warning.",
+            f" To change that, install Docker, set `runtime: docker` in {config}, and repeat this command; `runtime:"
+            " process` silences this warning.",
             err=True,
         )
     if settings.admin_password is None and not settings.join and not was_member:
@@ -58,9 +58,9 @@ def install_service(config: Path, only_print: bool) -> None:
 
 @click.command("uninstall-service")
 def uninstall_service() -> None:
-    """Stop the daemon on this machine, and remove its systemd service.
+    """Stop the daemon and remove its systemd service.
 
-    Settings, data and containers stay. To remove the node from its cluster, run `hivemind leave` first.
+    Settings, data and containers are kept. To remove the node from its cluster, run `hivemind leave` first.
     """
     require_linux()
     from hivemind.machine import service

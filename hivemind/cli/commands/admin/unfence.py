@@ -17,16 +17,18 @@ _WAIT_S, _POLL_S = 10.0, 0.1
 @click.command()
 @make_data_dir_option("--data-dir", "data_dir", required=True, text="Data directory of this machine's running node.")
 def unfence(data_dir: Path) -> None:
-    """Let this node's volumes with copies serve again, although it reaches neither a leader nor the copies.
+    """Let this node's replicated volumes serve again, although it can reach neither a leader nor their copies.
 
-    Run it on the writer's machine, and only if you know that the other machines are off. If they are only cut off, they
-    promote a copy, and two databases take writes. The order ends as soon as a leader answers.
+    Run it on the writer's machine, and only if you know that the other machines are off. If they are only partitioned,
+    they promote a copy and two databases accept writes (split brain). The override ends as soon as a leader responds.
     """
     require_linux()
     from runtime.volumes.fence.override import OverrideFile
 
     if sys.stdin.isatty():
-        click.confirm("If the other machines still run, two writers will answer. Are they off?", abort=True)
+        click.confirm(
+            "If the other machines are still running, two writers will accept requests. Are they off?", abort=True
+        )
     order = OverrideFile(data_dir)
     with report_problems():
         order.asked.touch()
@@ -42,4 +44,4 @@ def unfence(data_dir: Path) -> None:
                 f"nothing was changed: the daemon of {data_dir} has a leader, writes no volume with a fence,"
                 " or does not run"
             )
-    click.echo("The volumes of this node serve without leases until a leader answers.")
+    click.echo("The volumes of this node serve without leases until a leader responds.")

@@ -26,12 +26,12 @@ _POLL_S = 1.0
     type=click.IntRange(min=1),
     default=180,
     show_default=True,
-    help="Seconds to wait for the daemon, and for apps to start. The time for fetching data does not count.",
+    help="Seconds to wait for the daemon and the apps to start, not counting data downloads.",
 )
 def wait_restored(data_dir: Path | None, config: Path | None, timeout: int) -> None:
-    """Wait until the stacks of a restored cluster run, and print the time of their data.
+    """Wait until a restored cluster's stacks are running, and print the time of their data.
 
-    Run the command on the restored node; it needs no login. The restore continues if you interrupt the command.
+    Run it on the restored node; no login is needed. Interrupting it does not stop the restore.
     """
     require_linux()
     progress = run_interruptible(_follow, find_node(config, data_dir, None)[0], timeout)
@@ -40,7 +40,9 @@ def wait_restored(data_dir: Path | None, config: Path | None, timeout: int) -> N
     if down := [stack.name for stack in progress.stacks if not stack.is_running]:
         raise click.ClickException(f"not running: {', '.join(down)}. Log in, and see `hivemind status`")
     if progress.is_rehearsal:
-        click.echo("The rehearsal succeeded. Log in with your usual password, check your data, and delete this server.")
+        click.echo(
+            "The test restore succeeded. Log in with your usual password, check your data, and delete this server."
+        )
     else:
         click.echo("The cluster is restored. Log in with your usual password, and point your DNS records here.")
 

@@ -59,14 +59,14 @@ def app() -> None:
     """Manage apps."""
 
 
-add_list(app, "/apps", "apps", _COLUMNS, "List the apps.", row=format_ports)
+add_list(app, "/apps", "apps", _COLUMNS, "List apps.", row=format_ports)
 
 
 @app.command()
 @click.argument("name", **SEVERAL)
 @details_options
 def info(session: Session, name: Sequence[str]) -> None:
-    """Show apps and their containers, and why these do not start."""
+    """Show apps, their containers, and why any do not start."""
 
     async def work(client: AsyncRequests, name: str) -> Any:
         answer = await client.get(f"/apps/{path_part(name)}")
@@ -91,9 +91,9 @@ add_request(app, "delete", "DELETE", "/apps/{name}", "Delete an app and its cont
 @click.argument("port", required=False)
 @pass_session
 def ports(session: Session, name: str, port: str | None) -> None:
-    """List the ports of an app, or only the container's PORT, such as 80 or 53/udp.
+    """List an app's ports, or only container port PORT, such as 80 or 53/udp.
 
-    All nodes accept connections at the host ports; with the mode host, only the nodes of the replicas do.
+    Host ports are open on all nodes; in host mode, only on nodes with a replica.
     """
     app = session.ask(lambda client: client.get(f"/apps/{path_part(name)}"))
     number, _, protocol = (port or "").partition("/")
@@ -111,7 +111,7 @@ def ports(session: Session, name: str, port: str | None) -> None:
 @click.argument("name", **SEVERAL)
 @log_options
 def logs(session: Session, name: Sequence[str], **options: Any) -> None:
-    """Show the logs of apps. Each line names its container."""
+    """Show app logs, with the container's name on each line."""
     print_all_logs(session, [LogSource(("apps", each)) for each in name], **options)
 
 

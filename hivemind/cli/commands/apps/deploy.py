@@ -32,13 +32,13 @@ _detach = click.option("--detach", "-d", is_flag=True, help="Do not wait for the
 @click.option("--name", help="Name of the app.")
 @add_spec_options
 @_detach
-@click.option("--timeout", type=Seconds(), default=300.0, show_default=True, help="Seconds to wait for the replicas.")
+@click.option("--timeout", type=Seconds(), default=300.0, show_default=True, help="Time to wait for the replicas.")
 @click.argument("args", nargs=-1)
 @pass_session
 def deploy(session: Session, file: Path | None, detach: bool, timeout: float, **options: Any) -> None:
     """Deploy an app.
 
-    ARGS after -- are the arguments of the container's command. With --file, an app that exists is updated.
+    ARGS after -- are passed to the container's command. With --file, an existing app is updated.
     """
     deploy_app(session, file, detach, timeout, **options)
 
@@ -117,9 +117,9 @@ def _find_namespace(session: Session, name: str) -> str | None:
 @click.argument("args", nargs=-1)
 @pass_session
 def plan(session: Session, file: Path | None, **options: Any) -> None:
-    """Show where a deploy would place the replicas, without deploying. Exits 1 if a replica finds no place.
+    """Dry run: show where a deploy would place the replicas. Exits 1 if a replica cannot be placed.
 
-    For an app that exists, also show how its spec would change.
+    For an existing app, also show the spec changes.
     """
     body = deploy_body(file, **options)
     session = session.narrow_to(body)

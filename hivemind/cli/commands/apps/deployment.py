@@ -29,7 +29,7 @@ _COLUMNS = {
 }
 _detach = click.option("--detach", "-d", is_flag=True, help="Do not wait for the deployment to finish.")
 _timeout = click.option(
-    "--timeout", type=Seconds(), default=900.0, show_default=True, help="Seconds to wait for the deployment."
+    "--timeout", type=Seconds(), default=900.0, show_default=True, help="Time to wait for the deployment."
 )
 
 
@@ -60,12 +60,12 @@ def ls(session: Session, app_name: str | None, status: str | None) -> Sequence[R
 @click.option(
     "--resolve-image/--no-resolve-image",
     default=None,
-    help="Pin the tag to the image that the registry has now (default: as for the app).",
+    help="Pin the tag to its current digest (default: as for the app).",
 )
 @click.option("--replicas", type=click.IntRange(min=0), help="New number of replicas.")
 @click.option("--env", "-e", multiple=True, metavar="KEY=VALUE", help="Set an environment variable (repeatable).")
 @click.option("--label", "-l", multiple=True, metavar="KEY=VALUE", help="Set a label (repeatable).")
-@click.option("--execute", is_flag=True, help="Start the deployment, and wait for it to finish.")
+@click.option("--execute", is_flag=True, help="Start the deployment and wait for it.")
 @add_strategy_options
 @_detach
 @_timeout
@@ -96,7 +96,7 @@ def _make_body(file: Path | None, *, env: Sequence[str], label: Sequence[str], *
     return body
 
 
-add_request(deployment, "info", "GET", "/deployments/{deployment_id}", "Show one deployment.")
+add_request(deployment, "info", "GET", "/deployments/{deployment_id}", "Show a deployment.")
 
 
 @deployment.command()
@@ -133,7 +133,7 @@ def execute(session: Session, deployment_id: str, detach: bool, timeout: float) 
 @click.option("--variant", help="Winning variant of an A/B test.")
 @pass_session
 def promote(session: Session, deployment_id: str, variant: str | None) -> None:
-    """Continue a deployment with its next step, even if it is paused."""
+    """Advance a deployment to its next step, even if it is paused."""
     body = {} if variant is None else {"variant": variant}
     show(session.output, session.ask(lambda client: client.post(f"/deployments/{deployment_id}/promote", body)))
 
@@ -143,12 +143,12 @@ add_request(
     "dismiss",
     "POST",
     "/deployments/{deployment_id}/dismiss",
-    "Keep an app as it is after a failed deployment, and end the alert.",
+    "Accept an app's state after a failed deployment, and resolve the alert.",
 )
 add_request(
     deployment,
     "rollback",
     "POST",
     "/deployments/{deployment_id}/rollback",
-    "Restore the app's state from before the deployment.",
+    "Roll the app back to its state before the deployment.",
 )

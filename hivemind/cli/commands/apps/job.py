@@ -120,7 +120,7 @@ _SPEC_OPTIONS = (
     click.option(
         "--resolve-image/--no-resolve-image",
         default=None,
-        help="Pin the tag to the image that the registry has now (default: yes).",
+        help="Pin the tag to its current digest (default: yes).",
     ),
     click.option("--schedule", help='Cron expression, such as "*/5 * * * *" or @daily (default: run once, now).'),
     click.option("--time-zone", help="Time zone of the schedule, such as Europe/Berlin (default: UTC)."),
@@ -130,7 +130,7 @@ _SPEC_OPTIONS = (
         help="Overlapping runs: allow both, forbid the new one, or replace the old one.",
     ),
     click.option("--completions", type=int, help="Number of containers that must succeed (default: 1)."),
-    click.option("--parallelism", type=int, help="Maximum number of containers at a time (default: 1)."),
+    click.option("--parallelism", type=int, help="Maximum number of parallel containers (default: 1)."),
     click.option("--backoff-limit", type=int, help="Number of failed attempts to tolerate (default: 6)."),
     click.option("--retry-delay", help="Delay before the first retry; doubles with each retry (default: 10s)."),
     click.option("--timeout", help="Time limit for a run, including retries, such as 30m."),
@@ -152,12 +152,10 @@ _add_spec_options = combine_options(_SPEC_OPTIONS)
 
 @job.command(cls=WithContainerArgs)
 @_add_spec_options
-@click.option(
-    "--wait/--detach", " /-d", help="Wait for the run that starts now, and fail if it fails (default: do not wait)."
-)
+@click.option("--wait/--detach", " /-d", help="Wait for the first run, and fail if it fails (default: do not wait).")
 @pass_session
 def create(session: Session, file: Path | None, wait: bool, **options: Any) -> None:
-    """Create a job. ARGS after -- are the arguments of the container's command."""
+    """Create a job. ARGS after -- are passed to the container's command."""
     body = _make_body({} if file is None else _read_job_file(file), **options)
     session = session.narrow_to(body)
     answer = print_warnings(session.output, session.ask(lambda client: client.post("/jobs", body)))
@@ -197,8 +195,8 @@ class _WithName(WithContainerArgs):
 def update(session: Session, file: Path | None, unset: Sequence[str], **options: Any) -> None:
     """Update a job. Only new runs are affected.
 
-    The flags overlay the job's current spec, or --file. ARGS after -- replace the arguments of the container's command.
-    With --image or --file, the image's tag is looked up in the registry again; otherwise the job keeps its image.
+    Flags override the job's current spec, or --file. ARGS after -- replace the command's arguments. The image tag is
+    resolved again only with --image or --file.
     """
     from consensus.model.job import JobSpec
 
@@ -223,8 +221,8 @@ def _fetch_spec(session: Session, name: str | None) -> dict[str, Any]:
     return spec
 
 
-add_list(job, "/jobs", "jobs", _COLUMNS, "List the jobs.")
-add_request(job, "info", "GET", "/jobs/{name}", "Show one job.")
+add_list(job, "/jobs", "jobs", _COLUMNS, "List jobs.")
+add_request(job, "info", "GET", "/jobs/{name}", "Show a job.")
 
 
 @job.command()
@@ -232,7 +230,7 @@ add_request(job, "info", "GET", "/jobs/{name}", "Show one job.")
 @click.argument("run_id", required=False)
 @pass_session
 def runs(session: Session, name: str, run_id: str | None) -> None:
-    """List the runs of a job, newest first, or show one run with its containers."""
+    """List a job's runs, newest first, or show one run with its containers."""
     if run_id is None:
         show(session.output, fetch_all_rows(session, f"/jobs/{path_part(name)}/runs", "runs"), _RUN_COLUMNS)
     else:
@@ -251,8 +249,8 @@ def trigger(session: Session, name: str, wait: bool) -> None:
         wait_for_run(session, name, answer["run_id"])
 
 
-add_request(job, "suspend", "POST", "/jobs/{name}/suspend", "Suspend the schedule of a job.")
-add_request(job, "resume", "POST", "/jobs/{name}/resume", "Resume the schedule of a job. Missed runs are skipped.")
+add_request(job, "suspend", "POST", "/jobs/{name}/suspend", "Suspend a job's schedule.")
+add_request(job, "resume", "POST", "/jobs/{name}/resume", "Resume a job's schedule. Missed runs are skipped.")
 add_request(job, "stop", "POST", "/jobs/{name}/runs/{run_id}/stop", "Stop a run. Its logs are kept.")
 
 

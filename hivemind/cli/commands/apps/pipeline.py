@@ -50,50 +50,50 @@ _SHORT_HASH = 10
 
 @click.group()
 def pipeline() -> None:
-    """Manage pipelines, which build, test and deploy apps from git repositories."""
+    """Manage CI/CD pipelines, which build, test and deploy apps from git repositories."""
 
 
 _SPEC_OPTIONS = (
     click.argument("pipeline_name", metavar="[NAME]", required=False),
     click.option("--file", "-f", type=BODY_FILE, help="YAML or JSON file with the body of POST /cicd/pipelines."),
-    click.option("--name", help="Name of the pipeline, and of the app that it deploys."),
+    click.option("--name", help="Name of the pipeline and its app."),
     click.option("--repository", "repository_url", metavar="URL", help="URL of the git repository: https://… or git@…"),
     click.option("--repository-secret", metavar="NAME", help="Secret with an access token or an SSH key."),
-    click.option("--host-key", metavar="KEY", help="Public key of the SSH server (default: the first one seen)."),
+    click.option("--host-key", metavar="KEY", help="SSH host key of the server (default: trust on first use)."),
     click.option("--branch", help="Branch to build (default: main)."),
-    click.option("--submodules/--no-submodules", default=None, help="Get the submodules (default: yes)."),
-    click.option("--lfs/--no-lfs", default=None, help="Get the files in Git LFS (default: yes)."),
-    click.option("--poll-interval", metavar="TIME", help="How often to look for a new commit or tag, such as 5m."),
+    click.option("--submodules/--no-submodules", default=None, help="Check out submodules (default: yes)."),
+    click.option("--lfs/--no-lfs", default=None, help="Download Git LFS files (default: yes)."),
+    click.option("--poll-interval", metavar="TIME", help="Polling interval for new commits or tags, such as 5m."),
     click.option(
         "--path",
         "paths",
         multiple=True,
         metavar="PATTERN",
-        help="Build only if such a file changes (repeatable).",
+        help="Build only if a matching file changes (repeatable).",
     ),
     click.option("--tag", "tags", multiple=True, metavar="PATTERN", help="Build new tags, such as v* (repeatable)."),
-    click.option("--docker-image", metavar="IMAGE", help="Image in which the commands run."),
-    click.option("--build-command", metavar="COMMAND", help="Command that builds the repository."),
-    click.option("--test-command", metavar="COMMAND", help="Command that tests it."),
-    click.option(
-        "--reports-path", metavar="PATH", help="JUnit report, or directory with reports, that the tests write."
-    ),
-    click.option("--schedule", metavar="CRON", help="Build at these times, too, such as '0 3 * * *' or @daily."),
+    click.option("--docker-image", metavar="IMAGE", help="Image to run the commands in."),
+    click.option("--build-command", metavar="COMMAND", help="Build command."),
+    click.option("--test-command", metavar="COMMAND", help="Test command."),
+    click.option("--reports-path", metavar="PATH", help="JUnit report, or directory of reports, written by the tests."),
+    click.option("--schedule", metavar="CRON", help="Also build on this cron schedule, such as '0 3 * * *' or @daily."),
     click.option("--time-zone", metavar="NAME", help="Time zone of the schedule (default: UTC)."),
-    click.option("--timeout", metavar="TIME", help="The longest time for a run (default: 6h)."),
-    click.option("--webhook-url", metavar="URL", help="URL that gets a request when a run begins and when it ends."),
-    click.option("--webhook-secret", metavar="NAME", help="Secret that signs these requests."),
+    click.option("--timeout", metavar="TIME", help="Time limit for a run (default: 6h)."),
+    click.option("--webhook-url", metavar="URL", help="URL to notify when a run starts and ends."),
+    click.option("--webhook-secret", metavar="NAME", help="Secret that signs the notifications."),
     click.option(
         "--commit-status",
         type=click.Choice(("github", "gitea", "forgejo", "gitlab", "none")),
-        help="Show the results beside the commits of this git server.",
+        help="Report commit statuses to this git server.",
     ),
     click.option(
-        "--status-secret", metavar="NAME", help="Secret with an access token for that (default: the repository's)."
+        "--status-secret",
+        metavar="NAME",
+        help="Secret with an access token for commit statuses (default: the repository's).",
     ),
-    click.option("--status-api-url", metavar="URL", help="API of the git server, if it is not at the usual place."),
-    click.option("--cache", multiple=True, metavar="PATH", help="Keep this directory between runs (repeatable)."),
-    click.option("--build-arg", multiple=True, metavar="KEY=VALUE", help="Set a variable of the build (repeatable)."),
+    click.option("--status-api-url", metavar="URL", help="API URL of the git server, if non-standard."),
+    click.option("--cache", multiple=True, metavar="PATH", help="Cache this directory between runs (repeatable)."),
+    click.option("--build-arg", multiple=True, metavar="KEY=VALUE", help="Set a build variable (repeatable)."),
     click.option("--replicas", type=int, help="Number of replicas of the app."),
     click.option("--strategy", type=click.Choice(TYPES), help="Update strategy of the app (default: the app's)."),
     click.option("--no-deploy", is_flag=True, help="Only build and test."),
@@ -130,7 +130,7 @@ def create(session: Session, file: Path | None, **options: Any) -> None:
 @_add_spec_options
 @pass_session
 def update(session: Session, file: Path | None, **options: Any) -> None:
-    """Change a pipeline. The flags overlay its current settings, or --file; --schedule '' ends the schedule."""
+    """Update a pipeline. Flags override its current settings, or --file; --schedule '' removes the schedule."""
     _take_name(options)
     if file is not None:
         base = read_body(file)
@@ -210,16 +210,16 @@ def _drop_empty(settings: Mapping[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in settings.items() if value not in ("", [""])}
 
 
-add_list(pipeline, "/cicd/pipelines", "pipelines", _COLUMNS, "List the pipelines.")
-add_request(pipeline, "info", "GET", "/cicd/pipelines/{name}", "Show one pipeline.")
-add_request(pipeline, "delete", "DELETE", "/cicd/pipelines/{name}", "Delete a pipeline, not its app.")
+add_list(pipeline, "/cicd/pipelines", "pipelines", _COLUMNS, "List pipelines.")
+add_request(pipeline, "info", "GET", "/cicd/pipelines/{name}", "Show a pipeline.")
+add_request(pipeline, "delete", "DELETE", "/cicd/pipelines/{name}", "Delete a pipeline. Its app is kept.")
 
 
 @pipeline.command()
 @click.argument("name")
 @pass_session
 def webhook(session: Session, name: str) -> None:
-    """Create a webhook, which starts a run after each push. An earlier one of the pipeline ends."""
+    """Create a webhook that starts a run on each push. It replaces the pipeline's previous webhook."""
     show(session.output, create_webhook(session, name))
 
 
@@ -228,7 +228,9 @@ def create_webhook(session: Session, name: str) -> dict[str, Any]:
     answer = session.ask(lambda client: client.post(f"/cicd/pipelines/{path_part(name)}/webhook"))
     server = session.servers[0].rstrip("/")
     if are_local([server]):
-        print_remark(f"note: in the webhook's URL, replace {server} by the address at which git servers reach the API")
+        print_remark(
+            f"note: in the webhook's URL, replace {server} with the address at which git servers reach the API"
+        )
     return {**answer, "url": server + answer["path"]}
 
 
@@ -240,11 +242,11 @@ def _make_path(name: str, run_id: str = "") -> str:
 @click.argument("name")
 @list_options(_RUN_COLUMNS, readable=lambda row: {**row, "commit_hash": (row["commit_hash"] or "")[:_SHORT_HASH]})
 def runs(session: Session, name: str) -> Any:
-    """List the runs of a pipeline, newest first."""
+    """List a pipeline's runs, newest first."""
     return fetch_all_rows(session, _make_path(name), "runs")
 
 
-_FOLLOW = click.option("--follow", "-f", is_flag=True, help="Show the log until the run ends, and fail if it fails.")
+_FOLLOW = click.option("--follow", "-f", is_flag=True, help="Follow the log until the run ends, and fail if it fails.")
 
 
 @pipeline.command()
@@ -264,7 +266,7 @@ def trigger(session: Session, name: str, tag: str | None, follow: bool) -> None:
 @_FOLLOW
 @pass_session
 def rerun(session: Session, name: str, run_id: str | None, follow: bool) -> None:
-    """Start a run with the same commit as an earlier one (default: the newest)."""
+    """Run the commit of an earlier run again (default: the newest run)."""
     path = f"{_make_path(name, run_id or _fetch_newest_run(session, name))}/rerun"
     _report_run(session, name, session.ask(lambda client: client.post(path)), follow)
 
@@ -299,7 +301,7 @@ def follow_run(session: Session, name: str, run_id: str, *, to_stderr: bool = Fa
 @pipeline.command()
 @click.argument("name")
 @click.argument("run_id", required=False)
-@click.option("--follow", "-f", is_flag=True, help="Show new lines until the run ends.")
+@click.option("--follow", "-f", is_flag=True, help="Follow the log until the run ends.")
 @pass_session
 def logs(session: Session, name: str, run_id: str | None, follow: bool) -> None:
     """Show the log of a run (default: the newest)."""

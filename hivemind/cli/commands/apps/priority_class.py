@@ -35,4 +35,4 @@ def create(session: Session, name: str, value: int, description: str) -> None:
     show(session.output, session.ask(lambda client: client.post("/priority-classes", body)))
 
 
-add_request(priority_class, "delete", "DELETE", "/priority-classes/{name}", "Delete a priority class that no app uses.")
+add_request(priority_class, "delete", "DELETE", "/priority-classes/{name}", "Delete an unused priority class.")

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 _detach = click.option("--detach", "-d", is_flag=True, help="Do not wait for the replicas.")
 _timeout = click.option(
-    "--timeout", type=Seconds(), default=300.0, show_default=True, help="Seconds to wait for the replicas."
+    "--timeout", type=Seconds(), default=300.0, show_default=True, help="Time to wait for the replicas."
 )
 
 
@@ -108,7 +108,7 @@ def _choose_apps(session: Session, names: Sequence[str], every: bool) -> Sequenc
 @_timeout
 @pass_session
 def stop(session: Session, name: Sequence[str], every: bool, detach: bool, timeout: float) -> None:
-    """Stop the containers of apps, until `app start`. The apps keep their settings."""
+    """Stop the containers of apps, until `app start`. Their settings are kept."""
     _resize(session, _choose_apps(session, name, every), _stop, detach=detach, timeout_s=timeout, message="Stopped")
 
 
@@ -118,7 +118,7 @@ def stop(session: Session, name: Sequence[str], every: bool, detach: bool, timeo
 @_timeout
 @pass_session
 def start(session: Session, name: Sequence[str], every: bool, detach: bool, timeout: float) -> None:
-    """Start stopped apps, with as many replicas as before. Replicas that have exited or failed start again."""
+    """Start stopped apps with their previous replica count. Also restarts exited and failed replicas."""
     _resize(session, _choose_apps(session, name, every), _start, detach=detach, timeout_s=timeout, message="Started")
 
 

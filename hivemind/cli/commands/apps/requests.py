@@ -26,21 +26,20 @@ _OVERLAP_S = 5.0
 
 @click.command()
 @click.argument("name")
-@click.option("--follow", "-f", is_flag=True, help="Show new requests until Ctrl-C.")
+@click.option("--follow", "-f", is_flag=True, help="Stream new requests until Ctrl-C.")
 @click.option("--tail", "limit", type=click.IntRange(1, _MOST), default=100, show_default=True, metavar="N")
 @click.option(
-    "--since", callback=parse_moment, help="Only after this time: RFC 3339, Unix seconds, or a time ago such as 5m."
+    "--since", callback=parse_moment, help="Only after this time: RFC 3339, Unix seconds, or relative such as 5m."
 )
 @click.option("--status", help="Only this status, such as 404, or class, such as 5xx.")
-@click.option("--node", help="Only those that this node answered.")
+@click.option("--node", help="Only requests handled by this node.")
 @pass_session
 def requests(
     session: Session, name: str, follow: bool, limit: int, since: str | None, status: str | None, node: str | None
 ) -> None:
-    """Show the HTTP requests to the domains of an app.
+    """Show the access log of an app's domains.
 
-    Each line has the time, the client, the request, the status, the size and the duration of the answer, and the
-    container that answered.
+    Each line has the time, client, request, status, response size, duration and container.
     """
     path = f"/apps/{path_part(name)}/requests"
 
@@ -52,7 +51,7 @@ def requests(
         began_s = time.time()
         answer = await client.get(path, limit=limit, since=since, **query)
         for problem in answer["problems"]:
-            print_remark(f"The requests at {problem['node_id']} are missing: {problem['message']}")
+            print_remark(f"The requests on {problem['node_id']} are missing: {problem['message']}")
         if not follow and session.output != "table":
             show(session.output, answer["requests"], {})
             return

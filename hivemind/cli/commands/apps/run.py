@@ -52,9 +52,9 @@ class _Run(click.Command):
 @click.option("--log-driver", type=click.Choice(["json-file", "local"]), hidden=True, expose_value=False)
 @click.argument("image")
 @click.argument("args", nargs=-1, type=click.UNPROCESSED)
-@click.option("--interactive", "-i", is_flag=True, help="Run until the command ends, with this standard input.")
-@click.option("--tty", "-t", "terminal", is_flag=True, help="Run until the command ends, with this terminal.")
-@click.option("--rm", "remove", is_flag=True, help="Run until the command ends, print its output, and delete the app.")
+@click.option("--interactive", "-i", is_flag=True, help="Attach standard input, and run until the command exits.")
+@click.option("--tty", "-t", "terminal", is_flag=True, help="Attach this terminal, and run until the command exits.")
+@click.option("--rm", "remove", is_flag=True, help="Run until the command exits, print its output, and delete the app.")
 @pass_session
 def run(
     session: Session,
@@ -66,10 +66,10 @@ def run(
     remove: bool,
     **options: Any,
 ) -> None:
-    """Run IMAGE as an app. ARGS are the arguments of the container's command.
+    """Run IMAGE as an app. ARGS are passed to the container's command.
 
-    The app is by default called like its image. It keeps running until you stop or delete it, unless you give --rm or
-    -it: these exit with the exit code of the command. Options come before IMAGE.
+    The app is named after its image by default. It runs until you stop or delete it; with --rm or -it, this command
+    returns the container's exit code instead. Options come before IMAGE.
 
     \b
     hivemind run --name shop -p 8080:80 nginx:1.29
@@ -86,7 +86,7 @@ def run(
     if not (interactive or terminal or remove) or options["detach"]:
         if remove:
             argument = session.qualify(name or _derive_name(image))
-            print_remark(f"note: with --detach, the app runs until `hivemind rm {argument}`, in spite of --rm")
+            print_remark(f"note: with --detach, the app runs until `hivemind rm {argument}`, despite --rm")
         deploy_app(session, file=None, image=image, args=args, name=name or _derive_name(image), **options)
         return
     from hivemind.cli.commands.apps.run_once import make_name, run_once

@@ -39,7 +39,7 @@ _COLUMNS = {
 _SHOWN_DIGITS = 12
 _detach = click.option("--detach", "-d", is_flag=True, help="Do not wait for the deployment to finish.")
 _timeout = click.option(
-    "--timeout", type=Seconds(), default=900.0, show_default=True, help="Seconds to wait for the deployment."
+    "--timeout", type=Seconds(), default=900.0, show_default=True, help="Time to wait for the deployment."
 )
 
 
@@ -72,7 +72,7 @@ def _fetch_revision(session: Session, name: str, number: int) -> dict[str, Any]:
 @add_strategy_options
 @unset_option
 @click.option(
-    "--add", is_flag=True, help="Add the ports, mounts and other lists of the flags to those that the app has."
+    "--add", is_flag=True, help="Append ports, mounts and other list flags to the app's, instead of replacing them."
 )
 @_detach
 @_timeout
@@ -90,9 +90,9 @@ def update(
 ) -> None:
     """Update an app.
 
-    The flags overlay the app's current spec, or --file. ARGS after -- replace the arguments of the container's command.
-    With --image or --file, the image's tag is looked up in the registry again; otherwise the app keeps its image.
-    Only --image upgrades a catalogue app, or retries an image that was rolled back.
+    Flags override the app's current spec, or --file. ARGS after -- replace the command's arguments. The image tag is
+    resolved again only with --image or --file. Only --image upgrades a catalog app, or retries an image that was rolled
+    back.
     """
     from consensus.model.app_spec import AppSpec
 
@@ -144,7 +144,7 @@ def roll_out(session: Session, body: dict[str, Any], detach: bool, timeout_s: fl
 @click.argument("name")
 @pass_session
 def history(session: Session, name: str) -> None:
-    """List the revisions of an app, newest first."""
+    """List an app's revisions, newest first."""
     rows = _fetch_revisions(session, name)
     show(session.output, [_add_digest(row) for row in rows] if session.output == "table" else rows, _COLUMNS)
 
@@ -165,7 +165,7 @@ def diff(session: Session, name: str, old: int | None, new: int | None, file: Pa
     """Show the changes between two revisions (default: the last two), or between an app and a file."""
     if file is not None:
         if old is not None:
-            raise click.UsageError("--file is compared with the present revision: expected no numbers")
+            raise click.UsageError("--file is compared with the current revision: expected no numbers")
         show_changes(fetch_present_spec(session, name), "app", read_file_spec(file, name), str(file))
         return
     revisions = _fetch_revisions(session, name)
@@ -203,7 +203,7 @@ def fetch_present_spec(session: Session, name: str) -> dict[str, Any]:
 @click.argument("name")
 @pass_session
 def export(session: Session, name: str) -> None:
-    """Print the spec of an app, for `app deploy --file`."""
+    """Print an app's spec, for `app deploy --file`."""
     click.echo(format_yaml(drop_defaults(fetch_present_spec(session, name))), nl=False)
 
 
@@ -213,7 +213,7 @@ def export(session: Session, name: str) -> None:
 @_timeout
 @pass_session
 def edit(session: Session, name: str, detach: bool, timeout: float) -> None:
-    """Change the spec of an app in an editor: $VISUAL, $EDITOR or vi."""
+    """Edit an app's spec in $VISUAL, $EDITOR or vi."""
     before = format_yaml(drop_defaults(fetch_present_spec(session, name)))
     with tempfile.NamedTemporaryFile("w", prefix="hivemind-", suffix=".yaml", encoding="utf-8", delete=False) as copy:
         copy.write(before)
@@ -228,7 +228,7 @@ def edit(session: Session, name: str, detach: bool, timeout: float) -> None:
     except (click.ClickException, ClientError):
         if file.read_text(encoding="utf-8") != before:
             again = f"`hivemind app update {session.qualify(name)} --file {file}`"
-            print_remark(f"The changes are kept: {again} tries them again")
+            print_remark(f"The changes are kept: {again} retries them")
             raise
         file.unlink()
         raise
@@ -242,7 +242,7 @@ def edit(session: Session, name: str, detach: bool, timeout: float) -> None:
 @_timeout
 @pass_session
 def rollback(session: Session, name: str, to: int | None, detach: bool, timeout: float) -> None:
-    """Roll an app back to an earlier revision. A deployment that goes on ends so, too."""
+    """Roll an app back to an earlier revision. Also ends a deployment in progress."""
     path = f"/apps/{path_part(name)}"
 
     async def work(client: AsyncRequests) -> Any:

@@ -49,14 +49,16 @@ def _describe_loss(row: Mapping[str, Any]) -> str:
 @click.argument("stack")
 @click.argument("name")
 @point_option
-@click.option("--allow-outbound", is_flag=True, help="Let it reach the internet and production's public endpoints.")
+@click.option(
+    "--allow-outbound", is_flag=True, help="Allow access to the internet and to production's public endpoints."
+)
 @restore.dry_run_option
 @restore.detach_option
 @pass_session
 def clone(
     session: Session, stack: str, name: str, point: str | None, allow_outbound: bool, dry_run: bool, detach: bool
 ) -> None:
-    """Copy a stack with its secrets and data to the isolated stack NAME.
+    """Clone a stack with its secrets and data as the isolated stack NAME.
 
     The data comes from the newest backup, or from the live volumes if there is none. The clone has no domains,
     published ports, host paths or outbound traffic, and its scheduled jobs are suspended.
@@ -76,13 +78,12 @@ def clone(
 @click.command()
 @click.argument("stacks", nargs=-1, metavar="[STACK]...")
 @point_option
-@click.option("-d", "--detach", is_flag=True, help="Return at once. `backup status` shows the results.")
+@click.option("-d", "--detach", is_flag=True, help="Do not wait. `backup status` shows the results.")
 @pass_session
 def verify(session: Session, stacks: Sequence[str], point: str | None, detach: bool) -> None:
-    """Test that backups restore, by default those of all stacks.
+    """Run restore tests, by default for all stacks.
 
-    Each stack is restored as an isolated clone, started, checked and deleted again. Exits with 1 if a test fails or
-    is skipped.
+    Each stack is restored as an isolated clone, started, checked and deleted. Exits 1 if a test fails or is skipped.
     """
     queued = session.ask(lambda client: client.post("/backups/verify", {"stacks": list(stacks), "point": point}))
     if detach:

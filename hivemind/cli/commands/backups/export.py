@@ -30,8 +30,8 @@ _COLUMNS = {"NAME": "name", "KIND": "kind", "TIME": "time", "BYTES": "bytes", "E
 )
 @click.option("--file", "member", metavar="PATH", help="With --to, extract only this file.")
 @click.option("--list", "lists_files", is_flag=True, help="List the files in the recovery point.")
-@click.option("--verify", is_flag=True, help="Read and check all recovery points, or those of NAME and --point.")
-@click.option("--passphrase-file", type=SECRET_FILE, help="File with the passphrase of the backups.")
+@click.option("--verify", is_flag=True, help="Verify all recovery points, or only NAME and --point.")
+@click.option("--passphrase-file", type=SECRET_FILE, help="File with the backup passphrase.")
 @location_options
 @click.option("--output", "-o", type=click.Choice(["table", "json", "yaml"]), default="table", show_default=True)
 def export(
@@ -46,12 +46,12 @@ def export(
     output: str,
     **s3: Any,
 ) -> None:
-    """List, verify or extract the backups in LOCATION, with no daemon running.
+    """List, verify or extract the backups in LOCATION, without a daemon.
 
-    LOCATION is a directory, s3://BUCKET/PREFIX, or the file of one backup. NAME is a stack, or a schedule such as
-    shop/nightly. A stack is extracted as a compose project with its data.
+    LOCATION is a directory, s3://BUCKET/PREFIX, or a backup file. NAME is a stack, or a schedule such as shop/nightly.
+    A stack is extracted as a compose project with its data.
 
-    Without --to, --list or --verify, the command lists the recovery points.
+    Without --to, --list or --verify, it lists the recovery points.
     """
     from hivemind.cli.commands.admin.files import report_problems
     from hivemind.interruptible import run_interruptible

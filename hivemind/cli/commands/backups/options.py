@@ -23,12 +23,12 @@ SECRET_FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 _MOST_SECRET_BYTES = 64 << 10
 
 S3_SERVICE_OPTIONS = (
-    click.option("--s3-endpoint", help="URL of the S3 service (default: AWS)."),
-    click.option("--s3-region", help="Region of the bucket."),
+    click.option("--s3-endpoint", help="S3 endpoint URL (default: AWS)."),
+    click.option("--s3-region", help="S3 region."),
     click.option(
         "--s3-addressing-style",
         type=click.Choice(["auto", "path", "virtual"]),
-        help="Whether the bucket is in the path or in the host name of URLs (default: auto).",
+        help="Put the bucket in the URL's path or host name (default: auto).",
     ),
 )
 location_options = combine_options(

@@ -34,7 +34,7 @@ def _show_sized(session: Session, rows: Sequence[Mapping[str, Any]], columns: di
 @click.option("--detach", "-d", is_flag=True, help="Do not wait for the backups.")
 @pass_session
 def run(session: Session, stack: Sequence[str], detach: bool) -> None:
-    """Back up stacks now, by default all, and wait. Exits 1 if a backup fails."""
+    """Back up stacks now (default: all), and wait. Exits 1 if a backup fails."""
     from hivemind.watching.backup_progress import wait_for_backups
 
     names = list(stack) or ([session.namespace] if session.namespace else [])
@@ -55,7 +55,7 @@ def run(session: Session, stack: Sequence[str], detach: bool) -> None:
 @click.argument("stack", required=False)
 @pass_session
 def list_points(session: Session, stack: str | None) -> None:
-    """List the recovery points, newest first, also those of deleted stacks."""
+    """List recovery points, newest first, including those of deleted stacks."""
 
     async def fetch(client: AsyncRequests) -> tuple[list[Any], list[str]]:
         points, warnings, offset = [], [], 0
@@ -78,7 +78,7 @@ def list_points(session: Session, stack: str | None) -> None:
 @add_yes_option
 @pass_session
 def remove_points(session: Session, stack: str, point: Sequence[str], yes: bool) -> None:
-    """Delete recovery points of STACK for good."""
+    """Permanently delete recovery points of STACK."""
     confirm(f"Delete {', '.join(point)} of stack {stack}? This cannot be undone.", yes=yes)
 
     async def work(client: AsyncRequests) -> None:

@@ -26,13 +26,13 @@ _INIT_TIMEOUT_S = 600.0
 _PERIODS = ("last", "daily", "weekly", "monthly")
 _policy_options = combine_options(
     (
-        click.option("--schedule", help='Cron expression such as @hourly, or off (at first: "0 3 * * *").'),
-        click.option("--verify-schedule", help='Cron expression for restore tests, or off (at first: "0 5 * * 0").'),
-        click.option("--time-zone", help="Time zone of all schedules, such as Europe/Berlin (at first: UTC)."),
-        click.option("--keep-last", type=click.IntRange(min=1), help="Newest recovery points to keep (at first: 3)."),
-        click.option("--keep-daily", type=click.IntRange(min=0), help="Daily points to keep (at first: 7)."),
-        click.option("--keep-weekly", type=click.IntRange(min=0), help="Weekly points to keep (at first: 4)."),
-        click.option("--keep-monthly", type=click.IntRange(min=0), help="Monthly points to keep (at first: 6)."),
+        click.option("--schedule", help='Cron expression such as @hourly, or off (initially: "0 3 * * *").'),
+        click.option("--verify-schedule", help='Cron expression for restore tests, or off (initially: "0 5 * * 0").'),
+        click.option("--time-zone", help="Time zone of all schedules, such as Europe/Berlin (initially: UTC)."),
+        click.option("--keep-last", type=click.IntRange(min=1), help="Newest recovery points to keep (initially: 3)."),
+        click.option("--keep-daily", type=click.IntRange(min=0), help="Daily points to keep (initially: 7)."),
+        click.option("--keep-weekly", type=click.IntRange(min=0), help="Weekly points to keep (initially: 4)."),
+        click.option("--keep-monthly", type=click.IntRange(min=0), help="Monthly points to keep (initially: 6)."),
     )
 )
 
@@ -51,10 +51,10 @@ async def _make_change(client: AsyncRequests, options: dict[str, Any]) -> dict[s
 @_policy_options
 @pass_session
 def init(session: Session, location: str, passphrase: str, **options: Any) -> None:
-    """Back up the whole cluster to LOCATION from now on.
+    """Set up automatic backups of the whole cluster to LOCATION.
 
-    LOCATION is s3://BUCKET/PREFIX, or a directory that all nodes share. An existing repository is reused. Run the
-    command again to change the location or its credentials.
+    LOCATION is s3://BUCKET/PREFIX, or a directory shared by all nodes. An existing repository is reused. Run it again
+    to change the location or credentials.
     """
     body = {"target": parse_location(location, options).body, "passphrase": passphrase}
 
@@ -98,14 +98,14 @@ def _describe_recovery(policy: Mapping[str, Any]) -> str:
 @click.command("set")
 @click.argument("stack", required=False)
 @_policy_options
-@click.option("--exclude", multiple=True, metavar="VOLUME|PATH", help="Volume or host path that needs no backup.")
+@click.option("--exclude", multiple=True, metavar="VOLUME|PATH", help="Volume or host path to exclude from backups.")
 @click.option("--no-exclude", multiple=True, metavar="VOLUME|PATH", help="Remove an exclusion.")
-@click.option("--max-freeze", metavar="DURATION", help="Longest freeze of the stack's containers (at first: 2s).")
+@click.option("--max-freeze", metavar="DURATION", help="Maximum time to freeze the stack's containers (initially: 2s).")
 @pass_session
 def set_settings(
     session: Session, stack: str | None, exclude: Sequence[str], no_exclude: Sequence[str], **options: Any
 ) -> None:
-    """Change the backups of STACK, or without it the cluster's schedule and retention.
+    """Change the backup settings of STACK, or the cluster's schedule and retention.
 
     With --schedule default, a stack follows the cluster's schedule again.
     """
@@ -141,7 +141,7 @@ def set_settings(
 @passphrase_option(required=True, help="File with the new passphrase.")
 @pass_session
 def change_passphrase(session: Session, passphrase: str) -> None:
-    """Change the passphrase of the repository, for all its recovery points."""
+    """Change the repository's passphrase, for all recovery points."""
     show(session.output, session.ask(lambda client: client.post("/backups/passphrase", {"passphrase": passphrase})))
 
 

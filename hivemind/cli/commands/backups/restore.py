@@ -28,15 +28,15 @@ _COLUMNS = {
     "STARTED": "created_at",
     "MESSAGE": "message",
 }
-dry_run_option = click.option("--dry-run", is_flag=True, help="Only check, and show what would change.")
-detach_option = click.option("-d", "--detach", is_flag=True, help="Return at once. The cluster finishes the restore.")
+dry_run_option = click.option("--dry-run", is_flag=True, help="Only show what would change.")
+detach_option = click.option("-d", "--detach", is_flag=True, help="Do not wait. The cluster finishes the restore.")
 
 
 @click.command()
 @click.argument("stack")
 @point_option
 @click.option("--from", "location", metavar="LOCATION", help="Repository of another cluster: a directory or s3://…")
-@passphrase_option(help="File with the passphrase of the repository in --from.")
+@passphrase_option(help="File with the passphrase for --from.")
 @location_options
 @dry_run_option
 @detach_option
@@ -55,8 +55,8 @@ def restore(
 ) -> None:
     """Restore the code, secrets and data of a stack.
 
-    The stack keeps serving while the data is fetched, and its domains reopen once its services are healthy.
-    `backup undo` reverses the restore. STACK may be a deleted stack, or a namespace.
+    The stack keeps serving while the data is downloaded, and its domains reopen once its services are healthy. `backup
+    undo` reverses the restore. STACK may be a deleted stack, or a namespace.
     """
     body: dict[str, Any] = {"point": point}
     if location is not None and passphrase is not None:
@@ -85,7 +85,7 @@ def restore(
 def undo(session: Session, stack: str, dry_run: bool, detach: bool, yes: bool) -> None:
     """Undo or cancel the last restore of a stack.
 
-    The stack gets back the code, secrets and data that the restore replaced. A second undo reverses the first.
+    Brings back the code, secrets and data that the restore replaced. A second undo reverses the first.
     """
     path = f"{_make_path(stack)}/undo"
     if dry_run or may_ask(yes=yes):
@@ -109,7 +109,7 @@ def undo(session: Session, stack: str, dry_run: bool, detach: bool, yes: bool) -
 @click.argument("stack")
 @pass_session
 def list_restores(session: Session, stack: str) -> None:
-    """List the recent restores of a stack, with their progress or result."""
+    """List a stack's recent restores, with their progress or result."""
     show(session.output, session.ask(lambda client: client.get(_make_path(stack)))["restores"], _COLUMNS)
 
 

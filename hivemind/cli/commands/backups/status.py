@@ -55,7 +55,7 @@ def describe_policy(policy: Mapping[str, Any]) -> dict[str, Any]:
 @click.argument("stack", required=False)
 @pass_session
 def status(session: Session, stack: str | None) -> None:
-    """Show the last good backup of each stack, and the data that has none."""
+    """Show each stack's last successful backup, and any data without a backup."""
     policy = session.ask(fetch_policy)
     if stack is None:
         stacks = fetch_all_rows(session, "/backups/stacks", "stacks")

@@ -45,23 +45,23 @@ def _format_sizes(row: Row) -> Row:
 
 
 _OFFERS = {
-    "types": ("types", _TYPES, "List the types of machines of a provider, with prices if it tells them."),
+    "types": ("types", _TYPES, "List a provider's instance types, with prices if available."),
     "networks": (
         "networks",
         {"ID": "id", "NAME": "name", "RANGE": "range", "ZONE": "zone"},
-        "List the networks of a provider.",
+        "List a provider's networks.",
     ),
     "ssh-keys": (
         "ssh_keys",
         {"ID": "id", "NAME": "name", "FINGERPRINT": "fingerprint"},
-        "List the SSH keys that a provider knows.",
+        "List a provider's SSH keys.",
     ),
 }
 
 
 @click.group()
 def cloud() -> None:
-    """Manage machines at cloud providers, which become nodes.
+    """Manage cloud machines, which become nodes.
 
     `hivemind cloud-provider` configures the providers.
     """
@@ -100,17 +100,17 @@ def parse_pairs(values: Sequence[str], option: str) -> dict[str, str]:
 
 @cloud.command()
 @click.argument("name")
-@click.option("--provider", required=True, help="The name of a cloud provider, as in `hivemind cloud-provider ls`.")
-@click.option("--type", "instance_type", required=True, help="As in `hivemind cloud types PROVIDER`.")
-@click.option("--zone", default="", help="By default the provider chooses.")
-@click.option("--disk", type=click.IntRange(min=1), help="Size of the disk in GB (default: that of the type).")
-@click.option("--image", default="", help="In the provider's words (default: the newest Debian).")
-@click.option("--network", default="", help="As in `hivemind cloud networks PROVIDER`.")
-@click.option("--ssh-key", "ssh_keys", multiple=True, help="As in `hivemind cloud ssh-keys PROVIDER`.")
-@click.option("--tag", "tags", multiple=True, metavar="KEY=VALUE", help="A tag at the provider.")
-@click.option("--label", "labels", multiple=True, metavar="KEY=VALUE", help="A label of the node.")
-@click.option("--join/--no-join", default=True, help="Whether the machine becomes a node (default: yes).")
-@click.option("--dry-run", is_flag=True, help="Only check the request at the provider.")
+@click.option("--provider", required=True, help="Cloud provider, from `hivemind cloud-provider ls`.")
+@click.option("--type", "instance_type", required=True, help="Instance type, from `hivemind cloud types PROVIDER`.")
+@click.option("--zone", default="", help="Default: chosen by the provider.")
+@click.option("--disk", type=click.IntRange(min=1), help="Disk size in GB (default: set by the instance type).")
+@click.option("--image", default="", help="The provider's image name (default: the newest Debian).")
+@click.option("--network", default="", help="Network, from `hivemind cloud networks PROVIDER`.")
+@click.option("--ssh-key", "ssh_keys", multiple=True, help="SSH key, from `hivemind cloud ssh-keys PROVIDER`.")
+@click.option("--tag", "tags", multiple=True, metavar="KEY=VALUE", help="Tag at the provider.")
+@click.option("--label", "labels", multiple=True, metavar="KEY=VALUE", help="Node label.")
+@click.option("--join/--no-join", default=True, help="Join the machine to the cluster (default: yes).")
+@click.option("--dry-run", is_flag=True, help="Only validate the request with the provider.")
 @pass_session
 def create(
     session: Session,
@@ -127,7 +127,7 @@ def create(
     join: bool,
     dry_run: bool,
 ) -> None:
-    """Create a machine, which installs Hivemind from the cluster and joins it."""
+    """Create a machine that installs Hivemind and joins the cluster."""
     body = {
         "name": name,
         "provider": provider,
@@ -145,17 +145,17 @@ def create(
     show(session.output, session.ask(lambda client: client.post("/cloud/instances", body)))
 
 
-add_request(cloud, "info", "GET", "/cloud/instances/{name}", "Show a machine that the cluster has created.")
+add_request(cloud, "info", "GET", "/cloud/instances/{name}", "Show a machine created by the cluster.")
 add_request(cloud, "start", "POST", "/cloud/instances/{name}/start", "Start a machine.")
 add_request(cloud, "stop", "POST", "/cloud/instances/{name}/stop", "Stop a machine. Drain its node first.")
 
 
 @cloud.command()
 @click.argument("names", **SEVERAL)
-@click.option("--force", is_flag=True, help="Do not move its containers to other nodes first.")
+@click.option("--force", is_flag=True, help="Do not drain the node first.")
 @pass_session
 def delete(session: Session, names: Sequence[str], force: bool) -> None:
-    """Delete machines that the cluster has created."""
+    """Delete machines created by the cluster."""
     query = "?force=true" if force else ""
     run_for_each(session, names, lambda client, name: client.delete(f"/cloud/instances/{path_part(name)}{query}"))
 
@@ -166,7 +166,7 @@ def _add_offer(command: str, key: str, columns: dict[str, str], text: str) -> No
     @list_options(columns, readable=_format_sizes if key == "types" else lambda row: row)
     def offers(session: Session, provider: str) -> Sequence[Row]:
         return _fetch_rows(
-            session, f"/cloud/providers/{path_part(provider)}/{command}", key, "does not tell its prices"
+            session, f"/cloud/providers/{path_part(provider)}/{command}", key, "does not publish its prices"
         )
 
 

@@ -33,7 +33,7 @@ add_request(cluster, "status", "GET", "/cluster", "Show the leader, voters, log 
 def transfer_leader(session: Session, node: str | None) -> None:
     """Transfer leadership to NODE (default: the most up-to-date other voter).
 
-    Do this before maintenance work on the leader's machine.
+    Use this before maintenance on the leader's machine.
     """
     click.echo(session.run(lambda client: client.transfer_leader(node)).message)
 
@@ -46,26 +46,26 @@ add_request(
     "rotate-ca",
     "POST",
     "/cluster/rotate-ca",
-    "Replace the cluster's CA without downtime, as after the theft of a machine. All nodes must be up.",
+    "Rotate the cluster's CA without downtime, for example after a machine is stolen. All nodes must be up.",
 )
 add_request(
     cluster,
     "rotate-secrets-key",
     "POST",
     "/cluster/rotate-secrets-key",
-    "Replace the key that encrypts secrets in the cluster's state and in its backups.",
+    "Rotate the key that encrypts secrets in the cluster's state and its backups.",
 )
 
 
 @click.command()
-@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@click.option("--yes", is_flag=True, help="Skip the confirmation prompt.")
 @pass_session
 def leave(session: Session, yes: bool) -> None:
     """Drain this machine's node, remove it from the cluster, and stop its daemon.
 
-    With --server or HIVEMIND_SERVER, or on a machine that never had a node, the node at the server leaves. The data of
-    volumes without copies stays on the machine: move it first with `hivemind volume move`. The node leaves only when
-    its volumes with copies have moved. `hivemind node info` shows their progress, and `node activate` ends the wait.
+    With --server or HIVEMIND_SERVER, or on a machine that never had a node, the server's node leaves. Unreplicated
+    volumes stay on the machine: move them first with `hivemind volume move`. The node leaves only after its replicated
+    volumes have moved. `hivemind node info` shows the progress, and `node activate` cancels the wait.
     """
     # Another node that answers in place of this machine's must not be the one that leaves.
     session = replace(session, fails_over=False)

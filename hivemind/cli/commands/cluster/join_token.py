@@ -23,21 +23,21 @@ _COLUMNS = {
 
 
 @click.group(invoke_without_command=True)
-@click.option("--once", is_flag=True, help="Create a token for one node, instead of printing the cluster's own.")
-@click.option("--ttl", help="The same for a token that expires after this time, such as 1h.")
-@click.option("--command", is_flag=True, help="Print the whole command that installs and joins another machine.")
+@click.option("--once", is_flag=True, help="Create a single-use token instead of printing the cluster's token.")
+@click.option("--ttl", help="Create a token that expires after this time, such as 1h.")
+@click.option("--command", is_flag=True, help="Print the full command that installs and joins another machine.")
 @pass_session
 def token(session: Session, once: bool, ttl: str | None, command: bool) -> None:
-    """Print the token that new nodes need to join, or manage join tokens.
+    """Print the token for joining new nodes, or manage join tokens.
 
     \b
-    hivemind cluster token                            the cluster's own token, which has no end
-    hivemind cluster token rotate                     replace it: nobody joins with the old one
-    hivemind cluster token --once --ttl 1h            one for a single node, which expires
+    hivemind cluster token                            the cluster's token, which never expires
+    hivemind cluster token rotate                     replace it and invalidate the old one
+    hivemind cluster token --once --ttl 1h            a single-use token that expires
     """
     subcommand = click.get_current_context().invoked_subcommand
     if subcommand is not None and (once or command or ttl is not None):
-        raise click.UsageError(f"--once, --ttl and --command do not go with {subcommand!r}")
+        raise click.UsageError(f"--once, --ttl and --command cannot be used with {subcommand!r}")
     if subcommand is None:
         if once or ttl is not None:
             body = {"expires_in": ttl, "uses": 1 if once else None}
@@ -65,24 +65,24 @@ def _install_command(session: Session, text: str) -> str:
     else:
         options = "-fsS"
         if source.url.startswith("http:"):
-            print_remark("warning: this node speaks no TLS, so others on the network can change the install script")
+            print_remark("warning: this node does not use TLS, so others on the network can change the install script")
     return f"curl {options} {source.url}/install | sh -s -- --token {text}"
 
 
 @token.command()
 @pass_session
 def rotate(session: Session) -> None:
-    """Replace the cluster's own token, and print the new one.
+    """Rotate the cluster's join token, and print the new one.
 
-    New nodes can no longer join with the old token, or with the setting `cluster_secret`. Nodes that have joined stay.
+    The old token and the `cluster_secret` setting no longer admit new nodes. Existing nodes are not affected.
     """
     click.echo(session.ask(lambda client: client.post("/cluster/token/rotate"))["token"])
 
 
 @token.command()
-@click.option("--ttl", "--expires-in", help="Lifetime, such as 24h or 30m (default: no end).")
-@click.option("--uses", type=click.IntRange(min=1), help="How many nodes may join with it (default: any number).")
-@click.option("--description", default="", help="What the token is for.")
+@click.option("--ttl", "--expires-in", help="Lifetime, such as 24h or 30m (default: unlimited).")
+@click.option("--uses", type=click.IntRange(min=1), help="Maximum number of joins (default: unlimited).")
+@click.option("--description", default="", help="Description of the token.")
 @pass_session
 def create(session: Session, ttl: str | None, uses: int | None, description: str) -> None:
     """Create a join token. It is shown only once."""
@@ -95,5 +95,5 @@ def create(session: Session, ttl: str | None, uses: int | None, description: str
         show(session.output, answer)
 
 
-add_list(token, "/cluster/join-tokens", "join_tokens", _COLUMNS, "List the join tokens that `create` has made.")
+add_list(token, "/cluster/join-tokens", "join_tokens", _COLUMNS, "List the join tokens made with `create`.")
 add_request(token, "delete", "DELETE", "/cluster/join-tokens/{token_id}", "Revoke a join token.")

@@ -15,10 +15,10 @@ _COLUMNS = {"KEY": "fingerprint", "IN USE": "in_use", "USED BY": "used_by", "HEL
 
 @click.group()
 def keys() -> None:
-    """Manage the keys that encrypt gossip.
+    """Manage gossip encryption keys.
 
-    `rotate` replaces the key in one step. To do so by hand, install a new key, use it, and remove the old one; each
-    command waits for all members. Keys are identified by their fingerprints.
+    `rotate` replaces the key in one step. To rotate manually, install a new key, use it, and remove the old one; each
+    command waits for all members. Keys are identified by fingerprint.
     """
 
 
@@ -28,7 +28,7 @@ def ls(session: Session) -> list[Row]:
     """List the keys, and the members that use and accept them."""
     rows = fetch_all_rows(session, "/cluster/keys", "keys")
     if rows and rows[0]["unanswered"]:
-        click.echo(f"no answer from: {', '.join(rows[0]['unanswered'])}", err=True)
+        click.echo(f"no response from: {', '.join(rows[0]['unanswered'])}", err=True)
     return rows
 
 

@@ -54,44 +54,45 @@ def _add_room(row: Row) -> Row:
 def node() -> None:
     """Manage nodes.
 
-    All nodes run containers and serve the API. The role `manager` only says that the cluster has chosen a node to vote.
+    All nodes run containers and serve the API. The role `manager` only means that the cluster has chosen the node as a
+    Raft voter.
     """
 
 
 node.add_command(add)
 node.add_command(reboot)
-add_list(node, "/nodes", "nodes", _COLUMNS, "List the nodes.", row=lambda row: _add_room(row))
+add_list(node, "/nodes", "nodes", _COLUMNS, "List nodes.", row=lambda row: _add_room(row))
 add_request(
     node,
     "info",
     "GET",
     "/nodes/{node_id}",
-    "Show one node. While it drains, this includes the progress and what blocks it.",
+    "Show a node, including the progress and blockers of a drain.",
 )
-add_request(node, "health", "GET", "/health/node/{node_id}", "Show the current and past load of a node.")
+add_request(node, "health", "GET", "/health/node/{node_id}", "Show a node's current and past load.")
 
 
 @node.command()
 @click.argument("node_id", **SEVERAL)
 @click.option("--drain/--no-drain", default=False, help="Also move its containers to other nodes.")
-@click.option("--wait", is_flag=True, help="With --drain: wait until no container is left, and report what blocks it.")
-@click.option("--timeout", type=Seconds(), default=900.0, show_default=True, help="Seconds to wait.")
+@click.option("--wait", is_flag=True, help="With --drain: wait until no container is left, and report blockers.")
+@click.option("--timeout", type=Seconds(), default=900.0, show_default=True, help="Time to wait.")
 @pass_session
 def maintenance(session: Session, node_id: Sequence[str], drain: bool, wait: bool, timeout: float) -> None:
-    """Stop scheduling new containers on nodes, until `node activate`."""
+    """Cordon nodes: schedule no new containers on them, until `node activate`."""
     _put_into_maintenance(session, node_id, drain=drain, wait=wait, timeout=timeout)
 
 
 @node.command()
 @click.argument("node_id", **SEVERAL)
-@click.option("--wait", is_flag=True, help="Wait until the apps answer elsewhere, and report what blocks it.")
-@click.option("--timeout", type=Seconds(), default=900.0, show_default=True, help="Seconds to wait.")
+@click.option("--wait", is_flag=True, help="Wait until the apps serve on other nodes, and report blockers.")
+@click.option("--timeout", type=Seconds(), default=900.0, show_default=True, help="Time to wait.")
 @pass_session
 def drain(session: Session, node_id: Sequence[str], wait: bool, timeout: float) -> None:
-    """Move all containers to other nodes, and stop scheduling new ones on these nodes.
+    """Cordon nodes and move all their containers to other nodes.
 
-    If possible, replacements start before the old containers stop. Volumes with copies move, and take their containers
-    along. Containers with another local volume stay until you move it; --wait exits 1 when only these are left.
+    If possible, replacements start before the old containers stop. Replicated volumes move with their containers.
+    Containers with other local volumes stay until you move the volume; --wait exits 1 when only these are left.
     """
     _put_into_maintenance(session, node_id, drain=True, wait=wait, timeout=timeout)
 
@@ -194,20 +195,19 @@ def _change_labels(session: Session, node_id: str, body: dict[str, Any]) -> None
 
 @node.command("rm")
 @click.argument("node_id", **SEVERAL)
-@click.option(
-    "--force", "-f", is_flag=True, help="Remove nodes even if they have containers, which are replaced on others."
-)
+@click.option("--force", "-f", is_flag=True, help="Remove nodes even if they have containers, which are rescheduled.")
 @click.option(
     "--rotate-keys",
     is_flag=True,
-    help="Lock the machines out: replace the join token and the keys of gossip, secrets and logins. All logins end.",
+    help="Lock the machines out: rotate the join token and the gossip, secret and login keys. Ends all sessions.",
 )
 @pass_session
 def rm(session: Session, node_id: Sequence[str], force: bool, rotate_keys: bool) -> None:
-    """Remove nodes from the cluster. Without --force, they must have no containers, and write no volume with copies.
+    """Remove nodes from the cluster. Without --force, they must have no containers and not be the writer of a
+    replicated volume.
 
-    A removed machine still knows the join token and the cluster's keys. If it was stolen or broken into, add
-    --rotate-keys, which also works for a node that is removed already.
+    A removed machine still knows the join token and the cluster's keys. If it was stolen or compromised, add
+    --rotate-keys, which also works for an already removed node.
     """
     if not rotate_keys:
         run_for_each(session, node_id, lambda client, each: client.delete(f"/nodes/{path_part(each)}", force=force))
@@ -223,7 +223,7 @@ def rm(session: Session, node_id: Sequence[str], force: bool, rotate_keys: bool)
 @click.argument("node_id", metavar="NODE")
 @pass_session
 def survival(session: Session, node_id: str) -> None:
-    """Show what stops if the machine of NODE dies, and what would prevent that."""
+    """Show what stops if NODE fails, and how to prevent it."""
     from hivemind.terminal.survival import print_survival
 
     answer = session.ask(lambda client: client.get(f"/nodes/{path_part(node_id)}/survival"))

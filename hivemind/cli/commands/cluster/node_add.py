@@ -26,14 +26,14 @@ _CHECKS = """\
 
 @click.command()
 @click.argument("destination", metavar="[USER@]HOST")
-@click.option("--port", "-p", type=click.IntRange(1, 65535), help="The port of SSH.")
-@click.option("--identity", "-i", type=click.Path(exists=True), help="The file with the private key.")
-@click.option("--sudo", is_flag=True, help="Become root by sudo, which must not ask for a password.")
+@click.option("--port", "-p", type=click.IntRange(1, 65535), help="SSH port.")
+@click.option("--identity", "-i", type=click.Path(exists=True), help="SSH private key file.")
+@click.option("--sudo", is_flag=True, help="Become root with passwordless sudo.")
 @pass_session
 def add(session: Session, destination: str, port: int | None, identity: str | None, sudo: bool) -> None:
-    """Install Hivemind on another machine over SSH, and join it.
+    """Install Hivemind on another machine over SSH, and join it to the cluster.
 
-    The machine must reach the nodes at their own addresses.
+    The machine must be able to reach the nodes' addresses directly.
     """
     from hivemind.installation.script import script
 
@@ -57,7 +57,7 @@ def add(session: Session, destination: str, port: int | None, identity: str | No
         raise click.ClickException("ssh is not installed on this machine") from None
     if done.returncode != 0:
         session.ask(lambda client: client.delete(f"/cluster/join-tokens/{token['id']}"))
-        click.echo(f"hivemind: {destination} is not installed: ssh ended with {done.returncode}", err=True)
+        click.echo(f"hivemind: {destination} is not installed: ssh exited with {done.returncode}", err=True)
         sys.exit(1)
     click.echo(f"{destination} is node {session.run(lambda client: _wait_for_join(client, token['id']))}")
 

@@ -27,21 +27,25 @@ _COLUMNS = {
     "MESSAGE": "message",
 }
 _FIELDS = (
-    click.option("--min", type=click.IntRange(min=0), help="The least number of machines (default: 0)."),
-    click.option("--max", type=click.IntRange(min=0), help="The largest number of machines."),
-    click.option("--provider", help="The name of a cloud provider, as in `hivemind cloud-provider ls`."),
-    click.option("--type", "instance_type", help="As in `hivemind cloud types PROVIDER`."),
-    click.option("--zone", help="By default the provider chooses."),
-    click.option("--disk", "disk_size_gb", type=click.IntRange(min=1), help="Size of the disk in GB."),
-    click.option("--image", help="In the provider's words (default: the newest Debian)."),
-    click.option("--network", help="As in `hivemind cloud networks PROVIDER`."),
-    click.option("--ssh-key", "ssh_keys", multiple=True, help="As in `hivemind cloud ssh-keys PROVIDER`."),
-    click.option("--tag", "tags", multiple=True, metavar="KEY=VALUE", help="A tag of the machines at the provider."),
-    click.option("--label", "labels", multiple=True, metavar="KEY=VALUE", help="A label of the nodes."),
-    click.option("--remove-after", metavar="DURATION", help="Remove a machine that was not needed so long (10m)."),
-    click.option("--monthly-cost-limit", type=float, help="What all machines may cost a month."),
-    click.option("--hourly-price", type=float, help="Of one machine (default: the provider's, if it tells that)."),
-    click.option("--file", "-f", type=BODY_FILE, help="YAML or JSON file with further fields."),
+    click.option("--min", type=click.IntRange(min=0), help="Minimum number of machines (default: 0)."),
+    click.option("--max", type=click.IntRange(min=0), help="Maximum number of machines."),
+    click.option("--provider", help="Cloud provider, from `hivemind cloud-provider ls`."),
+    click.option("--type", "instance_type", help="Instance type, from `hivemind cloud types PROVIDER`."),
+    click.option("--zone", help="Default: chosen by the provider."),
+    click.option("--disk", "disk_size_gb", type=click.IntRange(min=1), help="Disk size in GB."),
+    click.option("--image", help="The provider's image name (default: the newest Debian)."),
+    click.option("--network", help="Network, from `hivemind cloud networks PROVIDER`."),
+    click.option("--ssh-key", "ssh_keys", multiple=True, help="SSH key, from `hivemind cloud ssh-keys PROVIDER`."),
+    click.option("--tag", "tags", multiple=True, metavar="KEY=VALUE", help="Tag for the machines at the provider."),
+    click.option("--label", "labels", multiple=True, metavar="KEY=VALUE", help="Label for the nodes."),
+    click.option(
+        "--remove-after", metavar="DURATION", help="Remove a machine that is unneeded for this long (default: 10m)."
+    ),
+    click.option("--monthly-cost-limit", type=float, help="Monthly budget for all machines."),
+    click.option(
+        "--hourly-price", type=float, help="Hourly price of a machine (default: from the provider, if available)."
+    ),
+    click.option("--file", "-f", type=BODY_FILE, help="YAML or JSON file with more fields."),
 )
 
 
@@ -58,10 +62,10 @@ def _collect_fields(file: Path | None, options: dict[str, Any]) -> dict[str, Any
 
 @click.group()
 def pool() -> None:
-    """Manage node pools, whose cloud machines follow what containers need."""
+    """Manage node pools, which autoscale cloud machines to fit the containers."""
 
 
-add_list(pool, "/cloud/pools", "pools", _COLUMNS, "List the node pools.")
+add_list(pool, "/cloud/pools", "pools", _COLUMNS, "List node pools.")
 
 
 @pool.command()
@@ -71,7 +75,7 @@ add_list(pool, "/cloud/pools", "pools", _COLUMNS, "List the node pools.")
 def create(session: Session, name: str, file: Path | None, **options: Any) -> None:
     """Create a node pool.
 
-    `--max`, `--provider` and `--type` are required, here or in the file.
+    `--max`, `--provider` and `--type` are required, as flags or in the file.
     """
     body = {**_collect_fields(file, options), "name": name}
     missing = [flag for flag, field in _REQUIRED.items() if field not in body]
@@ -90,7 +94,7 @@ add_request(pool, "info", "GET", "/cloud/pools/{name}", "Show a node pool.")
 @_add_field_options
 @pass_session
 def update(session: Session, name: str, file: Path | None, **options: Any) -> None:
-    """Change the given fields of a node pool. Failed machines are forgotten, so it tries again at once."""
+    """Update the given fields of a node pool. Also clears failed machines, so the pool retries immediately."""
     path = f"/cloud/pools/{path_part(name)}"
     changes = _collect_fields(file, options)
 

@@ -19,14 +19,12 @@ _PATH = "/cluster/reboot"
 @click.command()
 @click.argument("node_id", nargs=-1)
 @click.option("--all", "every", is_flag=True, help="Reboot every node, the leader last.")
-@click.option(
-    "--accept-gap", is_flag=True, help="Reboot even if apps, floating addresses or the quorum stop meanwhile."
-)
-@click.option("--dry-run", is_flag=True, help="Only check, and list the order and all reasons against it.")
-@click.option("--detach", "-d", is_flag=True, help="Return once the reboot has begun.")
-@click.option("--timeout", type=Seconds(), default=900.0, show_default=True, help="Seconds that each stage may take.")
-@click.option("--status", is_flag=True, help="Follow the present reboot, or show how the last one has ended.")
-@click.option("--cancel", is_flag=True, help="End the present reboot, or resolve the alert of one that has failed.")
+@click.option("--accept-gap", is_flag=True, help="Reboot even if it interrupts apps, floating addresses or the quorum.")
+@click.option("--dry-run", is_flag=True, help="Only show the order and all blockers.")
+@click.option("--detach", "-d", is_flag=True, help="Return once the reboot has started.")
+@click.option("--timeout", type=Seconds(), default=900.0, show_default=True, help="Time limit for each stage.")
+@click.option("--status", is_flag=True, help="Follow the current reboot, or show the result of the last one.")
+@click.option("--cancel", is_flag=True, help="Cancel the current reboot, or resolve the alert of a failed one.")
 @pass_session
 def reboot(
     session: Session,
@@ -39,11 +37,10 @@ def reboot(
     status: bool,
     cancel: bool,
 ) -> None:
-    """Drain, reboot and activate machines, one at a time.
+    """Rolling reboot: drain, reboot and activate nodes one at a time.
 
-    The next node's turn comes when apps and copies of volumes are whole again. The command refuses beforehand what
-    would lose the quorum or stop an app. The cluster does the work, so it goes on after Ctrl-C, and when the machine
-    of this command reboots.
+    The next node reboots once apps and volume copies have recovered. A reboot that would lose the quorum or stop an app
+    is refused up front. The cluster does the work, so it continues after Ctrl-C or when this machine reboots.
     """
     if bool(node_id) + every + status + cancel != 1:
         raise click.UsageError("expected either nodes, or one of --all, --status and --cancel")

@@ -20,13 +20,17 @@ _COLUMNS = {"NODE": "node_id", "STATUS": "status", "INSTALLED BY": "method", "PR
 
 
 @click.command()
-@click.option("--from", "source", metavar="NODE", help="The node whose program all get (default: the newest program).")
-@click.option("--dry-run", is_flag=True, help="Only check the cluster, and show what would be done.")
-@click.option("--detach", "-d", is_flag=True, help="Return when the upgrade has begun.")
-@click.option("--status", is_flag=True, help="Only show the upgrade that runs, or the last one.")
-@click.option("--cancel", is_flag=True, help="Stop the upgrade that runs, after the node whose turn it is.")
-@click.option("--ssh", metavar="USER", help="Log in as USER to nodes whose version cannot be upgraded by another node.")
-@click.option("--sudo", is_flag=True, help="With --ssh, become root by sudo, which must not ask for a password.")
+@click.option(
+    "--from", "source", metavar="NODE", help="Node whose program is installed on the others (default: the newest)."
+)
+@click.option("--dry-run", is_flag=True, help="Only check the cluster and show the plan.")
+@click.option("--detach", "-d", is_flag=True, help="Return once the upgrade has started.")
+@click.option("--status", is_flag=True, help="Only show the current or last upgrade.")
+@click.option("--cancel", is_flag=True, help="Stop the upgrade after the current node.")
+@click.option(
+    "--ssh", metavar="USER", help="Log in as USER to nodes whose version is too old to be upgraded by another node."
+)
+@click.option("--sudo", is_flag=True, help="With --ssh: become root with passwordless sudo.")
 @pass_session
 def upgrade(
     session: Session,
@@ -38,17 +42,17 @@ def upgrade(
     ssh: str | None,
     sudo: bool,
 ) -> None:
-    """Upgrade all nodes to the program of the newest one.
+    """Rolling upgrade: bring all nodes to the newest node's version.
 
-    Install the new version on one machine first. The command backs up the cluster's state, and then upgrades one node
-    at a time, the leader last. Containers keep running. It stops at the first node that does not come back, and that
-    node returns to its previous program. Nodes from a package or in a container are named with their command.
+    Install the new version on one machine first. This command backs up the cluster's state, then upgrades one node at a
+    time, the leader last. Containers keep running. If a node does not come back, it is rolled back and the upgrade
+    stops. For nodes installed from a package or in a container, it prints the command to run.
 
-    The upgrade goes on after Ctrl-C. Run the command again to follow it, or to go on after a failure. Exits with 1
-    unless all nodes have the program in the end.
+    The upgrade continues after Ctrl-C. Run the command again to follow it, or to resume after a failure. Exits 1 unless
+    all nodes end up upgraded.
     """
     if dry_run + status + cancel > 1:
-        raise click.UsageError("--dry-run, --status and --cancel exclude each other")
+        raise click.UsageError("--dry-run, --status and --cancel are mutually exclusive")
     if cancel and source is not None:
         raise click.UsageError("--cancel excludes --from")
     if ssh is not None and (detach or status or cancel):
@@ -84,7 +88,7 @@ async def _start(client: AsyncRequests, source: str | None, *, dry_run: bool = F
         if error.status not in (404, 405):
             raise
         raise click.ClickException(
-            f"the node at {client.server} is too old for this command: name one with the new version by --server"
+            f"the node at {client.server} is too old for this command: use --server to select one with the new version"
         ) from error
 
 
@@ -107,7 +111,7 @@ def _follow(session: Session, running: dict[str, Any]) -> dict[str, Any]:
     try:
         return follow_upgrade(session, running)
     except KeyboardInterrupt:
-        click.echo("\nThe upgrade goes on. Stop it by `hivemind cluster upgrade --cancel`.", err=True)
+        click.echo("\nThe upgrade continues. Stop it with `hivemind cluster upgrade --cancel`.", err=True)
         raise
 
 

@@ -61,4 +61,4 @@ def _run_installer(session: Session, node: dict[str, Any], user: str, *, sudo: b
     except FileNotFoundError:
         raise click.ClickException("ssh is not installed on this machine") from None
     if done.returncode != 0:
-        raise click.ClickException(f"node {node['node_id']} was not upgraded: ssh ended with {done.returncode}")
+        raise click.ClickException(f"node {node['node_id']} was not upgraded: ssh exited with {done.returncode}")

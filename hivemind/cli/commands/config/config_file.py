@@ -19,7 +19,7 @@ from hivemind.terminal.printing import show
 
 _COLUMNS = {"NAME": "name", "VERSION": "version", "UPDATED": "updated_at", "DESCRIPTION": "description"}
 _PATH = "/config-files"
-_description = click.option("--description", help="What the file is for.")
+_description = click.option("--description", help="Description of the file.")
 _label = click.option("--label", "-l", multiple=True, metavar="KEY=VALUE", help="Set a label (repeatable).")
 
 
@@ -30,12 +30,12 @@ def config_file() -> None:
     \b
     hivemind config-file create nginx.conf ./nginx.conf
 
-    The settings of the cluster are in `hivemind admin config`.
+    For cluster settings, see `hivemind admin config`.
     """
 
 
-add_list(config_file, _PATH, "config_files", _COLUMNS, "List the config files.")
-add_request(config_file, "info", "GET", _PATH + "/{name}", "Show a config file and its users, without its contents.")
+add_list(config_file, _PATH, "config_files", _COLUMNS, "List config files.")
+add_request(config_file, "info", "GET", _PATH + "/{name}", "Show a config file and what uses it, without its contents.")
 
 
 def _make_body(file: Path | None, description: str | None, label: Sequence[str]) -> dict[str, Any]:
@@ -61,7 +61,7 @@ def create(
     env_files: Sequence[Path],
     **options: Any,
 ) -> None:
-    """Create a config file with the contents of FILE (`-`: standard input)."""
+    """Create a config file from FILE (`-`: standard input)."""
     if (file is None) != bool(literals or files or env_files):
         raise click.UsageError("expected either FILE or --from-literal, --from-file and --from-env-file")
     if file is None:
@@ -84,13 +84,13 @@ def create(
     "--approve",
     type=click.IntRange(min=1),
     metavar="VERSION",
-    help="Let deploys with power over nodes reuse this version, whoever wrote it.",
+    help="Let deploys with node access reuse this version, whoever wrote it.",
 )
 @pass_session
 def update(session: Session, name: str, file: Path | None, approve: int | None, **options: Any) -> None:
-    """Replace the contents of a config file by those of FILE (`-`: standard input), or its description.
+    """Update a config file's contents from FILE (`-`: standard input), or its description.
 
-    Apps and jobs that did not choose a version get the new contents.
+    Apps and jobs that do not pin a version get the new contents.
     """
     body = _make_body(file, **options) | ({} if approve is None else {"approve": approve})
     if not body:
@@ -100,7 +100,7 @@ def update(session: Session, name: str, file: Path | None, approve: int | None, 
 
 @config_file.command()
 @click.argument("name")
-@click.option("--version", type=click.IntRange(min=1), help="Version to print (default: the newest one).")
+@click.option("--version", type=click.IntRange(min=1), help="Version to print (default: the newest).")
 @pass_session
 def cat(session: Session, name: str, version: int | None) -> None:
     """Print the contents of a config file."""
@@ -114,5 +114,5 @@ def cat(session: Session, name: str, version: int | None) -> None:
     sys.stdout.buffer.flush()
 
 
-add_versions(config_file, _PATH, "List the versions of a config file, newest first.")
-add_request(config_file, "rm", "DELETE", _PATH + "/{name}", "Delete a config file that no app or job uses.")
+add_versions(config_file, _PATH, "List a config file's versions, newest first.")
+add_request(config_file, "rm", "DELETE", _PATH + "/{name}", "Delete an unused config file.")

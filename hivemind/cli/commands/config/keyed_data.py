@@ -30,21 +30,21 @@ _OPTIONS = (
         "literals",
         multiple=True,
         metavar="KEY=VALUE",
-        help="This value, as with kubectl. Several keys are stored as NAME.KEY each (repeatable).",
+        help="Literal value, as in kubectl. Multiple keys are each stored as NAME.KEY (repeatable).",
     ),
     click.option(
         "--from-file",
         "files",
         multiple=True,
         metavar="[KEY=]PATH",
-        help="The contents of this file, or of each file in this folder; the key is the file's name (repeatable).",
+        help="Read this file, or each file in this directory; the key is the file name (repeatable).",
     ),
     click.option(
         "--from-env-file",
         "env_files",
         multiple=True,
         type=click.Path(exists=True, dir_okay=False, path_type=Path),
-        help="Each variable of this `.env` file (repeatable).",
+        help="Read each variable in this `.env` file (repeatable).",
     ),
 )
 
@@ -85,7 +85,7 @@ def _list_files(text: str) -> Iterator[tuple[str, Path]]:
     elif path.is_file():
         yield (key if equals else path.name), path
     else:
-        raise click.UsageError(f"--from-file: {name!r} is no file")
+        raise click.UsageError(f"--from-file: {name!r} is not a file")
 
 
 def read_env_variables(file: Path, *, expand: bool | None = None) -> dict[str, str]:

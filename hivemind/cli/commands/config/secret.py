@@ -31,27 +31,27 @@ _COLUMNS = {
 }
 _PATH = "/security/secrets"
 _file = click.argument("file", type=DATA_FILE, required=False)
-_description = click.option("--description", help="What the secret is for.")
+_description = click.option("--description", help="Description of the secret.")
 _label = click.option("--label", "-l", multiple=True, metavar="KEY=VALUE", help="Set a label (repeatable).")
-_host = click.option("--host", help="Registry of a login, such as ghcr.io.")
-_username = click.option("--username", help="User of a login.")
-_keep_newline = click.option("--keep-newline", is_flag=True, help="Keep the newline at the end of a single line.")
+_host = click.option("--host", help="Registry host for a login, such as ghcr.io.")
+_username = click.option("--username", help="Registry user name.")
+_keep_newline = click.option("--keep-newline", is_flag=True, help="Keep the trailing newline of a single line.")
 
 
 @click.group()
 def secret() -> None:
-    """Manage secrets: passwords, keys and tokens for containers, and logins to image registries.
+    """Manage secrets: passwords, keys and tokens for containers, and registry logins.
 
     \b
     hivemind secret create db-password password.txt
     pass show db | hivemind secret create db-password -
 
-    Without FILE, the command asks for the value. Values are stored encrypted, and no command shows them.
+    Without FILE, the value is prompted for. Values are stored encrypted, and no command shows them.
     """
 
 
-add_list(secret, _PATH, "secrets", _COLUMNS, "List the secrets.")
-add_request(secret, "info", "GET", _PATH + "/{name}", "Show a secret and its users, without its value.")
+add_list(secret, _PATH, "secrets", _COLUMNS, "List secrets.")
+add_request(secret, "info", "GET", _PATH + "/{name}", "Show a secret and what uses it, without its value.")
 
 
 def _make_description(description: str | None, label: Sequence[str], **options: str | int | None) -> dict[str, Any]:
@@ -67,7 +67,7 @@ def _make_description(description: str | None, label: Sequence[str], **options: 
     "--type",
     "kind",
     type=click.Choice(["text", "registry"]),
-    help="Type; `registry` for a password or token of an image registry (default with --host).",
+    help="Type; `registry` for a registry password or token (default with --host).",
 )
 @_host
 @_username
@@ -87,9 +87,9 @@ def create(
     env_files: Sequence[Path],
     **options: Any,
 ) -> None:
-    """Create a secret with the value in FILE (`-`: standard input).
+    """Create a secret from FILE (`-`: standard input).
 
-    A shell remembers the value of --from-literal, but not that of a file.
+    Prefer a file: --from-literal leaves the value in your shell history.
     """
     body = {"name": name, "type": kind or ("registry" if options["host"] else "text"), **_make_description(**options)}
     if literals or files or env_files:
@@ -115,13 +115,13 @@ def create(
     "--approve",
     type=click.IntRange(min=1),
     metavar="VERSION",
-    help="Let deploys with power over nodes reuse this version, whoever wrote it.",
+    help="Let deploys with node power reuse this version, whoever wrote it.",
 )
 @pass_session
 def update(session: Session, name: str, file: Path | None, keep_newline: bool, **options: Any) -> None:
-    """Give a secret the value in FILE (`-`: standard input), or with options and no FILE another description.
+    """Update a secret's value from FILE (`-`: standard input), or with options and no FILE, its description.
 
-    Apps and jobs that did not choose a version get the new value.
+    Apps and jobs that do not pin a version get the new value.
     """
     body = _make_description(**options)
     if file is not None or not body:
@@ -133,9 +133,9 @@ def update(session: Session, name: str, file: Path | None, keep_newline: bool, *
 @click.argument("name")
 @pass_session
 def keygen(session: Session, name: str) -> None:
-    """Create a secret with a new SSH key for a private repository, and print its public key.
+    """Generate an SSH key for a private repository, store it as a secret, and print the public key.
 
-    Add the public key to the deploy keys of the repository, and name the secret in --repository-secret.
+    Add the public key to the repository's deploy keys, and pass the secret to --repository-secret.
     """
     answer = session.ask(lambda client: client.post(f"{_PATH}/keygen", {"name": name}))
     if session.output == "table":
@@ -144,19 +144,19 @@ def keygen(session: Session, name: str) -> None:
         show(session.output, answer)
 
 
-add_versions(secret, _PATH, "List the versions of a secret, newest first.")
-add_request(secret, "rm", "DELETE", _PATH + "/{name}", "Delete a secret that no app or job uses.")
+add_versions(secret, _PATH, "List a secret's versions, newest first.")
+add_request(secret, "rm", "DELETE", _PATH + "/{name}", "Delete an unused secret.")
 
 
 @secret.command("import")
 @click.argument("file", type=DATA_FILE)
-@click.option("--prefix", default="", help="Text before the name of each secret, such as `shop-`.")
-@click.option("--expand/--no-expand", default=None, help="Whether $NAME in a value inserts that variable of the file.")
+@click.option("--prefix", default="", help="Prefix for the secret names, such as `shop-`.")
+@click.option("--expand/--no-expand", default=None, help="Expand $NAME in values from the file's variables.")
 @pass_session
 def import_env(session: Session, file: Path, prefix: str, expand: bool | None) -> None:
-    """Create or update a secret for each variable of a `.env` file.
+    """Create or update a secret for each variable in a `.env` file.
 
-    The variable DB_PASSWORD becomes the secret `db_password`. Variables without a value are left out.
+    The variable DB_PASSWORD becomes the secret `db_password`. Variables without a value are skipped.
     """
     variables = read_env_variables(file, expand=expand)
     names = _names(variables, prefix)
@@ -180,7 +180,7 @@ def _names(variables: dict[str, str], prefix: str) -> dict[str, str]:
     for variable, value in variables.items():
         name = prefix + variable.lower().strip("_")
         if not value:
-            click.echo(f"{variable} has no value, and is left out.", err=True)
+            click.echo(f"{variable} has no value, and is skipped.", err=True)
         elif re.fullmatch(NAME_PATTERN, name) is None:
             raise click.UsageError(f"{variable}: {name!r} is not a name for a secret: expected a-z, 0-9, . _ and -")
         elif name in names:

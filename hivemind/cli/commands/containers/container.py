@@ -57,7 +57,7 @@ def _list_notes(rows: Sequence[Row]) -> Iterator[str]:
 def ls(session: Session, app: str | None, node: str | None, status: str | None) -> Sequence[Row]:
     """List containers.
 
-    Of the finished containers of a job, the table has only the newest one, unless you give --all or a filter.
+    Without --all or a filter, only the newest finished container of each job is shown.
     """
     rows = fetch_all_rows(session, "/containers", "containers", app=app, node=node, status=status)
     flags = click.get_current_context().params
@@ -93,14 +93,14 @@ def _omit_earlier_attempts(session: Session, rows: list[Row]) -> list[Row]:
     return [row for row in rows if row["id"] not in earlier]
 
 
-add_request(container, "info", "GET", "/containers/{container_id}", "Show one container.")
+add_request(container, "info", "GET", "/containers/{container_id}", "Show a container.")
 
 
 @container.command()
 @click.argument("container_id", **SEVERAL)
 @log_options
 def logs(session: Session, container_id: Sequence[str], **options: Any) -> None:
-    """Show the logs of containers. Of several, each line names its container."""
+    """Show container logs. With several containers, each line is prefixed with the name."""
     print_all_logs(session, [LogSource(("containers", each), each) for each in container_id], **options)
 
 
@@ -109,7 +109,7 @@ def logs(session: Session, container_id: Sequence[str], **options: Any) -> None:
 @choose_container
 @pass_session
 def stats(session: Session, container_id: str, container: str | None) -> None:
-    """Show the resource usage of a container, in percent of one core and in bytes."""
+    """Show a container's resource usage, in percent of one core and in bytes."""
     path = f"/containers/{path_part(container_id)}/stats"
     show(session.output, session.ask(lambda client: client.get(path, container=container)))
 
@@ -119,6 +119,6 @@ def stats(session: Session, container_id: str, container: str | None) -> None:
 @choose_container
 @pass_session
 def health(session: Session, container_id: str, container: str | None) -> None:
-    """Show the latest health check results of a container."""
+    """Show a container's latest health check results."""
     path = f"/health/container/{path_part(container_id)}"
     show(session.output, session.ask(lambda client: client.get(path, container=container)))

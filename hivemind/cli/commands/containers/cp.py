@@ -42,10 +42,10 @@ class _Options(NamedTuple):
 @click.command(short_help="Copy files into and out of containers.")
 @click.argument("source", metavar="SOURCE")
 @click.argument("target", metavar="TARGET")
-@click.option("--archive", "-a", is_flag=True, help="Keep the owners of the files.")
+@click.option("--archive", "-a", is_flag=True, help="Preserve file ownership.")
 @click.option("--follow-link", "-L", is_flag=True, help="Follow SOURCE if it is a symbolic link.")
 @click.option("--quiet", "-q", is_flag=True, help="Print nothing.")
-@click.option("--container", "-c", help="The name of an init container or a sidecar (default: the main container).")
+@click.option("--container", "-c", help="Init container or sidecar (default: the main container).")
 @pass_session
 def cp(
     session: Session,
@@ -58,8 +58,8 @@ def cp(
 ) -> None:
     """Copy files or directories between a container and this machine, or between two containers.
 
-    NAME:PATH is a path in a container. - is a tar archive from standard input, or to standard output. A directory that
-    ends with /. stands for its contents.
+    NAME:PATH is a path in a container. - is a tar archive on standard input or output. A directory ending in /. copies
+    its contents.
 
     \b
     hivemind cp web-1:/var/log/nginx .

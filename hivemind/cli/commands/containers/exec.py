@@ -36,14 +36,14 @@ class _Exec(click.Command):
 )
 @click.option("--stdin", "-i", "interactive", is_flag=True, help="Pass standard input to the command.")
 @click.option("--tty", "-t", "terminal", is_flag=True, help="Allocate a pseudo-TTY.")
-@click.option("--user", "-u", help="User of the command, by name or number (default: the container's).")
-@click.option("--workdir", "-w", help="Working directory of the command (default: the container's).")
+@click.option("--user", "-u", help="User name or ID (default: the container's).")
+@click.option("--workdir", "-w", help="Working directory (default: the container's).")
 @click.option(
     "--env",
     "-e",
     multiple=True,
     metavar="KEY[=VALUE]",
-    help="Set an environment variable of the command; without VALUE, to that of this shell (repeatable).",
+    help="Set an environment variable; without VALUE, copy it from this shell (repeatable).",
 )
 @click.option("--detach", "-d", is_flag=True, hidden=True)
 @choose_container
@@ -62,7 +62,7 @@ def exec_command(
     env: Sequence[str],
     detach: bool,
 ) -> None:
-    """Run COMMAND in a container, and exit with its exit code. Without COMMAND, start a shell.
+    """Run COMMAND (default: a shell) in a container, and return its exit code.
 
     Example: hivemind container exec -it web.1.d05bb500bb sh -c "ls -l"
     """

@@ -37,16 +37,16 @@ class _Port(NamedTuple):
     multiple=True,
     default=["127.0.0.1"],
     show_default=True,
-    help="Address of this machine to listen at (repeatable).",
+    help="Local address to listen on (repeatable).",
 )
 @pass_session
 def port_forward(session: Session, name: str, ports: Sequence[str], addresses: Sequence[str]) -> None:
-    """Forward ports of this machine to a container, until Ctrl-C.
+    """Forward local ports to a container, until Ctrl-C.
 
-    NAME is an app or a container. Of an app, each connection goes to its first running container.
+    NAME is an app or a container. For an app, each connection goes to its first running container.
 
     \b
-    hivemind port-forward db 5432              the same port here
+    hivemind port-forward db 5432              the same local port
     hivemind port-forward web 8080:80 9000     several ports
     hivemind port-forward web :80              any free port
     """
@@ -86,7 +86,7 @@ async def _forward(session: Session, name: str, ports: Sequence[_Port], addresse
                 try:
                     listeners = await trio.open_tcp_listeners(port.local, host=address)
                 except OSError as error:
-                    raise click.ClickException(f"cannot listen at {address}:{port.local}: {error.strerror}") from None
+                    raise click.ClickException(f"cannot listen on {address}:{port.local}: {error.strerror}") from None
                 for listener in listeners:
                     number = listener.socket.getsockname()[1]
                     click.echo(f"Forwarding from {address}:{number} to port {port.remote} of {name}")

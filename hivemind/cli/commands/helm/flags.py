@@ -12,7 +12,7 @@ import click
 
 F = TypeVar("F", bound=Callable[..., Any])
 _TRUE, _FALSE = ("1", "t", "true"), ("0", "f", "false", "none")
-_CHECKED = "nodes check servers by the certificates of their system"
+_CHECKED = "nodes verify servers with their system's CA certificates"
 _SIGNED = "signatures of charts are not checked"
 _CLUSTER = "choose the cluster with --server or `hivemind context use`"
 _USELESS = (
@@ -43,7 +43,7 @@ _REFUSED_SWITCHES: Mapping[str, str] = {
     "include-crds": "custom resources are not supported",
     "insecure-skip-tls-verify": _CHECKED,
     "keep-history": "a release is deleted with its revisions; save its values with `hivemind helm get values`",
-    "plain-http": "only registries on the node itself are asked without TLS",
+    "plain-http": "only registries on the node itself are accessed without TLS",
     "prov": _SIGNED,
     "render-subchart-notes": "notes of subcharts are not shown",
     "replace": "uninstalled releases keep no name",

@@ -75,10 +75,10 @@ for _command in helm_charts.COMMANDS:
 _timeout = click.option(
     "--timeout", type=Seconds(), default="5m", show_default=True, help="Time to wait for each hook and each app."
 )
-_no_hooks = click.option("--no-hooks", is_flag=True, help="Do not run the hooks of the chart.")
+_no_hooks = click.option("--no-hooks", is_flag=True, help="Skip the chart's hooks.")
 _detach = click.option("--detach", "-d", is_flag=True, help="Do not wait for hooks and replicas.")
 _dry_run = click.option("--dry-run", is_flag=True, help="Show the changes without making them.")
-_wait = click.option("--wait", is_flag=True, help="Run hooks after the change only when all apps are ready.")
+_wait = click.option("--wait", is_flag=True, help="Run post-change hooks only when all apps are ready.")
 
 
 def _add_change_options(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -86,10 +86,10 @@ def _add_change_options(command: Callable[..., Any]) -> Callable[..., Any]:
         "--atomic",
         "--rollback-on-failure",
         is_flag=True,
-        help="Undo everything if a hook fails or an app does not become ready.",
+        help="Roll back if a hook fails or an app does not become ready.",
     )
     description = click.option("--description", default="", help="Description for the history.")
-    hide_notes = click.option("--hide-notes", is_flag=True, help="Do not print the notes of the chart.")
+    hide_notes = click.option("--hide-notes", is_flag=True, help="Do not print the chart's notes.")
     for option in (
         hide_notes, description, _no_hooks, _timeout, _wait, atomic, _detach, _dry_run,
         add_values_options, add_source_options
@@ -100,12 +100,12 @@ def _add_change_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 @helm.command(cls=GoFlags)
 @click.argument("names", metavar="[NAME] CHART", nargs=-1, required=True)
-@click.option("--generate-name", "-g", is_flag=True, help="Make up the name of the release.")
+@click.option("--generate-name", "-g", is_flag=True, help="Generate the release name.")
 @_add_change_options
 @add_helm_flags
 @pass_session
 def install(session: Session, names: Sequence[str], generate_name: bool, **options: Any) -> None:
-    """Install CHART as release NAME. CHART is REPOSITORY/CHART, oci://…, the URL of an archive, a folder or a .tgz."""
+    """Install CHART as release NAME. CHART is REPOSITORY/CHART, oci://…, an archive URL, a directory or a .tgz."""
     if len(names) != 1 + (not generate_name):
         raise click.UsageError("expected CHART alone with --generate-name, else NAME and CHART")
     chart = names[-1]
@@ -122,14 +122,14 @@ def _install(session: Session, name: str, chart: str, options: dict[str, Any]) -
 @helm.command(cls=GoFlags)
 @click.argument("name")
 @click.argument("chart")
-@click.option("--install", "-i", "or_install", is_flag=True, help="Install the chart if there is no such release.")
+@click.option("--install", "-i", "or_install", is_flag=True, help="Install the chart if the release does not exist.")
 @click.option(
     "--reuse-values",
     "--reset-then-reuse-values",
     is_flag=True,
-    help="Keep the values of the release, and change those that are given.",
+    help="Merge the given values into the release's values.",
 )
-@click.option("--reset-values", is_flag=True, help="Drop the values of the release, even if none are given.")
+@click.option("--reset-values", is_flag=True, help="Reset the release's values, even if none are given.")
 @_add_change_options
 @add_helm_flags
 @pass_session
@@ -142,7 +142,7 @@ def upgrade(
     reset_values: bool,
     **options: Any,
 ) -> None:
-    """Upgrade release NAME to CHART. Without new values, it keeps those that it has."""
+    """Upgrade release NAME to CHART. Without new values, the current ones are kept."""
     if or_install and find_release(session, name) is None:
         _install(session, name, chart, options)
         return
@@ -194,13 +194,13 @@ class _List(click.Command):
 
 
 @helm.command("ls", cls=_List)
-@click.option("--failed", "chosen", flag_value="failed", help="List only failed releases.")
-@click.option("--deployed", "chosen", flag_value="deployed", help="List only deployed releases.")
-@click.option("--pending", "chosen", flag_value="pending", help="List only releases whose hooks run.")
-@click.option("--name-matches", "pattern", default="", help="List only names that match a regular expression; also -f.")
+@click.option("--failed", "chosen", flag_value="failed", help="Only failed releases.")
+@click.option("--deployed", "chosen", flag_value="deployed", help="Only deployed releases.")
+@click.option("--pending", "chosen", flag_value="pending", help="Only releases with running hooks.")
+@click.option("--name-matches", "pattern", default="", help="Only names that match a regular expression; also -f.")
 @list_options(_COLUMNS)
 def ls(session: Session, chosen: str | None, pattern: str) -> Sequence[Row]:
-    """List the releases."""
+    """List releases."""
     try:
         matches = re.compile(pattern).search
     except re.error as error:
@@ -220,7 +220,7 @@ def ls(session: Session, chosen: str | None, pattern: str) -> Sequence[Row]:
 @add_helm_flags
 @pass_session
 def rollback(session: Session, name: str, revision: int | None, **options: Any) -> None:
-    """Install the objects of an earlier revision again (default: the previous one)."""
+    """Roll a release back to an earlier revision (default: the previous one)."""
     body = {"revision": revision or None, **_make_change_fields(options)}
     answer = send(session, "POST", f"{make_release_path(name)}/rollback", body, namespace=session.namespace)
     _finish(session, answer, options)
@@ -231,14 +231,14 @@ def rollback(session: Session, name: str, revision: int | None, **options: Any) 
 @_no_hooks
 @_timeout
 @_detach
-@click.option("--dry-run", is_flag=True, help="Only say which releases there are.")
-@click.option("--ignore-not-found", is_flag=True, help="Succeed if there is no such release.")
+@click.option("--dry-run", is_flag=True, help="Only show which releases exist.")
+@click.option("--ignore-not-found", is_flag=True, help="Succeed if the release does not exist.")
 @click.option("--wait", is_flag=True, hidden=True)
 @click.option("--description", hidden=True)
 @add_helm_flags
 @pass_session
 def uninstall(session: Session, names: Sequence[str], ignore_not_found: bool, **options: Any) -> None:
-    """Delete releases. Their volumes stay."""
+    """Delete releases. Their volumes are kept."""
     for name in names:
         if ignore_not_found and find_release(session, name) is None:
             click.echo(f"there is no release {name!r}", err=True)
@@ -279,14 +279,16 @@ def _note_failures(session: Session, jobs: Sequence[str]) -> None:
 
 @helm.command(cls=GoFlags)
 @click.argument("name")
-@click.option("--logs", is_flag=True, help="Print the logs of the tests.")
-@click.option("--filter", "filters", multiple=True, metavar="name=TEST", help="Run only this test; !name=TEST: not it.")
+@click.option("--logs", is_flag=True, help="Print the test logs.")
+@click.option(
+    "--filter", "filters", multiple=True, metavar="name=TEST", help="Run only this test; !name=TEST skips it."
+)
 @_timeout
 @click.option("--hide-notes", is_flag=True, hidden=True)
 @add_helm_flags
 @pass_session
 def test(session: Session, name: str, logs: bool, filters: Sequence[str], timeout: float, hide_notes: bool) -> None:
-    """Run the tests of a release. Exits 1 if one fails."""
+    """Run a release's tests. Exits 1 if one fails."""
     release = fetch_release(session, name)
     names = _choose_tests([hook["name"] for hook in release["hooks"] if "test" in hook["events"]], filters)
     body = {"names": names, "timeout": timeout, "detach": True}
@@ -320,10 +322,10 @@ def _choose_tests(tests: Sequence[str], filters: Sequence[str]) -> list[str]:
 @helm.command(cls=GoFlags)
 @click.argument("names", metavar="[NAME] CHART", nargs=-1, required=True)
 @click.option(
-    "--show-only", "-s", "only", multiple=True, metavar="TEMPLATE", help="Print only the objects of a template."
+    "--show-only", "-s", "only", multiple=True, metavar="TEMPLATE", help="Print only the objects from this template."
 )
-@click.option("--no-hooks", is_flag=True, help="Leave out hooks.")
-@click.option("--skip-tests", is_flag=True, help="Leave out tests.")
+@click.option("--no-hooks", is_flag=True, help="Omit hooks.")
+@click.option("--skip-tests", is_flag=True, help="Omit tests.")
 @click.option("--generate-name", "-g", is_flag=True, hidden=True)
 @click.option("--dry-run", is_flag=True, hidden=True)
 @add_values_options
@@ -340,7 +342,7 @@ def template(
     dry_run: bool,
     **options: Any,
 ) -> None:
-    """Print the objects that CHART makes as release NAME."""
+    """Render CHART as release NAME, and print the objects."""
     if len(names) > 2:
         raise click.UsageError("expected NAME and CHART")
     made = _render_template(session, names[0] if len(names) == 2 else "release-name", names[-1], options)
@@ -369,7 +371,7 @@ def _format_events(document: dict[str, Any]) -> str:
 @add_source_options
 @pass_session
 def diff(session: Session, name: str, chart: str, **options: Any) -> None:
-    """Show how an upgrade of release NAME to CHART would change its objects. Values of secrets are hidden."""
+    """Show what upgrading release NAME to CHART would change. Secret values are hidden."""
     from api.formats.helm.masking import hide_everywhere
 
     keyring = Keyring.from_environment()
@@ -384,7 +386,7 @@ def diff(session: Session, name: str, chart: str, **options: Any) -> None:
 
 @helm.command(cls=GoFlags)
 @click.argument("name")
-@click.option("--revision", type=int, help="A revision (default: the newest).")
+@click.option("--revision", type=int, help="Revision (default: the newest).")
 @add_helm_flags
 @pass_session
 def status(session: Session, name: str, revision: int | None) -> None:
@@ -401,11 +403,13 @@ def status(session: Session, name: str, revision: int | None) -> None:
 
 @helm.command(cls=GoFlags)
 @click.argument("name")
-@click.option("--max", "most", type=click.IntRange(min=1), default=256, help="Number of revisions, the newest.")
+@click.option(
+    "--max", "most", type=click.IntRange(min=1), default=256, help="Maximum number of revisions, from the newest."
+)
 @add_helm_flags
 @pass_session
 def history(session: Session, name: str, most: int) -> None:
-    """List the revisions of a release."""
+    """List a release's revisions."""
     numbers = fetch_release(session, name)["revisions"][-most:]
     releases = [fetch_release(session, name, revision=number) for number in numbers]
     show(session.output, [{field: each[field] for field in _HISTORY.values()} for each in releases], _HISTORY)
@@ -414,12 +418,12 @@ def history(session: Session, name: str, most: int) -> None:
 @helm.command(cls=GoFlags)
 @click.argument("what", type=click.Choice(["all", "hooks", "manifest", "metadata", "notes", "values"]))
 @click.argument("name")
-@click.option("--revision", type=int, help="A revision (default: the newest).")
+@click.option("--revision", type=int, help="Revision (default: the newest).")
 @click.option("--all", "-a", "computed", is_flag=True, hidden=True)
 @add_helm_flags
 @pass_session
 def get(session: Session, what: str, name: str, revision: int | None, computed: bool) -> None:
-    """Print the values, the objects, the hooks or the notes of a release."""
+    """Print a release's values, objects, hooks or notes."""
     if computed:
         raise click.UsageError("--all is not supported: `hivemind helm show values CHART` prints the chart's defaults")
     release = fetch_release(session, name, revision=revision)

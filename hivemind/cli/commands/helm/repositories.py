@@ -33,10 +33,10 @@ _FOUND = {"NAME": "name", "CHART VERSION": "version", "APP VERSION": "app_versio
 
 @click.group(cls=HelmCommands)
 def repo() -> None:
-    """Manage repositories of charts."""
+    """Manage chart repositories."""
 
 
-add_list(repo, "/helm/repositories", "repositories", {"NAME": "name", "URL": "url"}, "List the repositories.")
+add_list(repo, "/helm/repositories", "repositories", {"NAME": "name", "URL": "url"}, "List repositories.")
 
 
 @repo.command(cls=GoFlags)
@@ -57,7 +57,7 @@ def add(
     password_stdin: bool,
     timeout: str | None,
 ) -> None:
-    """Add the repository at URL (https:// or oci://), or change its login."""
+    """Add the repository at URL (https:// or oci://), or change its credentials."""
     if password_stdin:
         password = read_password()
     if username is not None and password is None:
@@ -70,7 +70,7 @@ def add(
 @click.argument("names", metavar="NAME", nargs=-1, required=True)
 @pass_session
 def remove(session: Session, names: Sequence[str]) -> None:
-    """Remove repositories. Their releases stay."""
+    """Remove repositories. Their releases are kept."""
     for name in names:
         show(session.output, send(session, "DELETE", f"/helm/repositories/{path_part(name)}"))
 
@@ -81,7 +81,7 @@ def remove(session: Session, names: Sequence[str]) -> None:
 @add_helm_flags
 @pass_session
 def update(session: Session, names: Sequence[str], timeout: str | None) -> None:
-    """Check that the repositories answer. Nothing has to be updated, because each command reads them anew."""
+    """Check that the repositories are reachable. There is no cache to update: each command reads them again."""
     rows = fetch_all_rows(session, "/helm/repositories", "repositories")
     known = {row["name"]: row for row in rows if not row["is_oci"]}
     if unknown := [name for name in names if name not in {row["name"] for row in rows}]:
@@ -93,27 +93,27 @@ def update(session: Session, names: Sequence[str], timeout: str | None) -> None:
             failed = True
             click.echo(f"hivemind: {warning}", err=True)
         if not found["warnings"]:
-            click.echo(f"repository {name} answers")
+            click.echo(f"repository {name} is reachable")
     if failed:
         sys.exit(Exit.GENERAL)
 
 
 @click.group(cls=HelmCommands)
 def search() -> None:
-    """Find charts."""
+    """Search for charts."""
 
 
 @search.command("repo", cls=GoFlags)
 @click.argument("keyword", default="")
 @click.option("--versions", "-l", "all_versions", is_flag=True, help="List all versions of each chart.")
 @click.option("--version", default="", help="Only versions that meet this constraint.")
-@click.option("--devel", is_flag=True, help="Also list pre-releases.")
-@click.option("--regexp", "-r", is_flag=True, help="KEYWORD is a regular expression.")
-@click.option("--fail-on-no-result", is_flag=True, help="Exit 1 if there is no such chart.")
+@click.option("--devel", is_flag=True, help="Include pre-releases.")
+@click.option("--regexp", "-r", is_flag=True, help="Treat KEYWORD as a regular expression.")
+@click.option("--fail-on-no-result", is_flag=True, help="Exit 1 if no chart matches.")
 @add_helm_flags
 @pass_session
 def search_repositories(session: Session, keyword: str, regexp: bool, fail_on_no_result: bool, **query: Any) -> None:
-    """Find charts whose name, description or keywords contain KEYWORD, in the repositories that were added."""
+    """Search the added repositories for KEYWORD in chart names, descriptions and keywords."""
     try:
         pattern = re.compile(keyword if regexp else "", re.IGNORECASE)
     except re.error as error:
@@ -178,13 +178,13 @@ def show_chart(session: Session, what: str, chart: str, **options: Any) -> None:
 @click.command(cls=GoFlags)
 @click.argument("charts", metavar="CHART", nargs=-1, required=True)
 @click.option("--untar", is_flag=True, help="Unpack the chart.")
-@click.option("--untardir", default=".", help="Directory for --untar, below that of --destination.")
+@click.option("--untardir", default=".", help="Directory for --untar, relative to --destination.")
 @click.option("--destination", "-d", default=".", help="Directory for the chart.")
 @add_source_options
 @add_helm_flags
 @pass_session
 def pull(session: Session, charts: Sequence[str], untar: bool, untardir: str, destination: str, **options: Any) -> None:
-    """Download CHART (REPOSITORY/CHART, oci://… or the URL of an archive)."""
+    """Download CHART (REPOSITORY/CHART, oci://… or an archive URL)."""
     for chart in charts:
         archive = _fetch_archive(session, chart, options)
         found = _open_chart(archive)
@@ -221,7 +221,7 @@ def _unpack(archive: bytes, target: Path) -> None:
     from api.formats.helm.charts.chart import extract_files
 
     if target.exists():
-        raise click.UsageError(f"{target} exists already")
+        raise click.UsageError(f"{target} already exists")
     for name, content in extract_files(archive).items():
         path = target.joinpath(*name.split("/")[1:])
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -231,7 +231,7 @@ def _unpack(archive: bytes, target: Path) -> None:
 
 @click.command(cls=GoFlags)
 @click.argument("paths", metavar="[PATH]", nargs=-1)
-@click.option("--strict", is_flag=True, help="Also fail for warnings.")
+@click.option("--strict", is_flag=True, help="Also fail on warnings.")
 @click.option("--quiet", is_flag=True, hidden=True)
 @click.option("--with-subcharts", is_flag=True, hidden=True)
 @add_values_options
@@ -240,7 +240,7 @@ def _unpack(archive: bytes, target: Path) -> None:
 def lint(
     session: Session, paths: Sequence[str], strict: bool, quiet: bool, with_subcharts: bool, **options: Any
 ) -> None:
-    """Check that the charts at PATH (default: .) can be rendered. Exits 1 if one cannot."""
+    """Check that the charts at PATH (default: .) render. Exits 1 if one does not."""
     from hivemind.client import ApiError
 
     failed = 0
@@ -276,7 +276,7 @@ def lint(
 @click.option("--destination", "-d", default=".", help="Directory for the archive.")
 @add_helm_flags
 def package(paths: Sequence[str], destination: str) -> None:
-    """Pack the chart in the folder PATH as .tgz."""
+    """Package the chart directory PATH as a .tgz."""
     for path in paths:
         archive = pack_chart(Path(path))
         try:
@@ -288,14 +288,14 @@ def package(paths: Sequence[str], destination: str) -> None:
 
 @click.group(cls=HelmCommands)
 def dependency() -> None:
-    """Manage the subcharts of a chart."""
+    """Manage a chart's dependencies."""
 
 
 @dependency.command("ls")
 @click.argument("path", metavar="[PATH]", default=".")
 @click.option("--output", "-o", type=click.Choice(["table", "json", "yaml"]), default="table")
 def list_dependencies(path: str, output: str) -> None:
-    """List the subcharts that the chart at PATH needs."""
+    """List the dependencies of the chart at PATH."""
     from api.formats.helm.charts.dependencies import list_missing
 
     chart = _open_chart(pack_chart(Path(path)))
@@ -313,7 +313,7 @@ def list_dependencies(path: str, output: str) -> None:
 @add_helm_flags
 @pass_session
 def update_dependencies(session: Session, path: str) -> None:
-    """Download the missing subcharts of the chart at PATH to its folder charts/."""
+    """Download the missing dependencies of the chart at PATH to charts/."""
     from api.formats.helm.charts.dependencies import find_locked_version, list_missing
 
     folder = Path(path)

@@ -17,11 +17,11 @@ from hivemind.deploying.input_files import read
 from hivemind.deploying.sops import Keyring
 
 _SETS: tuple[tuple[str, Kind, str], ...] = (
-    ("json", "json", "Set a value to JSON: a='[1,2]'."),
+    ("json", "json", "Set a JSON value: a='[1,2]'."),
     ("", "typed", "Set a value: a.b=1, list[0]=x."),
-    ("string", "text", "Set a value as text."),
-    ("file", "file", "Set a value to a file's text."),
-    ("literal", "literal", "Set a value to text in which no character has a meaning."),
+    ("string", "text", "Set a string value."),
+    ("file", "file", "Set a value from a file."),
+    ("literal", "literal", "Set a literal string, without parsing."),
 )
 """The end of the flag, what it means, and its help, in the order in which Helm applies them."""
 
@@ -30,10 +30,10 @@ def add_source_options(command: F) -> F:
     """Add the flags that say where the chart is."""
     options = [
         click.option("--version", default="", help="Version or constraint such as ^1.2 (default: the newest)."),
-        click.option("--devel", is_flag=True, help="Also use pre-releases."),
+        click.option("--devel", is_flag=True, help="Include pre-releases."),
         click.option("--repo", metavar="URL", help="Repository of CHART, if it has not been added."),
-        click.option("--username", help="User of --repo."),
-        click.option("--password", help="Password of --repo."),
+        click.option("--username", help="User name for --repo."),
+        click.option("--password", help="Password for --repo."),
     ]
     return combine_options(options)(command)
 
@@ -50,7 +50,9 @@ def add_values_options(command: F) -> F:
             )
             for end, kind, text in _SETS
         ),
-        click.option("--skip-schema-validation", is_flag=True, help="Do not check the values by the chart's schema."),
+        click.option(
+            "--skip-schema-validation", is_flag=True, help="Do not validate values against the chart's schema."
+        ),
     ]
     return combine_options(options)(command)
 

@@ -47,9 +47,9 @@ _all_or_one = click.option("--node", help="Node (default: all).")
 
 @click.group()
 def image() -> None:
-    """Manage the images on the nodes.
+    """Manage images on the nodes.
 
-    Nodes remove images by themselves that nothing uses: `hivemind admin config get 'images.*'`.
+    Nodes garbage-collect unused images: `hivemind admin config get 'images.*'`.
     """
 
 
@@ -62,11 +62,11 @@ image.add_command(scan)
 @_all_or_one
 @list_options(_COLUMNS, readable=lambda row: _format_row(row))
 def ls(session: Session, node: str | None) -> Sequence[Row]:
-    """List the images."""
+    """List images."""
     rows = fetch_all_rows(session, "/images", "images", node=_choose_node(node))
     if session.output == "table":
         for name in rows[0]["unanswered"] if rows else ():
-            click.echo(f"warning: node {name} did not answer", err=True)
+            click.echo(f"warning: node {name} did not respond", err=True)
     return rows if node is not None else [*rows, *_list_only_held(session, rows)]
 
 
@@ -94,7 +94,7 @@ def _list_only_held(session: Session, rows: Sequence[Row]) -> list[Row]:
 @image.command()
 @list_options(_HELD, readable=lambda row: _format_row({**row, "names": [row["name"]]}))
 def held(session: Session) -> Sequence[Row]:
-    """List the images that the cluster itself holds, because they were built on a node or pushed."""
+    """List the images stored in the cluster: those built on a node or pushed."""
     return fetch_all_rows(session, "/images/held", "images")
 
 
@@ -102,9 +102,9 @@ def held(session: Session) -> Sequence[Row]:
 @click.argument("image", **SEVERAL)
 @pass_session
 def rm(session: Session, image: Sequence[str]) -> None:
-    """Remove the names of images that the cluster holds.
+    """Untag images stored in the cluster.
 
-    An image itself stays as long as an app could be rolled back to it.
+    The image is kept as long as an app could be rolled back to it.
     """
 
     async def one(client: AsyncRequests, name: str) -> Any:
@@ -129,7 +129,7 @@ def _format_row(row: dict[str, Any]) -> dict[str, Any]:
 @_all_or_one
 @pass_session
 def pull(session: Session, image: str, node: str | None) -> None:
-    """Pull an image on the nodes, with the logins of the namespace."""
+    """Pull an image on the nodes, with the namespace's registry logins."""
     import trio
 
     from hivemind.terminal.progress import Bar, show_bar
@@ -186,9 +186,9 @@ async def _follow_if_possible(follow: Any, client: Client, shown: Any) -> None:
 @click.option("--dry-run", is_flag=True, help="Only show what would be removed.")
 @pass_session
 def prune(session: Session, node: str | None, everything: bool, dry_run: bool) -> None:
-    """Remove the images that nothing needs.
+    """Remove unused images.
 
-    Images of containers and jobs stay. So do those of apps' revisions that no registry has.
+    Keeps the images of containers and jobs, and images of app revisions that are in no registry.
     """
     body: dict[str, Any] = {"all": everything, "dry_run": dry_run}
     if _choose_node(node) is not None:

@@ -138,9 +138,9 @@ class LocalEngine:
             finally:
                 connection.close()
         except Unconnected as error:
-            raise EngineUnavailable(f"no answer from the Docker engine at {self.url}: {error}") from error
+            raise EngineUnavailable(f"no response from the Docker engine at {self.url}: {error}") from error
         except list_connection_errors() as error:
-            raise EngineUnavailable(f"the answer of {self.url} broke off: {error}") from error
+            raise EngineUnavailable(f"the response from {self.url} was cut off: {error}") from error
 
 
 def _quote_name(name: str) -> str:

@@ -41,7 +41,7 @@ _TIMEOUT_S = 5.0
 @click.option("--as", "name", help="Name in the cluster (default: the same).")
 @pass_session
 def push(session: Session, image: str, name: str | None) -> None:
-    """Push an image of this machine's Docker engine to the cluster. All nodes can then run it."""
+    """Push an image from the local Docker engine to the cluster, for all nodes to run."""
     if sys.platform == "win32":
         raise click.ClickException(
             "this command cannot reach Docker on Windows: use `hivemind image build`, or `docker push` with TLS"

@@ -24,20 +24,20 @@ _COLUMNS = {"HOST": "host", "USERNAME": "username", "SECRET": "name", "UPDATED":
 
 @click.group()
 def registry() -> None:
-    """Manage logins to image registries.
+    """Manage image registry logins.
 
-    A login serves the apps and jobs of its namespace, at once and without a new deployment.
+    A login applies immediately to all apps and jobs in its namespace, without a redeploy.
     """
 
 
 @registry.command()
 @click.argument("host")
-@click.option("--username", "-u", help="User name (default: that with which the registry takes tokens).")
+@click.option("--username", "-u", help="User name (default: the one that the registry expects with tokens).")
 @password_stdin_option
-@click.option("--check/--no-check", default=True, help="Whether to try the login before it is stored (default: yes).")
+@click.option("--check/--no-check", default=True, help="Test the login before storing it (default: yes).")
 @pass_session
 def login(session: Session, host: str, username: str | None, password_stdin: bool, check: bool) -> None:
-    """Log in to the image registry HOST, such as ghcr.io, or to a part of it, such as ghcr.io/team.
+    """Log in to the registry HOST, such as ghcr.io, or to a path in it, such as ghcr.io/team.
 
     \b
     hivemind registry login ghcr.io -u ann --password-stdin < token.txt
@@ -97,7 +97,7 @@ async def _find_login(client: AsyncRequests, session: Session, place: str) -> st
 @registry.command()
 @list_options(_COLUMNS)
 def ls(session: Session) -> list[Row]:
-    """List the logins, without their passwords."""
+    """List registry logins, without passwords."""
     return fetch_all_rows(session, _PATH, "secrets", type="registry")
 
 
@@ -105,7 +105,7 @@ def ls(session: Session) -> list[Row]:
 @click.argument("host")
 @pass_session
 def logout(session: Session, host: str) -> None:
-    """Delete the login to the image registry HOST."""
+    """Delete the login for the registry HOST."""
     from runtime.engine.registry_login import place_of
 
     place = place_of(host)

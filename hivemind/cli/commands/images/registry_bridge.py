@@ -73,7 +73,7 @@ async def _forward(cluster: httpx2.AsyncClient, request: RegistryRequest) -> Reg
             request.method, request.path, params=request.query, headers=headers, content=content
         )
     except httpx2.TransportError as error:
-        return refusal(404, "UNAVAILABLE", f"no answer from {cluster.base_url}: {error}")
+        return refusal(404, "UNAVAILABLE", f"no response from {cluster.base_url}: {error}")
     returned = {name: value for name, value in answer.headers.items() if name in _RETURNED}
     length = answer.headers.get("content-length") if request.method == "HEAD" else str(len(answer.content))
     if length is not None and answer.status_code != 204:

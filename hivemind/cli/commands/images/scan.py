@@ -27,14 +27,14 @@ _TIMEOUT_S = 3600.0
 @click.option(
     "--severity",
     type=click.Choice(SEVERITIES, case_sensitive=False),
-    help="Show, and fail for, only vulnerabilities of this severity or a higher one.",
+    help="Show and fail on only this severity or higher.",
 )
-@click.option("--ignore-unfixed", is_flag=True, help="Leave out vulnerabilities without a fixed version.")
+@click.option("--ignore-unfixed", is_flag=True, help="Ignore vulnerabilities without a fix.")
 @pass_session
 def scan(session: Session, image: str, severity: str | None, ignore_unfixed: bool) -> None:
     """Scan an image for vulnerabilities.
 
-    Exits with 8 if the image violates a security policy; with --severity or --ignore-unfixed, if vulnerabilities are
+    Exits 8 if the image violates a security policy or, with --severity or --ignore-unfixed, if any vulnerability is
     shown.
     """
     from hivemind.terminal.progress import show_bar

@@ -43,7 +43,7 @@ def _add_next_step(row: Row) -> Row:
 
 
 add_list(alert, "/alerts", "alerts", _COLUMNS, "List active alerts, newest first.", row=_add_next_step)
-add_request(alert, "info", "GET", "/alerts/{alert_id}", "Show one alert.", readable=_add_next_step)
+add_request(alert, "info", "GET", "/alerts/{alert_id}", "Show an alert.", readable=_add_next_step)
 add_request(alert, "ack", "POST", "/alerts/{alert_id}/acknowledge", "Acknowledge an alert.")
 
 
@@ -56,11 +56,11 @@ def _end(_context: click.Context, _parameter: click.Parameter, value: str) -> st
 
 @alert.command("silence")
 @click.argument("alert_id")
-@click.option("--for", "until", default="1h", show_default=True, callback=_end, help="How long, such as 30m or 2h.")
-@click.option("--reason", default="", help="Why, for other people.")
+@click.option("--for", "until", default="1h", show_default=True, callback=_end, help="Duration, such as 30m or 2h.")
+@click.option("--reason", default="", help="Reason for the silence.")
 @pass_session
 def silence(session: Session, alert_id: str, until: str, reason: str) -> None:
-    """Keep an alert from receivers for some time from now on."""
+    """Silence an alert: send no notifications for some time."""
     found = session.ask(lambda client: client.get(f"/alerts/{path_part(alert_id)}"))
     name = name_from(found["id"])
     body = {
@@ -88,7 +88,7 @@ async def _create_silence(client: AsyncRequests, name: str, body: Mapping[str, A
 @click.argument("receiver")
 @pass_session
 def test(session: Session, receiver: str) -> None:
-    """Send a test message to a receiver of alerts, and show whether it has taken it."""
+    """Send a test notification to an alert receiver, and show whether it was accepted."""
     answer = session.ask(lambda client: client.post(f"/alert-receivers/{path_part(receiver)}/test"))
     show(session.output, answer)
     if not answer["taken"]:

@@ -31,8 +31,8 @@ def _check_sort_order(context: click.Context, parameter: click.Parameter, value:
 @click.option("--follow", "-f", "--watch", "-w", is_flag=True, help="Stream new events until Ctrl-C.")
 @click.option("--types", help="Comma-separated event types.")
 @click.option("--resources", help="Comma-separated resources, such as app/web or node/node-1.")
-@click.option("--since", help="Only events after this event ID, or since a time such as 10m ago.")
-@click.option("--until", help="Only events until a time, such as 5m ago.")
+@click.option("--since", help="Only events after this event ID, or since a time such as 10m (ago).")
+@click.option("--until", help="Only events until a time, such as 5m (ago).")
 @click.option("--all-namespaces", "-A", is_flag=True, hidden=True, expose_value=False)
 @click.option("--sort-by", hidden=True, expose_value=False, callback=_check_sort_order)
 @pass_session

@@ -22,54 +22,54 @@ _COLUMNS = {
 
 @click.group()
 def observability() -> None:
-    """Give metrics, traces and logs to other systems."""
+    """Export metrics, traces and logs."""
 
 
 @observability.command("status")
 @pass_session
 def status(session: Session) -> None:
-    """Show the exports of each node, and how they do."""
+    """Show the status of each node's exports."""
     answer = session.ask(lambda client: client.get("/observability"))
     if session.output != "table":
         show(session.output, answer)
         return
     show(session.output, answer["nodes"], _COLUMNS)
     for problem in answer["problems"]:
-        click.echo(f"hivemind: node {problem['node_id']} did not answer: {problem['message']}", err=True)
+        click.echo(f"hivemind: node {problem['node_id']} did not respond: {problem['message']}", err=True)
 
 
 @observability.command("metrics")
-@click.option("--port", type=click.IntRange(1, 65535), help="The port on every node; 9090 if there was none.")
-@click.option("--path", help="The path of the metrics; /metrics if there was none.")
-@click.option("--collector", "collectors", multiple=True, help="A group of metrics to serve; by default all.")
+@click.option("--port", type=click.IntRange(1, 65535), help="Port on every node (initially: 9090).")
+@click.option("--path", help="URL path of the metrics (initially: /metrics).")
+@click.option("--collector", "collectors", multiple=True, help="Metric group to serve (default: all).")
 @pass_session
 def metrics(session: Session, **options: Any) -> None:
-    """Serve the metrics of every node at a port of their own, without a login."""
+    """Serve each node's Prometheus metrics on a separate port, without authentication."""
     body = {name: list(value) if isinstance(value, tuple) else value for name, value in options.items() if value}
     show(session.output, session.ask(lambda client: client.post("/observability/metrics/configure", body)))
 
 
 @observability.command("tracing")
-@click.option("--endpoint", help="A URL such as http://jaeger:14268/api/traces.")
-@click.option("--service-name", help="The name of the cluster in traces.")
-@click.option("--sample-rate", type=click.FloatRange(0, 1), help="The share of requests that are traced.")
-@click.option("--secret", help="The secret with the login: `user:password` or a token.")
+@click.option("--endpoint", help="Target URL, such as http://jaeger:14268/api/traces.")
+@click.option("--service-name", help="Name of the cluster in traces.")
+@click.option("--sample-rate", type=click.FloatRange(0, 1), help="Fraction of requests to trace.")
+@click.option("--secret", help="Secret with the credentials: `user:password` or a token.")
 @pass_session
 def tracing(session: Session, **options: Any) -> None:
-    """Send traces of requests to Jaeger or an OTLP receiver, with the containers that they start."""
+    """Send traces of requests, and of the containers that they start, to Jaeger or an OTLP receiver."""
     body = {name: value for name, value in options.items() if value is not None}
     show(session.output, session.ask(lambda client: client.post("/observability/tracing/configure", body)))
 
 
 @observability.command("logging")
-@click.option("--endpoint", help="A URL such as http://elasticsearch:9200, or syslog://HOST:PORT.")
-@click.option("--index", help="The index in Elasticsearch, or the name of the source in other targets.")
-@click.option("--level", help="The lowest level of the nodes' own lines: debug, info, warning or error.")
-@click.option("--secret", help="The secret with the login: `user:password` or a token.")
-@click.option("--tenant-id", help="The tenant in Loki (header X-Scope-OrgID).")
+@click.option("--endpoint", help="Target URL, such as http://elasticsearch:9200 or syslog://HOST:PORT.")
+@click.option("--index", help="Elasticsearch index, or the source name for other targets.")
+@click.option("--level", help="Minimum level of daemon logs: debug, info, warning or error.")
+@click.option("--secret", help="Secret with the credentials: `user:password` or a token.")
+@click.option("--tenant-id", help="Loki tenant (X-Scope-OrgID header).")
 @pass_session
 def logging(session: Session, **options: str | None) -> None:
-    """Send the logs of all containers and nodes to Elasticsearch, Loki, an OTLP receiver or syslog."""
+    """Send all container and daemon logs to Elasticsearch, Loki, an OTLP receiver or syslog."""
     body = {name: value for name, value in options.items() if value is not None}
     show(session.output, session.ask(lambda client: client.post("/observability/logging/configure", body)))
 
@@ -78,7 +78,7 @@ def logging(session: Session, **options: str | None) -> None:
 @click.argument("export", type=click.Choice(["tracing", "logging"]))
 @pass_session
 def test(session: Session, export: str) -> None:
-    """Send a test item, and show whether the target has taken it."""
+    """Send a test item, and show whether the target accepted it."""
     answer = session.ask(lambda client: client.post(f"/observability/{export}/test"))
     show(session.output, answer)
     if not answer["taken"]:
@@ -89,5 +89,5 @@ def test(session: Session, export: str) -> None:
 @click.argument("export", type=click.Choice(["metrics", "tracing", "logging"]))
 @pass_session
 def off(session: Session, export: str) -> None:
-    """End the export of metrics, tracing or logging."""
+    """Disable the export of metrics, tracing or logging."""
     show(session.output, session.ask(lambda client: client.delete(f"/observability/{export}")))

@@ -53,14 +53,14 @@ _CONTAINER_ID = re.compile(r".+\.\d+\.[0-9a-f]{10}")
 
 @click.command(short_help="Show the logs of apps, containers and jobs.")
 @click.argument("name", nargs=-1)
-@click.option("--selector", "-l", metavar="KEY=VALUE", help="Also the apps with this label.")
-@click.option("--all-containers", is_flag=True, help="Also the init containers and sidecars.")
+@click.option("--selector", "-l", metavar="KEY=VALUE", help="Include apps with this label.")
+@click.option("--all-containers", is_flag=True, help="Include init containers and sidecars.")
 @log_options
 def logs(session: Session, name: Sequence[str], selector: str | None, all_containers: bool, **options: Any) -> None:
     """Show the logs of apps, containers, and the newest runs of jobs.
 
-    Short for `hivemind app logs`, `hivemind container logs` and `hivemind job logs`. Of several names, each line names
-    its container.
+    Short for `hivemind app logs`, `hivemind container logs` and `hivemind job logs`. With several names, each line is
+    prefixed with its container.
     """
 
     if selector is not None:
@@ -112,7 +112,7 @@ async def _add_side_logs(client: AsyncRequests, source: LogSource) -> list[LogSo
 @click.option(
     "--format", "-f", "template", metavar="TEMPLATE", help="Print only these fields, such as '{{.image}} {{.status}}'."
 )
-@click.option("--type", "kind", type=click.Choice(list(_KINDS)), help="Look only for this kind.")
+@click.option("--type", "kind", type=click.Choice(list(_KINDS)), help="Look only for this resource type.")
 @details_options
 def inspect(session: Session, name: Sequence[str], template: str | None, kind: str | None) -> None:
     """Show an app, job, container, node, service, volume or stack.
@@ -155,7 +155,7 @@ async def _find(client: AsyncRequests, name: str, kinds: Sequence[str]) -> tuple
 @click.argument("name", nargs=-1)
 @list_options(_USAGE, readable=lambda row: _format_row(row))
 def stats(session: Session, name: Sequence[str]) -> list[Row]:
-    """Show the resource usage of containers: of all, or of these apps and containers.
+    """Show the resource usage of all containers, or of the given apps and containers.
 
     CPU usage is in percent of one core. `hivemind container stats` shows one container in detail.
     """

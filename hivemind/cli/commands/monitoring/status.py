@@ -36,7 +36,7 @@ _ROOT_CAUSES = ("node-lost", "engine-unavailable", "disk-full")
 @click.command()
 @pass_session
 def status(session: Session) -> None:
-    """Show the health of the cluster, its backups, and its most urgent alerts."""
+    """Show the cluster's health, backups and most urgent alerts."""
     health = session.ask(lambda client: client.get("/health"))
     if session.output != "table":
         show(session.output, health)
@@ -56,7 +56,7 @@ def status(session: Session) -> None:
         show("table", failing, {"NODE": "node_id", "FAILING PART": "part"})
     if health["leader"] is None:
         print_remark("there is no leader: start the machines that are down, or see `hivemind help recovery`")
-        print_remark("until then, apps on volumes with copies are fenced unless their node reaches all their copies")
+        print_remark("until then, apps on replicated volumes are fenced unless their node reaches all their copies")
     elif session.credentials is not None:
         print_backup_summary(session)
         if any(health["alerts"].values()):
@@ -92,14 +92,14 @@ def _parse_condition(context: click.Context, parameter: click.Parameter, value: 
 @click.command()
 @click.argument("app", nargs=-1)
 @click.option("--nodes", default=1, show_default=True, help="Number of nodes that must be ready.")
-@click.option("--timeout", type=Seconds(), help="Seconds to wait (default: 30, for apps 300).")
+@click.option("--timeout", type=Seconds(), help="Time to wait (default: 30s, for apps 300s).")
 @click.option("--for", "condition", hidden=True, callback=_parse_condition)
 @click.option("--selector", "-l", metavar="KEY=VALUE", help="Wait for the apps with this label.")
 @pass_session
 def wait(
     session: Session, app: Sequence[str], nodes: int, timeout: float | None, condition: str, selector: str | None
 ) -> None:
-    """Wait until apps are ready, or without APP the cluster: it has a leader and enough ready nodes.
+    """Wait until apps are ready or, without APP, until the cluster has a leader and enough ready nodes.
 
     Exits 1 after --timeout.
     """
@@ -161,7 +161,7 @@ def _wait_for_nodes(session: Session, nodes: int, timeout: float) -> None:
         return None if answer.leader else "the cluster has no leader"
 
     async def until_ready(client: Client) -> str | None:
-        problem: str | None = "no answer yet"
+        problem: str | None = "no response yet"
         client.continuity = None  # This wait reports outages itself.
 
         async def look() -> bool:

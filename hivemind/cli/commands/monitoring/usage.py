@@ -34,17 +34,17 @@ _BARS = "▁▂▃▄▅▆▇█"
 _SHORTEST_STEP_S = 15
 
 
-@click.command(short_help="Show the CPU, memory and network use of the last hours.")
+@click.command(short_help="Show recent CPU, memory and network usage.")
 @click.argument("app", required=False)
-@click.option("--by", type=click.Choice(["node", "app", "container"]), help="A row for each of these (default: node).")
-@click.option("--node", help="Only what runs on this node.")
-@click.option("--since", default="1h", callback=parse_moment, help="From this time on; at most 6h ago (default: 1h).")
+@click.option("--by", type=click.Choice(["node", "app", "container"]), help="Group the rows by this (default: node).")
+@click.option("--node", help="Only usage on this node.")
+@click.option("--since", default="1h", callback=parse_moment, help="Start time, at most 6h ago (default: 1h).")
 @list_options(_COLUMNS, readable=lambda row: _format_row(row))
 def usage(session: Session, app: str | None, by: str | None, node: str | None, since: str) -> list[Row]:
-    """Show the usage of CPU, memory and network in the last hours: of all nodes, or of the containers of an app.
+    """Show recent CPU, memory and network usage of all nodes, or of an app's containers.
 
-    Requests are those to the domains of apps: `--by app` shows whose. CPU is in cores. The nodes keep these figures
-    themselves; `hivemind top` measures containers now.
+    Requests are those to app domains; `--by app` breaks them down. CPU is in cores. The nodes record this history;
+    `hivemind top` shows current container usage.
     """
     step_s = _SHORTEST_STEP_S
     if since.replace(".", "", 1).isdecimal():
@@ -53,7 +53,7 @@ def usage(session: Session, app: str | None, by: str | None, node: str | None, s
         lambda client: client.get("/history", by=by, app=app, node=node, since=since, step=f"{step_s}s")
     )
     for problem in answer["problems"]:
-        print_remark(f"The figures of {problem['node_id']} are missing: {problem['message']}")
+        print_remark(f"The usage data of {problem['node_id']} is missing: {problem['message']}")
     return list(answer["series"])
 
 

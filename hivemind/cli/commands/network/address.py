@@ -28,7 +28,7 @@ _COLUMNS = {
 
 @click.group()
 def address() -> None:
-    """Manage floating addresses, which move to another node when their holder fails.
+    """Manage floating IP addresses, which fail over between nodes.
 
     \b
     hivemind address create 192.168.1.50
@@ -40,8 +40,8 @@ def _add_standby(row: Row) -> Row:
     return {**row, "standby": [each["node_id"] for each in row["candidates"] if each["state"] == "standby"]}
 
 
-add_list(address, "/addresses", "addresses", _COLUMNS, "List the floating addresses.", row=_add_standby)
-add_request(address, "info", "GET", "/addresses/{address}", "Show a floating address, and the nodes that may hold it.")
+add_list(address, "/addresses", "addresses", _COLUMNS, "List floating addresses.", row=_add_standby)
+add_request(address, "info", "GET", "/addresses/{address}", "Show a floating address and its candidate nodes.")
 
 
 @address.command()
@@ -51,13 +51,13 @@ add_request(address, "info", "GET", "/addresses/{address}", "Show a floating add
     "node_labels",
     multiple=True,
     metavar="KEY=VALUE",
-    help="Only nodes with this label hold the address (repeatable).",
+    help="Only nodes with this label may hold the address (repeatable).",
 )
-@click.option("--interface", help="The network interface (default: the one whose subnet contains the address).")
-@click.option("--provider", help="The cloud provider whose floating address it is, as in `hivemind cloud-provider ls`.")
-@click.option("--label", "labels", multiple=True, metavar="KEY=VALUE", help="A label of the address (repeatable).")
+@click.option("--interface", help="Network interface (default: the one whose subnet contains the address).")
+@click.option("--provider", help="Cloud provider of the floating address, from `hivemind cloud-provider ls`.")
+@click.option("--label", "labels", multiple=True, metavar="KEY=VALUE", help="Set a label (repeatable).")
 @click.option("--detach", "-d", is_flag=True, help="Do not wait until a node holds the address.")
-@click.option("--timeout", type=Seconds(), default=60.0, show_default=True, help="Seconds to wait for a holder.")
+@click.option("--timeout", type=Seconds(), default=60.0, show_default=True, help="Time to wait for a holder.")
 @pass_session
 def create(
     session: Session,
@@ -71,8 +71,8 @@ def create(
 ) -> None:
     """Create a floating address, and wait until a node holds it.
 
-    ADDRESS is an unused IPv4 or IPv6 address in the nodes' subnet, outside the range that DHCP hands out. With
-    `--provider`, it is a floating address that your account there already has.
+    ADDRESS is an unused IPv4 or IPv6 address in the nodes' subnet, outside the DHCP range. With `--provider`, it is an
+    existing floating address in your account.
     """
     body = {
         "address": address,
@@ -91,7 +91,7 @@ def create(
 
 def _wait_for_holder(session: Session, address: str, timeout_s: float) -> Row:
     """Return the address once exactly one node holds it. Raises ClickException after `timeout_s`."""
-    seen: Row = {"status": "unknown", "message": "the server did not answer in time"}
+    seen: Row = {"status": "unknown", "message": "the server did not respond in time"}
 
     async def look(client: Client) -> bool:
         seen.update(await client.get(f"/addresses/{path_part(address)}"))
@@ -107,5 +107,9 @@ def _wait_for_holder(session: Session, address: str, timeout_s: float) -> Row:
 
 
 add_request(
-    address, "rm", "DELETE", "/addresses/{address}", "Delete floating addresses. A cloud provider keeps its address."
+    address,
+    "rm",
+    "DELETE",
+    "/addresses/{address}",
+    "Delete floating addresses. They are not released at the cloud provider.",
 )

@@ -33,24 +33,24 @@ _key = click.argument("key", type=DATA_FILE, required=False)
 
 @click.group()
 def certificate() -> None:
-    """Manage the certificates of domains.
+    """Manage TLS certificates for domains.
 
     \b
     hivemind certificate add shop fullchain.pem privkey.pem
 
-    Domains without a certificate of yours get one by ACME.
+    Domains without an uploaded certificate get one through ACME (Let's Encrypt).
     """
 
 
-add_list(certificate, _PATH, "certificates", _COLUMNS, "List the certificates.")
+add_list(certificate, _PATH, "certificates", _COLUMNS, "List certificates.")
 
 
 @certificate.command()
 @click.argument("name", **SEVERAL)
-@click.option("--pem", is_flag=True, help="Print only the certificate and those of its CAs, in PEM.")
+@click.option("--pem", is_flag=True, help="Print only the certificate chain, in PEM.")
 @details_options
 def info(session: Session, name: Sequence[str], pem: bool) -> None:
-    """Show a certificate: its subject, domains, issuer and dates."""
+    """Show a certificate's subject, domains, issuer and dates."""
 
     async def work(client: AsyncRequests, name: str) -> Any:
         answer = await client.get(f"{_PATH}/{path_part(name)}")
@@ -89,8 +89,8 @@ def _read_contents(certificate: Path, key: Path | None) -> dict[str, Any]:
 def add(session: Session, name: str, certificate: Path, key: Path | None) -> None:
     """Upload a certificate.
 
-    CERTIFICATE also has the certificates of the CAs between it and the root. KEY is the private key, unless it is in
-    the same file. The files have the format PEM, DER or PKCS #12 (`.pfx`); a passphrase is asked for.
+    CERTIFICATE includes the intermediate certificates. KEY is the private key, unless it is in the same file. The
+    formats are PEM, DER and PKCS #12 (`.pfx`); a passphrase is prompted for.
     """
     body = {"name": name, **_read_contents(certificate, key)}
     show(session.output, session.ask(lambda client: client.post(_PATH, body)))
@@ -102,12 +102,10 @@ def add(session: Session, name: str, certificate: Path, key: Path | None) -> Non
 @_key
 @pass_session
 def update(session: Session, name: str, certificate: Path, key: Path | None) -> None:
-    """Replace an uploaded certificate. Its domains serve the new one at once."""
+    """Replace an uploaded certificate, with immediate effect."""
     body = _read_contents(certificate, key)
     show(session.output, session.ask(lambda client: client.put(f"{_PATH}/{path_part(name)}", body)))
 
 
-add_request(
-    certificate, "renew", "POST", _PATH + "/{name}/renew", "Obtain a new certificate now, also after a failure."
-)
-add_request(certificate, "rm", "DELETE", _PATH + "/{name}", "Delete a certificate that no route names.")
+add_request(certificate, "renew", "POST", _PATH + "/{name}/renew", "Renew a certificate now, or retry after a failure.")
+add_request(certificate, "rm", "DELETE", _PATH + "/{name}", "Delete a certificate that no route uses.")

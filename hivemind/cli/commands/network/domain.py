@@ -27,7 +27,7 @@ _COLUMNS = {
 
 @click.group()
 def domain() -> None:
-    """Manage the domains of apps, and show why one does not answer.
+    """Manage app domains, and diagnose why one does not respond.
 
     \b
     hivemind run --name web --domain shop.example.com=80 nginx:1.29
@@ -40,7 +40,7 @@ def _add_answering(row: Row) -> Row:
     return {"status": None, **row, "apps": apps, "answering": f"{row['answering_nodes']}/{row['nodes']}"}
 
 
-add_list(domain, "/domains", "domains", _COLUMNS, "List the domains.", row=_add_answering)
+add_list(domain, "/domains", "domains", _COLUMNS, "List domains.", row=_add_answering)
 add_request(domain, "info", "GET", "/domains/{name}", "Show a domain with its routes, certificate and nodes.")
 
 
@@ -52,13 +52,13 @@ add_request(domain, "info", "GET", "/domains/{name}", "Show a domain with its ro
     "groups",
     multiple=True,
     metavar="GROUP",
-    help="Admit only the members of this group, after the cluster's login (repeatable).",
+    help="Require a cluster login and membership of this group (repeatable).",
 )
-@click.option("--detach", "-d", is_flag=True, help="Do not wait for the update of the app.")
-@click.option("--timeout", type=Seconds(), default=300.0, show_default=True, help="Seconds to wait for the update.")
+@click.option("--detach", "-d", is_flag=True, help="Do not wait for the app's update.")
+@click.option("--timeout", type=Seconds(), default=300.0, show_default=True, help="Time to wait for the update.")
 @pass_session
 def add(session: Session, route: str, app: str, groups: tuple[str, ...], detach: bool, timeout: float) -> None:
-    """Let APP answer a domain, besides those that it has. PORT is the port of its containers.
+    """Add a domain to APP. PORT is the container port.
 
     Example: hivemind domain add www.example.com=80 web -n shop
     """
@@ -102,21 +102,21 @@ def _update(session: Session, name: str, changes: dict[str, object]) -> None:
 @click.argument("switch", type=click.Choice(["on", "off"]))
 @pass_session
 def maintenance(session: Session, name: str, switch: str) -> None:
-    """Answer all requests to DOMAIN with its page and the status 503, or end that. Deploys do not end it.
+    """Turn maintenance mode on or off: DOMAIN serves its maintenance page with status 503. Deploys do not turn it off.
 
     Example: hivemind domain maintenance shop.example.com on
     """
     _update(session, name, {"maintenance": switch == "on"})
-    click.echo(f"{name} is in maintenance" if switch == "on" else f"{name} is open again")
+    click.echo(f"{name} is in maintenance" if switch == "on" else f"{name} is out of maintenance")
 
 
 @domain.command()
 @click.argument("name", metavar="DOMAIN")
 @click.argument("file", required=False, type=click.Path(path_type=Path, allow_dash=True))
-@click.option("--reset", is_flag=True, help="Use the built-in page again.")
+@click.option("--reset", is_flag=True, help="Restore the built-in page.")
 @pass_session
 def page(session: Session, name: str, file: Path | None, reset: bool) -> None:
-    """Show the HTML in FILE to visitors of DOMAIN while no replica answers, and during maintenance.
+    """Set the HTML page that DOMAIN serves during maintenance, or while no replica is available.
 
     Example: hivemind domain page shop.example.com sorry.html
     """

@@ -21,13 +21,13 @@ _COLUMNS = {
 
 @click.group()
 def overlay() -> None:
-    """Manage the network that connects the containers of all nodes."""
+    """Manage the overlay network, which connects containers across nodes."""
 
 
 @overlay.command("ls")
 @list_options(_COLUMNS)
 def ls(session: Session) -> list[Row]:
-    """List the subnet and the overlay status of each node."""
+    """List each node's subnet and overlay status."""
     return list(session.ask(lambda client: client.get("/overlay"))["nodes"])
 
 

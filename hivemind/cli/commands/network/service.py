@@ -27,7 +27,11 @@ _STRATEGIES = ("round-robin", "weighted-round-robin", "random", "ip-hash", "leas
 _OPTIONS = (
     click.option("--file", "-f", type=BODY_FILE, help="YAML or JSON file with the request body."),
     click.option("--strategy", type=click.Choice(_STRATEGIES), help="Load balancing strategy."),
-    click.option("--affinity", type=click.Choice(["none", "client-ip"]), help="Send each client to the same endpoint."),
+    click.option(
+        "--affinity",
+        type=click.Choice(["none", "client-ip"]),
+        help="Sticky sessions: send each client to the same endpoint.",
+    ),
     click.option("--affinity-timeout", help="Time to keep the affinity after the last connection, such as 30m."),
     click.option(
         "--prefer",
@@ -40,21 +44,21 @@ _OPTIONS = (
         "weights",
         multiple=True,
         metavar="APP=N",
-        help="Weight of an app that is deployed with --service (repeatable).",
+        help="Weight of an app deployed with --service (repeatable).",
     ),
     click.option(
         "--port",
         "ports",
         multiple=True,
         metavar="[HOST:]PORT[:TARGET][/PROTO]",
-        help="Port of the service (repeatable). With ,mode=host appended, a node leads HOST only to its own replicas.",
+        help="Service port (repeatable). With ,mode=host, a node forwards HOST only to its own replicas.",
     ),
     click.option(
         "--endpoint",
         "endpoints",
         multiple=True,
         metavar="ADDRESS[:PORT]",
-        help="Address that gets requests (repeatable).",
+        help="Endpoint address (repeatable).",
     ),
 )
 
@@ -71,8 +75,8 @@ def _add_endpoint_count(row: Row) -> Row:
     return {**row, "endpoint_count": len(row["endpoints"])}
 
 
-add_list(service, "/services", "services", _COLUMNS, "List the services.", row=_add_endpoint_count)
-add_request(service, "info", "GET", "/services/{name}", "Show one service and its endpoints.")
+add_list(service, "/services", "services", _COLUMNS, "List services.", row=_add_endpoint_count)
+add_request(service, "info", "GET", "/services/{name}", "Show a service and its endpoints.")
 
 
 @service.command()
@@ -91,13 +95,13 @@ def create(session: Session, name: str, **options: Any) -> None:
 @_add_options
 @pass_session
 def update(session: Session, name: str, **options: Any) -> None:
-    """Change the load balancing of a service. Settings that are not given keep their values."""
+    """Update the given load balancing settings of a service."""
     body = _make_body(**options)
     session = session.narrow_to(body)
     show(session.output, session.ask(lambda client: client.put(f"/services/{path_part(name)}", body)))
 
 
-add_request(service, "delete", "DELETE", "/services/{name}", "Delete a service that no app uses.")
+add_request(service, "delete", "DELETE", "/services/{name}", "Delete an unused service.")
 
 
 def _make_body(

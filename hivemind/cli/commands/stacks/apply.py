@@ -20,7 +20,7 @@ _FILES = click.option(
     multiple=True,
     required=True,
     type=click.Path(allow_dash=True),
-    help="File or URL with manifests, directory of files, or - for standard input (repeatable).",
+    help="Manifest file, URL or directory, or - for standard input (repeatable).",
 )
 
 
@@ -36,10 +36,10 @@ _FILES = click.option(
     help="Show the changes without making them.",
 )
 @click.option("--detach", "-d", is_flag=True, help="Do not wait for the replicas.")
-@click.option("--timeout", type=Seconds(), default=300.0, show_default=True, help="Seconds to wait for each app.")
+@click.option("--timeout", type=Seconds(), default=300.0, show_default=True, help="Time to wait for each app.")
 @pass_session
 def apply(session: Session, files: Sequence[str], dry_run: bool, detach: bool, timeout: float) -> None:
-    """Create or update what Kubernetes manifests describe."""
+    """Create or update resources from Kubernetes manifests."""
     with limit_files():
         objects = [document for file in files for document in read_documents(file)]
     body = {"objects": objects, "dry_run": dry_run}
@@ -55,10 +55,10 @@ def apply(session: Session, files: Sequence[str], dry_run: bool, detach: bool, t
 
 @click.command()
 @_FILES
-@click.option("--volumes", is_flag=True, help="Delete the volumes, too, with their data.")
+@click.option("--volumes", is_flag=True, help="Also delete the volumes and their data.")
 @pass_session
 def delete(session: Session, files: Sequence[str], volumes: bool) -> None:
-    """Delete what Kubernetes manifests describe. Volumes stay, unless --volumes is given."""
+    """Delete the resources in Kubernetes manifests. Volumes are kept unless --volumes is given."""
     with limit_files():
         body: dict[str, Any] = {
             "objects": [each for file in files for each in read_documents(file)],

@@ -39,7 +39,7 @@ _SOURCES = {"NAME": "name", "URL": "url", "COMMIT": "commit", "LICENCE": "licenc
 
 @click.group()
 def catalog() -> None:
-    """Install known apps from templates. See `hivemind help catalog`."""
+    """Install apps from templates. See `hivemind help catalog`."""
 
 
 def _send(session: Session, method: str, path: str, body: Row | None = None, **params: str | None) -> Row:
@@ -75,10 +75,10 @@ def _fetch_rows(session: Session, path: str, field: str, **params: str | None) -
 @catalog.command()
 @click.argument("words", nargs=-1)
 @click.option("--category", help="Only templates with this category or tag.")
-@click.option("--source", help="Only templates of this source.")
+@click.option("--source", help="Only templates from this source.")
 @list_options(_TEMPLATES)
 def search(session: Session, words: Sequence[str], category: str | None, source: str | None) -> list[Row]:
-    """Find templates by words in their names, descriptions and tags."""
+    """Search template names, descriptions and tags."""
     keyword = " ".join(words) or None
     return _fetch_rows(session, "/catalog/templates", "templates", keyword=keyword, category=category, source=source)
 
@@ -87,7 +87,7 @@ def search(session: Session, words: Sequence[str], category: str | None, source:
 @click.argument("template")
 @details_options
 def info(session: Session, template: str) -> None:
-    """Show a template: its source and licence, its images and variables, and what it wants of the machines."""
+    """Show a template's source, license, images, variables and required node access."""
     source, _, name = template.rpartition("/")
     row = _send(session, "GET", f"/catalog/templates/{path_part(name)}", source=source or None)
     if session.output == "table":
@@ -113,7 +113,7 @@ def _summarise_images(stack: Row) -> Row:
 @catalog.command()
 @list_options(_INSTALLED, readable=_summarise_images)
 def ls(session: Session) -> list[Row]:
-    """List the stacks from templates, and whether they have newer templates or images."""
+    """List installed templates, and whether newer templates or images are available."""
     return send_with_flag(partial(_fetch_rows, session, "/catalog/installed", "stacks"), "refresh")
 
 
@@ -131,7 +131,7 @@ def upgrade(
 ) -> None:
     """Upgrade a stack to the newest images of its tags, and roll it back if a service fails.
 
-    Its settings stay as they are. `catalog install` applies a newer template.
+    Its settings are kept. `catalog install` applies a newer template.
     """
     send, body = partial(_send, session, "POST", "/catalog/upgrade"), {"name": stack, "retry": retry}
     mode = DeployMode.from_flags(detach=detach, atomic=atomic, timeout_s=timeout)
@@ -194,7 +194,7 @@ def _read_backups(place: str | None, options: dict[str, Any]) -> Row | None:
 
 @catalog.command()
 @click.argument("template", metavar="NAME_OR_FOLDER")
-@click.option("--domain", help="Domain of the app. Further services get names below it.")
+@click.option("--domain", help="Domain of the app. Other services get subdomains.")
 @click.option("--name", help="Name of the stack (default: the template's).")
 @click.option(
     "--set", "values", multiple=True, metavar="NAME=VALUE", callback=_parse_values, help="Set a variable (repeatable)."
@@ -205,12 +205,12 @@ def _read_backups(place: str | None, options: dict[str, Any]) -> Row | None:
     multiple=True,
     metavar="OLD=NEW",
     callback=_parse_ports,
-    help="Publish the template's port OLD on port NEW of the nodes (repeatable).",
+    help="Publish the template's port OLD on node port NEW (repeatable).",
 )
 @click.option(
     "--protect/--no-protect",
     default=None,
-    help="Copy the volumes and PostgreSQL's commits to a second node (default: once there are three nodes).",
+    help="Replicate volumes and PostgreSQL commits to a second node (default: once there are three nodes).",
 )
 @click.option(
     "--durable-responses/--no-durable-responses",
@@ -245,10 +245,10 @@ def install(
     yes: bool,
     **target_options: Any,
 ) -> None:
-    """Install a template as a stack, or update the stack to the template's newest version.
+    """Install a template as a stack, or update the stack to the newest template.
 
-    An update keeps the passwords, the running images, the earlier flags and your changes of the files. A path that
-    begins with . or / is a template on this machine: a file of Coolify, or a folder of Dokploy.
+    An update keeps the passwords, running images, earlier flags and your edits to the files. A path starting with . or
+    / is a local template: a Coolify file or a Dokploy directory.
     """
     # A bare name stays that of the catalogue beside a folder of the same name, such as an export of its stack.
     is_local = template.startswith((".", "/")) or template.endswith((".yaml", ".yml"))
@@ -268,7 +268,7 @@ def install(
             _show_plan(session, plan)
         if dry_run:
             return
-        confirm("Go on?", yes=yes)
+        confirm("Continue?", yes=yes)
         answer = _deploy(session, plan["name"], send, body | {"revision": plan["revision"]}, mode)
     _show_result(session, answer, has_waited=not detach)
 
@@ -292,7 +292,7 @@ def _show_plan(session: Session, plan: Row) -> None:
     _print(f"Stack {plan['name']} from template {template['id']} (licence: {template['licence'] or 'not stated'})")
     click.echo()
     show_changes(session, plan)
-    addresses = [f"It answers at {', '.join(plan['addresses'])}."] if plan["addresses"] else []
+    addresses = [f"It is served at {', '.join(plan['addresses'])}."] if plan["addresses"] else []
     for text in filter(None, (plan["diff"], "\n".join([*addresses, *plan["wants"], *plan["protection"]]))):
         _print(f"\n{text}")
     for text in plan["warnings"]:
@@ -312,19 +312,19 @@ def _show_result(session: Session, answer: Row, *, has_waited: bool) -> None:
         _print(f"  {login['name']}: {login['value'] or '(needs the permission secrets:read)'}")
     if answer["addresses"] and not answer["logins"]:
         manual = answer["template"]["website"] or "the app's manual"
-        _print(f"The template names no login: see {manual}.")
-        _print("Log in now: many apps have a well-known first password, or make their first visitor the admin.")
+        _print(f"The template specifies no login: see {manual}.")
+        _print("Log in now: many apps have a well-known default password, or make their first visitor the admin.")
 
 
 @catalog.group()
 def source() -> None:
-    """Manage the collections of templates."""
+    """Manage template sources."""
 
 
 @source.command("ls")
 @list_options(_SOURCES, readable=lambda row: {**row, "commit": row["commit"][:7]})
 def list_sources(session: Session) -> list[Row]:
-    """List the sources, in the order in which a name is looked up."""
+    """List sources in lookup order."""
     return _fetch_rows(session, "/catalog/sources", "sources")
 
 
@@ -336,13 +336,13 @@ def _put_source(session: Session, name: str, body: Row) -> None:
 @source.command()
 @click.argument("name")
 @click.argument("place", metavar="URL_OR_FOLDER", required=False)
-@click.option("--branch", help="Branch of the repository (default: its own default).")
+@click.option("--branch", help="Git branch (default: the repository's default branch).")
 @click.option("--repository-secret", help="Secret with an access token for a private repository.")
 @pass_session
 def add(session: Session, name: str, place: str | None, branch: str | None, repository_secret: str | None) -> None:
-    """Add a git repository or a folder of this machine, or replace the source NAME.
+    """Add a git repository or local directory as a source, or replace the source NAME.
 
-    Without URL_OR_FOLDER, a public source that was removed comes back.
+    Without URL_OR_FOLDER, restores a removed public source.
     """
     is_url = place is None or re.match(r"\w+://|[\w.-]+@[\w.-]+:", place)
     body = {"url": place} if is_url else {"template_files": _read_folder(Path(place or ""), with_logos=True)}
@@ -353,7 +353,7 @@ def add(session: Session, name: str, place: str | None, branch: str | None, repo
 @click.argument("names", nargs=-1, metavar="[NAME]...")
 @pass_session
 def update(session: Session, names: Sequence[str]) -> None:
-    """Move sources to their newest commits, by default all repositories. No stack changes."""
+    """Update sources (default: all repositories) to their newest commits. Stacks do not change."""
     from hivemind.client import ApiError
 
     has_failed = False
@@ -364,7 +364,7 @@ def update(session: Session, names: Sequence[str]) -> None:
             if error.status != 400:
                 raise
             has_failed = True
-            print_remark(f"error: source {name} stays as it is: {escape_controls(error.message)}")
+            print_remark(f"error: source {name} was not updated: {escape_controls(error.message)}")
     for stack in _fetch_rows(session, "/catalog/installed", "stacks"):
         if stack["is_outdated"]:
             command = f"hivemind catalog install {stack['template']} --name {stack['name']}"
@@ -375,4 +375,4 @@ def update(session: Session, names: Sequence[str]) -> None:
         raise SystemExit(1)
 
 
-add_request(source, "rm", "DELETE", "/catalog/sources/{name}", "Remove a source. The stacks from its templates stay.")
+add_request(source, "rm", "DELETE", "/catalog/sources/{name}", "Remove a source. Stacks installed from it are kept.")

@@ -61,7 +61,7 @@ add_atomic_option = click.option(
     help="With --detach: keep old services until the new ones serve, and roll back on failure.",
 )
 _add_number_option = click.option(
-    "--deploy", "number", type=click.IntRange(min=1), metavar="N", help="Number of the deploy (default: the newest)."
+    "--deploy", "number", type=click.IntRange(min=1), metavar="N", help="Deploy number (default: the newest)."
 )
 
 
@@ -151,9 +151,9 @@ def _show_deploy(session: Session, name: str, number: int) -> None:
 @make_timeout_option()
 @pass_session
 def wait(session: Session, name: str | None, number: int | None, timeout: float) -> None:
-    """Watch a deploy until it ends, and exit 0 if it has succeeded.
+    """Wait for a deploy, and exit 0 if it succeeds.
 
-    NAME is by default that of the compose file here.
+    NAME defaults to the current compose project.
     """
     from hivemind.watching.stack_progress import exit_on_failure, follow_deploy, require_success
 
@@ -174,8 +174,8 @@ def wait(session: Session, name: str | None, number: int | None, timeout: float)
 def cancel(session: Session, name: str | None, number: int | None, detach: bool, timeout: float) -> None:
     """Cancel an unfinished deploy, and roll the stack back. A running migration finishes first.
 
-    A first deploy, and one with --detach but without --atomic, is not rolled back. NAME is by default that of the
-    compose file here.
+    A first deploy, or one with --detach but without --atomic, is not rolled back. NAME defaults to the current compose
+    project.
     """
     from hivemind.watching.stack_progress import exit_on_failure, follow_deploy, require_success
 
@@ -248,17 +248,17 @@ def _merge_runs(runs: Sequence[Row], deploys: Sequence[Row], *, manual: bool) ->
 
 @click.command()
 @click.argument("name", required=False)
-@click.option("--manual", is_flag=True, help="For a stack from a repository: also list the deploys that no run made.")
+@click.option("--manual", is_flag=True, help="For a git stack: also list deploys not made by a run.")
 @list_options(
     _COLUMNS,
     readable=_make_readable,
     fit_columns=lambda rows: _GIT_COLUMNS if rows and "commit_hash" in rows[0] else _COLUMNS,
 )
 def history(session: Session, name: str | None, manual: bool) -> list[Row]:
-    """List the deploys of a stack, newest first: who, when, what changed, and the result.
+    """List a stack's deploys, newest first: who, when, what changed, and the result.
 
-    A stack from a repository lists its runs, also those that failed before they deployed. NAME is by default that of
-    the compose file here.
+    A git stack lists its runs, including those that failed before deploying. NAME defaults to the current compose
+    project.
     """
     name = resolve_stack(name or ".")
     own, stack = session.in_namespace(name), _fetch_stack(session, name)
@@ -279,13 +279,15 @@ def history(session: Session, name: str | None, manual: bool) -> list[Row]:
 @click.command()
 @click.argument("name")
 @click.argument("commit", required=False)
-@click.option("--to", "number", type=click.IntRange(min=1), metavar="N", help="Restore this deploy of `stack history`.")
+@click.option(
+    "--to", "number", type=click.IntRange(min=1), metavar="N", help="Roll back to this deploy from `stack history`."
+)
 @click.option("--detach", "-d", is_flag=True, help="Do not wait for the deploy.")
 @make_timeout_option()
 @click.option(
     "--with-data", is_flag=True, help="Also restore the data from before the deploy, discarding later writes."
 )
-@click.option("--partial", "is_partial", is_flag=True, help="With --with-data: skip the volumes without a snapshot.")
+@click.option("--partial", "is_partial", is_flag=True, help="With --with-data: skip volumes without a snapshot.")
 @point_option
 @click.option("--dry-run", is_flag=True, help="With --with-data: only show what would change.")
 @add_yes_option
@@ -305,10 +307,10 @@ def rollback(
 ) -> None:
     """Roll a stack back to its previous deploy, or to an earlier one.
 
-    A second rollback undoes the first. A stack from a repository deploys an earlier COMMIT again, by default the one
-    before. It stays until the next push.
+    A second rollback undoes the first. A git stack redeploys an earlier COMMIT (default: the previous one) until the
+    next push.
 
-    The data in volumes stays, unless you add --with-data to undo a migration too. `backup undo` reverses that.
+    Volume data is kept, unless you add --with-data to undo a migration too. `backup undo` reverses that.
     """
     if with_data and commit is not None:
         raise click.UsageError("expected --to N instead of COMMIT with --with-data; `stack history` lists both")

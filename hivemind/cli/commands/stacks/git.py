@@ -29,58 +29,60 @@ _OPTIONS = {
         "--repository",
         "repository_url",
         metavar="URL",
-        help="Deploy from this git repository, now and after each push.",
+        help="Deploy from this git repository, now and on each push.",
     ),
-    "branch": click.option("--branch", help="Branch of the repository (default: main)."),
-    "path": click.option("--path", metavar="DIR", help="Folder in the repository with the files (default: its root)."),
+    "branch": click.option("--branch", help="Git branch (default: main)."),
+    "path": click.option("--path", metavar="DIR", help="Directory in the repository (default: its root)."),
     "kind": click.option(
         "--type",
         "kind",
         type=click.Choice(("auto", "compose", "kubernetes", "helm")),
-        help="What the files in the repository are (default: auto).",
+        help="Format of the repository's files (default: auto).",
     ),
     "repository_secret": click.option(
-        "--repository-secret", metavar="NAME", help="Secret with an access token or an SSH key for the repository."
+        "--repository-secret", metavar="NAME", help="Secret with the repository's access token or SSH key."
     ),
     "host_key": click.option(
-        "--host-key", metavar="KEY", help="Public key of the SSH server (default: the first one that it shows)."
+        "--host-key", metavar="KEY", help="SSH host key of the server (default: trust on first use)."
     ),
-    "poll_interval": click.option("--poll-interval", metavar="TIME", help="How often to look for a push, such as 5m."),
-    "webhook": click.option("--webhook", is_flag=True, help="Print a new webhook for the repository's settings."),
+    "poll_interval": click.option("--poll-interval", metavar="TIME", help="Polling interval for pushes, such as 5m."),
+    "webhook": click.option("--webhook", is_flag=True, help="Create and print a new webhook for the repository."),
     "watch_paths": click.option(
         "--watch-path",
         "watch_paths",
         multiple=True,
         metavar="PATTERN",
-        help="Deploy only pushes that change such a file (repeatable; default: the folder).",
+        help="Deploy only pushes that change a matching file (repeatable; default: the directory).",
     ),
     "commit_status": click.option(
         "--commit-status",
         type=click.Choice(("github", "gitea", "forgejo", "gitlab", "none")),
-        help="Show the results beside the commits of this git server.",
+        help="Report commit statuses to this git server.",
     ),
     "status_secret": click.option(
-        "--status-secret", metavar="NAME", help="Secret with an access token for that (default: the repository's)."
+        "--status-secret",
+        metavar="NAME",
+        help="Secret with an access token for commit statuses (default: the repository's).",
     ),
     "status_api_url": click.option(
-        "--status-api-url", metavar="URL", help="The git server's API, if it does not follow from --repository."
+        "--status-api-url", metavar="URL", help="API URL of the git server, if it cannot be derived from --repository."
     ),
     "variables": click.option(
         "--variable",
         "variables",
         multiple=True,
         metavar="KEY=VALUE",
-        help="Set a variable for the files in the repository; KEY- removes it (repeatable).",
+        help="Set a variable for the repository's files; KEY- removes it (repeatable).",
     ),
     "secret_variables": click.option(
         "--secret-variable",
         "secret_variables",
         multiple=True,
         metavar="KEY=SECRET",
-        help="The same, with the value of a secret (repeatable).",
+        help="Set a variable from a secret (repeatable).",
     ),
     "variables_secret": click.option(
-        "--variables-secret", metavar="NAME", help="Secret with such variables in the form of a .env file."
+        "--variables-secret", metavar="NAME", help="Secret with variables in .env format."
     ),
 }
 add_source_options = combine_options(tuple(_OPTIONS.values()))
@@ -133,7 +135,7 @@ def deploy_from_repository(
             show("table", {"webhook": answer.pop("webhook")})
     elif not (source["has_webhook"] or source["poll_interval"]):
         print_remark(
-            f"note: the cluster does not hear of pushes yet: `hivemind pipeline webhook {name} -n {name}` prints a"
+            f"note: the cluster is not notified of pushes yet: `hivemind pipeline webhook {name} -n {name}` prints a"
             " webhook for the repository's settings, or give --poll-interval"
         )
     _report(own, answer, detach=detach)
@@ -297,6 +299,6 @@ def roll_back_to_commit(session: Session, name: str, commit: str | None, *, deta
 @click.argument("name")
 @pass_session
 def detach(session: Session, name: str) -> None:
-    """Stop following the repository of a stack. Its services keep running."""
+    """Disconnect a stack from its git repository. Its services keep running."""
     answer = session.ask(lambda client: client.request("DELETE", f"/stacks/{path_part(name)}/source"))
     show(session.output, answer.data)

@@ -30,42 +30,44 @@ _COLUMNS = {
 
 @click.group()
 def previews() -> None:
-    """Give each pull request of a stack's repository a copy of the stack."""
+    """Manage preview environments: a copy of a stack for each pull request."""
 
 
 @previews.command("ls")
 @click.argument("name")
 @list_options(_COLUMNS, readable=lambda row: {**row, "commit_hash": row["commit_hash"][:10]})
 def list_previews(session: Session, name: str) -> list[dict[str, Any]]:
-    """List the previews of a stack, with the newest request first."""
+    """List a stack's previews, newest pull request first."""
     return fetch_all_rows(session, f"/stacks/{path_part(name)}/previews", "previews")
 
 
 @previews.command()
 @click.argument("name")
-@click.option("--domain", help="Previews get names one level below it, such as shop-pr-7.DOMAIN.")
-@click.option("--app", metavar="SERVICE", help="The service that gets this name (default: the first with a domain).")
-@click.option("--limit", type=int, help="How many previews may exist at a time (default: 5).")
-@click.option("--lifetime", metavar="TIME", help="How long a preview stays after its latest commit (default: 7d).")
-@click.option("--forks/--no-forks", default=None, help="Whether requests from forks get previews (default: no).")
-@click.option("--isolated/--no-isolated", default=None, help="Whether previews reach no other apps (default: yes).")
-@click.option("--file", "-f", "files", multiple=True, help="A file in place of those of the stack (repeatable).")
-@click.option("--profile", "profiles", multiple=True, help="A profile in place of those of the stack (repeatable).")
+@click.option("--domain", help="Previews get subdomains of it, such as shop-pr-7.DOMAIN.")
+@click.option("--app", metavar="SERVICE", help="Service that gets the subdomain (default: the first with a domain).")
+@click.option("--limit", type=int, help="Maximum number of previews (default: 5).")
+@click.option("--lifetime", metavar="TIME", help="Lifetime of a preview after its latest commit (default: 7d).")
+@click.option("--forks/--no-forks", default=None, help="Create previews for pull requests from forks (default: no).")
+@click.option("--isolated/--no-isolated", default=None, help="Isolate previews from other apps (default: yes).")
+@click.option("--file", "-f", "files", multiple=True, help="File to use instead of the stack's (repeatable).")
+@click.option("--profile", "profiles", multiple=True, help="Profile to use instead of the stack's (repeatable).")
 @click.option(
     "--variable", "variables", multiple=True, metavar="KEY=VALUE", help="Set a variable; KEY- removes it (repeatable)."
 )
-@click.option("--variables-secret", metavar="NAME", help="Secret with variables in the form of a .env file.")
+@click.option("--variables-secret", metavar="NAME", help="Secret with variables in .env format.")
 @add_quota_options
 @pass_session
 def enable(session: Session, name: str, **options: Any) -> None:
-    """Turn previews on, or change their settings. When a preview ends, its volumes are deleted, too."""
+    """Enable previews, or change their settings. A preview's volumes are deleted with it."""
     settings = _fetch_settings(session, name)
     wanted = _overlay(get_mapping(settings["stack_config"], "previews"), options)
     if "domain" not in wanted:
         raise click.UsageError("--domain is required: the stack has no previews yet")
     _save(session, name, settings, wanted)
     show(session.output, {"name": name, "message": f"Pull requests get previews below {wanted['domain']}"})
-    print_remark(f"note: the repository's webhook must send pull requests, and *.{wanted['domain']} lead to the nodes")
+    print_remark(
+        f"note: the repository's webhook must send pull requests, and *.{wanted['domain']} must resolve to the nodes"
+    )
 
 
 def _overlay(before: dict[str, Any], options: dict[str, Any]) -> dict[str, Any]:
@@ -92,7 +94,7 @@ def _overlay(before: dict[str, Any], options: dict[str, Any]) -> dict[str, Any]:
 @click.argument("name")
 @pass_session
 def disable(session: Session, name: str) -> None:
-    """Turn previews off. Those that exist are deleted with their volumes."""
+    """Disable previews, and delete the existing ones with their volumes."""
     _save(session, name, _fetch_settings(session, name), None)
     show(session.output, {"name": name, "message": "Previews turned off"})
 
@@ -102,7 +104,7 @@ def disable(session: Session, name: str) -> None:
 @click.argument("number", type=int)
 @pass_session
 def remove(session: Session, name: str, number: int) -> None:
-    """Delete the preview of a request with its volumes. The request's next commit starts it again."""
+    """Delete a pull request's preview and its volumes. The next commit recreates it."""
     answer = session.ask(lambda client: client.request("DELETE", f"/stacks/{path_part(name)}/previews/{number}"))
     show(session.output, answer.data)
 

@@ -30,10 +30,10 @@ _PATHS = {"secret": "/security/secrets", "config-file": "/config-files"}
 @click.option("--no-deps", is_flag=True, hidden=True, expose_value=False)
 @pass_session
 def run(session: Session, **options: Any) -> None:
-    """Run COMMAND in a new container of a deployed service, and exit with its exit code.
+    """Run COMMAND in a new container of a deployed service, and return its exit code.
 
-    The container has the image, variables, volumes and networks of the service, but no ports. --namespace names the
-    stack (default: that of the compose file here). To run what the files here describe, use `hivemind compose run`.
+    The container has the service's image, variables, volumes and networks, but no ports. --namespace selects the stack
+    (default: the current compose project). To use the local files instead, run `hivemind compose run`.
     """
     flags, own = RunFlags(**options), session.in_namespace(session.namespace or resolve_stack("."))
     sys.exit(_start(own, flags.make_app(_fetch_deployed(own, flags.service)), flags, interactive=flags.interactive))
@@ -41,10 +41,10 @@ def run(session: Session, **options: Any) -> None:
 
 @click.command("compose-run", hidden=True, context_settings=_SETTINGS)
 @RUN_OPTIONS
-@click.option("--no-deps", is_flag=True, help="Do not start or update the services that it depends on.")
-@click.option("--build", is_flag=True, help="Build the images again (default: those whose files have changed).")
+@click.option("--no-deps", is_flag=True, help="Do not start or update its dependencies.")
+@click.option("--build", is_flag=True, help="Rebuild the images (default: only if their files changed).")
 @click.option(
-    "--pull", type=click.Choice(["always", "missing", "policy", "never"]), help="With always, look up the tags."
+    "--pull", type=click.Choice(["always", "missing", "policy", "never"]), help="With always, resolve the tags again."
 )
 @click.option("--quiet", "-q", "--quiet-pull", "--quiet-build", is_flag=True, hidden=True, expose_value=False)
 @click.option("--remove-orphans", is_flag=True, hidden=True)
@@ -63,10 +63,10 @@ def compose_run(
     env_files: Sequence[Path],
     **options: Any,
 ) -> None:
-    """Run COMMAND in a new container of a service, as `docker compose run` does, and exit with its exit code.
+    """Run COMMAND in a new container of a service, like `docker compose run`, and return its exit code.
 
-    The container has what the project's files describe now. The services that it depends on are started or updated
-    first; the deployed service does not change. Without files, the container has the settings of the deployed service.
+    The container uses the project's current files or, without files, the deployed service's settings. Its dependencies
+    are started or updated first; the deployed service does not change.
     """
     from hivemind.deploying.conflict_choices import ConflictChoices, make_deploy_command
     from hivemind.deploying.one_off import prepare_one_off

@@ -30,24 +30,28 @@ RUN_OPTIONS = combine_options(
             "--env-from-file",
             multiple=True,
             type=click.Path(exists=True, path_type=Path),
-            help="Set the variables in a file of KEY=VALUE lines (repeatable).",
+            help="Read variables from a file of KEY=VALUE lines (repeatable).",
         ),
-        click.option("--entrypoint", help="Replace the entrypoint, and drop the service's command."),
-        click.option("--user", "-u", metavar="USER[:GROUP]", help="User of the command, by name or number."),
-        click.option("--workdir", "-w", metavar="PATH", help="Working directory of the command."),
-        click.option(
-            "--volume", "-v", multiple=True, metavar="SOURCE:PATH", help="Mount a volume or a path of the node."
-        ),
+        click.option("--entrypoint", help="Override the entrypoint, and drop the service's command."),
+        click.option("--user", "-u", metavar="USER[:GROUP]", help="User name or ID."),
+        click.option("--workdir", "-w", metavar="PATH", help="Working directory."),
+        click.option("--volume", "-v", multiple=True, metavar="SOURCE:PATH", help="Mount a volume or a host path."),
         click.option("--publish", "-p", multiple=True, metavar="PORT:PORT", help="Publish a port (repeatable)."),
-        click.option("--service-ports", "-P", is_flag=True, help="Publish the ports of the service."),
-        click.option("--use-aliases", is_flag=True, help="Also answer to the names of the service."),
+        click.option("--service-ports", "-P", is_flag=True, help="Publish the service's ports."),
+        click.option("--use-aliases", is_flag=True, help="Use the service's network aliases."),
         click.option("--cap-add", multiple=True, metavar="CAPABILITY", help="Add a Linux capability (repeatable)."),
         click.option("--cap-drop", multiple=True, metavar="CAPABILITY", help="Drop a capability (repeatable)."),
         click.option("--label", "-l", multiple=True, metavar="KEY=VALUE", help="Set a label (repeatable)."),
         click.option("--name", help="Name of the container's app (default: the service's, with a random suffix)."),
         click.option("--detach", "-d", is_flag=True, help="Print the name, and do not wait for the command."),
-        click.option("--interactive", "-i", is_flag=True, help="Pass on standard input, also without a terminal."),
-        click.option("--no-tty", "--no-TTY", "-T", is_flag=True, help="Use no terminal (default: if there is one)."),
+        click.option("--interactive", "-i", is_flag=True, help="Attach standard input, even without a terminal."),
+        click.option(
+            "--no-tty",
+            "--no-TTY",
+            "-T",
+            is_flag=True,
+            help="Do not allocate a TTY (default: allocate one in a terminal).",
+        ),
         click.option("--rm", "--tty", "-t", is_flag=True, hidden=True, expose_value=False),
     )
 )
@@ -85,7 +89,7 @@ class RunFlags(Struct, frozen=True, kw_only=True):
         from hivemind.cli.commands.apps.run_once import make_name
 
         if self.service_ports and self.publish:
-            raise click.UsageError("--service-ports and --publish exclude each other")
+            raise click.UsageError("--service-ports and --publish are mutually exclusive")
         kept = {*WorkloadSpec.__struct_fields__} - _LEFT_OUT
         body = {name: value for name, value in spec.items() if name in kept and value is not None}
         ports = [port for text in self.publish for port in parse_ports("--publish", text)]

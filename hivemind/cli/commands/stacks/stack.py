@@ -66,7 +66,7 @@ def _summarise(row: dict[str, Any]) -> dict[str, Any]:
 
 @click.group()
 def stack() -> None:
-    """Run the services of compose files. Each stack is in a namespace of its own."""
+    """Deploy and manage compose projects. Each stack has its own namespace."""
 
 
 _FILE = click.Path(path_type=Path)
@@ -93,12 +93,14 @@ _add_project_options = combine_options(_OPTIONS)
 @stack.command()
 @_add_project_options
 @click.option(
-    "--prune/--no-prune", default=None, help="Delete services that left the files (default: unless all of them did)."
+    "--prune/--no-prune",
+    default=None,
+    help="Delete services that were removed from the files (default: unless all were).",
 )
 @click.option(
     "--pull",
     type=click.Choice(["always", "missing", "policy", "never"]),
-    help="With always, look up all tags, and update the services that have a new image.",
+    help="With always, resolve all tags again, and update services that have a new image.",
 )
 @click.option(
     "--build/--no-build",
@@ -106,17 +108,19 @@ _add_project_options = combine_options(_OPTIONS)
     default=None,
     help="Build all images again, or none (default: those that are missing or whose files changed).",
 )
-@click.option("--only", multiple=True, metavar="SERVICE", help="Only this service and what it needs (repeatable).")
-@click.option("--no-deps", is_flag=True, help="With --only: not what the services need.")
+@click.option("--only", multiple=True, metavar="SERVICE", help="Only this service and its dependencies (repeatable).")
+@click.option("--no-deps", is_flag=True, help="With --only: skip the dependencies.")
 @click.option("--scale", multiple=True, metavar="SERVICE=N", help="Number of replicas of a service (repeatable).")
-@click.option("--force-recreate", is_flag=True, help="Replace the containers of unchanged services, too.")
+@click.option("--force-recreate", is_flag=True, help="Also recreate the containers of unchanged services.")
 @click.option(
     "--overwrite",
     multiple=True,
     type=_FILE,
-    help="Where containers may have changed this file or folder, replace theirs by yours (repeatable).",
+    help="Overwrite this file or directory with yours, even if containers may have changed it (repeatable).",
 )
-@click.option("--keep", multiple=True, type=_FILE, help="The same, but keep theirs (repeatable).")
+@click.option(
+    "--keep", multiple=True, type=_FILE, help="Keep the containers' version of this file or directory (repeatable)."
+)
 @click.option("--detach", "-d", is_flag=True, help="Do not wait. Without --atomic, apply all changes at once.")
 @deploys.add_atomic_option
 # The cluster has the logins for all nodes.
@@ -144,12 +148,12 @@ def deploy(
     timeout: float,
     **source_options: Any,
 ) -> None:
-    """Deploy a compose project, or update it. NAME is by default that of the project.
+    """Deploy or update a compose project. NAME defaults to the project's name.
 
     The cluster finishes the deploy or rolls it back, even if this command is interrupted.
 
-    With --repository, the cluster deploys the compose file, manifests or chart in a git repository, now and after each
-    push. The flags after --repository change single settings of such a stack, and deploy it again.
+    With --repository, the cluster deploys the compose file, manifests or chart in a git repository, now and on each
+    push. The flags listed after --repository change individual settings of a git stack and redeploy it.
     """
     if git.is_from_repository(source_options):
         git.deploy_from_repository(session, name, files, profiles, source_options, detach=detach)
@@ -199,9 +203,9 @@ for command in (
 
 @stack.command()
 @_add_project_options
-@click.option("--services", is_flag=True, help="Print only the names of the services.")
+@click.option("--services", is_flag=True, help="Print only the service names.")
 @click.option("--images", is_flag=True, help="Print only the images.")
-@click.option("--quiet", "-q", is_flag=True, help="Print nothing: only check the files.")
+@click.option("--quiet", "-q", is_flag=True, help="Only validate the files.")
 @pass_session
 def config(
     session: Session,
@@ -213,7 +217,7 @@ def config(
     images: bool,
     quiet: bool,
 ) -> None:
-    """Print the project as a deploy reads it: with variables, overrides and defaults filled in."""
+    """Print the resolved project, with variables, overrides and defaults applied."""
     document = read_project(name, files, profiles, env_files, report=print_event)[0].document
     if services or images:
         found = document["services"]
@@ -225,8 +229,8 @@ def config(
 
 @stack.command()
 @_add_project_options
-@click.option("--prune/--no-prune", default=None, help="As for deploy.")
-@click.option("--build/--no-build", "build", default=None, help="As for deploy.")
+@click.option("--prune/--no-prune", default=None, help="As for `stack deploy`.")
+@click.option("--build/--no-build", "build", default=None, help="As for `stack deploy`.")
 @pass_session
 def diff(
     session: Session,
@@ -237,7 +241,7 @@ def diff(
     prune: bool | None,
     build: bool | None,
 ) -> None:
-    """Show what a deploy would change in what runs, with the old and new values of fields."""
+    """Show what a deploy would change, with old and new values."""
     project, _ = read_project(name, files, profiles, env_files, session, report=print_event)
     choices = ConflictChoices(make_deploy_command(name, files, profiles, env_files, prune=prune))
     show_changes(session, plan_project(session, project, choices, print_event, prune=prune, build=build))
@@ -247,9 +251,9 @@ def diff(
 @click.argument("name", required=False)
 @pass_session
 def survival(session: Session, name: str | None) -> None:
-    """Show what stops in a stack if a machine dies, and what would prevent that.
+    """Show what stops in a stack if a node fails, and how to prevent it.
 
-    NAME is by default that of the compose file here.
+    NAME defaults to the current compose project.
     """
     name = resolve_stack(name or ".")
     answer = session.ask(lambda client: client.get(f"/stacks/{path_part(name)}/survival"))
@@ -259,10 +263,10 @@ def survival(session: Session, name: str | None) -> None:
 def _add_verb(verb: str, path: str, text: str) -> None:
     """Add the command that stops, starts or restarts the services of a stack."""
 
-    @stack.command(verb, help=f"{text} NAME is by default that of the compose file here.")
+    @stack.command(verb, help=f"{text} NAME defaults to the current compose project.")
     @click.argument("name", required=False)
     @click.option("--detach", "-d", is_flag=True, help="Do not wait for the services.")
-    @click.option("--timeout", type=Seconds(), default=300.0, show_default=True, help="Seconds to wait for each one.")
+    @click.option("--timeout", type=Seconds(), default=300.0, show_default=True, help="Time to wait for each service.")
     @pass_session
     def command(session: Session, name: str | None, detach: bool, timeout: float) -> None:
         name = resolve_stack(name or ".")
@@ -272,15 +276,15 @@ def _add_verb(verb: str, path: str, text: str) -> None:
         show_changes(session, answer)
 
 
-_add_verb("stop", "/stacks/{name}/stop", "Stop the services of a stack, until `stack start` or a deploy.")
-_add_verb("start", "/stacks/{name}/start", "Start the services of a stack that were stopped, or have exited.")
-_add_verb("restart", "/stacks/{name}/restart", "Replace the containers of all services of a stack.")
+_add_verb("stop", "/stacks/{name}/stop", "Stop a stack's services, until `stack start` or a deploy.")
+_add_verb("start", "/stacks/{name}/start", "Start a stack's stopped or exited services.")
+_add_verb("restart", "/stacks/{name}/restart", "Replace all containers of a stack.")
 
 
 @stack.command()
 @list_options(_COLUMNS, readable=_summarise, qualified=True, optional=("COMMIT", "SYNC", "MESSAGE"))
 def ls(session: Session) -> list[dict[str, Any]]:
-    """List the stacks."""
+    """List stacks."""
     return fetch_all_rows(session, "/stacks", "stacks")
 
 
@@ -288,7 +292,7 @@ def ls(session: Session) -> list[dict[str, Any]]:
 @click.argument("name", required=False)
 @details_options
 def info(session: Session, name: str | None) -> None:
-    """Show the services of a stack, by default that of the compose file here."""
+    """Show a stack's services (default: the current compose project)."""
     name = resolve_stack(name or ".")
     answer = session.ask(lambda client: client.get(f"/stacks/{path_part(name)}"))
     if session.output == "table" and answer.get("source"):
@@ -303,7 +307,9 @@ def info(session: Session, name: str | None) -> None:
 
 @stack.command()
 @click.argument("name")
-@click.option("--directory", "-d", type=_FILE, help="Write all files here: also .env and those that the file names.")
+@click.option(
+    "--directory", "-d", type=_FILE, help="Write all files to this directory, including .env and referenced files."
+)
 @pass_session
 def export(session: Session, name: str, directory: Path | None) -> None:
     """Show the compose file of a stack's last deploy."""
@@ -326,12 +332,12 @@ def export(session: Session, name: str, directory: Path | None) -> None:
 
 @stack.command()
 @click.argument("name", nargs=-1)
-@click.option("--volumes", "-v", is_flag=True, help="Delete the volumes of the stack, too, with their data.")
+@click.option("--volumes", "-v", is_flag=True, help="Also delete the stack's volumes and their data.")
 @pass_session
 def rm(session: Session, name: Sequence[str], volumes: bool) -> None:
-    """Delete stacks, by default that of the compose file here.
+    """Delete stacks (default: the current compose project).
 
-    Their volumes, secrets and config files stay, unless --volumes is given. They stop following their repositories.
+    Their volumes, secrets and config files are kept unless --volumes is given. Git deploys stop.
     """
 
     async def work(client: AsyncRequests, name: str) -> Any:
@@ -346,9 +352,9 @@ def rm(session: Session, name: Sequence[str], volumes: bool) -> None:
 @click.argument("service", nargs=-1)
 @log_options
 def logs(session: Session, name: str | None, service: Sequence[str], **options: Any) -> None:
-    """Show the logs of a stack, or of some of its services. Each line names its container.
+    """Show the logs of a stack or some of its services, with the container's name on each line.
 
-    Without NAME, or with the NAME ., it is the stack of the compose file here.
+    Without NAME, or with ., the stack is the current compose project.
     """
     name = resolve_stack(name or ".")
     own = replace(session, namespace=name)

@@ -42,7 +42,7 @@ _S3 = ("bucket", "prefix", "endpoint", "region", "addressing_style", "access_key
 
 @click.group("backup-schedule")
 def backup_schedule() -> None:
-    """Manage scheduled backups of volumes."""
+    """Manage scheduled volume backups."""
 
 
 _FILE = BODY_FILE
@@ -60,10 +60,10 @@ _OPTIONS = (
     click.option(
         "--dump",
         type=click.Choice(["postgres", "mysql", "redis"]),
-        help="Store a dump of this database in place of the files; mysql is also for MariaDB, and redis for Valkey.",
+        help="Back up a dump of this database instead of the files; mysql also covers MariaDB, and redis Valkey.",
     ),
-    click.option("--dump-command", help="Store the output of this shell command, which runs in the app's container."),
-    click.option("--restore-command", help="Shell command that reads the output of --dump-command from its input."),
+    click.option("--dump-command", help="Back up the output of this shell command, run in the app's container."),
+    click.option("--restore-command", help="Shell command that restores the output of --dump-command from its input."),
     click.option("--app", help="App that makes the dumps (default: the only one that mounts the volume)."),
     click.option("--directory", help="Store backups in this existing directory on the volume's node."),
     click.option("--s3-bucket", help="Store backups in this S3 bucket."),
@@ -74,13 +74,11 @@ _OPTIONS = (
     click.option(
         "--incremental/--no-incremental",
         default=None,
-        help="Store only the blocks of files that have changed since the previous backup (default: whole archives).",
+        help="Store only blocks that changed since the previous backup (default: full archives).",
     ),
     click.option("--compression", type=click.Choice(["zstd", "gzip"]), help="Compression of the backups."),
     click.option("--timeout", help="Time limit for a backup (default: 12h)."),
-    click.option(
-        "--verify-schedule", help="Cron expression for reading the newest backup back whole, such as @weekly."
-    ),
+    click.option("--verify-schedule", help="Cron expression for verifying the newest backup, such as @weekly."),
 )
 
 
@@ -144,9 +142,9 @@ def create(session: Session, name: str, file: Path | None, **options: Any) -> No
 @_add_options
 @click.option("--suspend/--resume", "suspended", default=None, help="Suspend or resume the schedule.")
 @click.option("--no-encryption", is_flag=True, help="Stop encrypting new backups.")
-@click.option("--no-dump", is_flag=True, help="Back up the volume's files again, in place of dumps.")
-@click.option("--no-verify", is_flag=True, help="Stop reading backups back by a schedule.")
-@click.option("--approve", is_flag=True, help="Allow the dump's commands the access to its node that the app has now.")
+@click.option("--no-dump", is_flag=True, help="Back up the volume's files again instead of dumps.")
+@click.option("--no-verify", is_flag=True, help="Stop scheduled verification.")
+@click.option("--approve", is_flag=True, help="Approve the app's current node access for the dump commands.")
 @pass_session
 def update(
     session: Session,
@@ -158,9 +156,9 @@ def update(
     approve: bool,
     **options: Any,
 ) -> None:
-    """Change a backup schedule.
+    """Update a backup schedule.
 
-    Flags change single settings. --file replaces all settings, except for secrets that the file leaves out.
+    Flags change individual settings. --file replaces all settings, except secrets that it omits.
     """
 
     async def work(client: AsyncRequests) -> Any:
@@ -178,9 +176,9 @@ add_list(
     "/backup-schedules",
     "backup_schedules",
     _COLUMNS,
-    "List backup schedules, and the status of their last backups.",
+    "List backup schedules with the status of their last backups.",
 )
-add_request(backup_schedule, "info", "GET", "/backup-schedules/{name}", "Show a backup schedule, and its last backup.")
+add_request(backup_schedule, "info", "GET", "/backup-schedules/{name}", "Show a backup schedule and its last backup.")
 add_request(
     backup_schedule,
     "delete",
@@ -227,9 +225,9 @@ async def _start_backup(client: AsyncRequests, path: str) -> Any:
 @click.argument("name")
 @pass_session
 def verify(session: Session, name: str) -> None:
-    """Read the newest backup back whole, and fail if it is damaged.
+    """Verify the newest backup, and fail if it is damaged.
 
-    The volume's node fetches it from the target, decrypts it, and checks its checksum. Nothing is restored.
+    The volume's node downloads and decrypts all of it, and verifies the checksum. Nothing is restored.
     """
     path = f"/backup-schedules/{path_part(name)}"
 
@@ -260,10 +258,10 @@ async def _wait_for_result(client: AsyncRequests, path: str, field: str, number:
 
 @backup_schedule.command()
 @click.argument("name")
-@click.option("--node", help="Node to search, if the volume's own node is gone.")
+@click.option("--node", help="Node to search, if the volume's node is gone.")
 @pass_session
 def backups(session: Session, name: str, node: str | None) -> None:
-    """List the stored backups, newest first."""
+    """List stored backups, newest first."""
     rows = fetch_all_rows(session, f"/backup-schedules/{path_part(name)}/backups", "backups", node=node)
     show(session.output, rows, {"NAME": "name", "BYTES": "bytes"})
 
@@ -272,10 +270,10 @@ def backups(session: Session, name: str, node: str | None) -> None:
 @click.argument("name")
 @click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
 @click.option("--backup", help="Name of the stored backup (default: the newest).")
-@click.option("--node", help="Node that reads it, if the volume's own node is gone.")
+@click.option("--node", help="Node to read it, if the volume's node is gone.")
 @pass_session
 def download(session: Session, name: str, file: Path, backup: str | None, node: str | None) -> None:
-    """Write a stored backup to FILE, compressed and without encryption."""
+    """Download a stored backup to FILE, compressed and unencrypted."""
     from hivemind.cli.commands.volumes.files import write_backup
     from runtime.volumes.backups.dump_format import check_dump
     from runtime.volumes.backups.names import parse_name
@@ -299,7 +297,7 @@ def download(session: Session, name: str, file: Path, backup: str | None, node: 
 @click.argument("name")
 @click.argument("backup", required=False)
 @click.option(
-    "--volume", help="Volume to restore to, by default the schedule's volume. A bare name is in its namespace."
+    "--volume", help="Target volume (default: the schedule's volume). A bare name is in the schedule's namespace."
 )
 @click.option("--node", help="Node for a volume without data, or whose node is gone.")
 @add_yes_option
@@ -307,8 +305,7 @@ def download(session: Session, name: str, file: Path, backup: str | None, node: 
 def restore(session: Session, name: str, backup: str | None, volume: str | None, node: str | None, yes: bool) -> None:
     """Replace the contents of the volume with BACKUP (default: the newest).
 
-    For an archive of files, stop the app first. A dump is loaded by the app, which must run. `volume undo` takes
-    the restore back.
+    For a file archive, stop the app first. For a dump, the app must be running. `volume undo` reverts the restore.
     """
 
     async def work(client: AsyncRequests) -> Any:

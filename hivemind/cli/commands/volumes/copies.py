@@ -25,13 +25,13 @@ add_policy_options = combine_options(
     (
         click.option("--copies", type=int, help="Number of nodes with the data, including the writer."),
         click.option(
-            "--pooled/--no-pooled", default=None, help="Keep the data in the storage pool, also without further copies."
+            "--pooled/--no-pooled", default=None, help="Keep the data in the storage pool, even without replication."
         ),
-        click.option("--max-loss", metavar="DURATION", help="Greatest lag at which a copy takes over by itself."),
+        click.option("--max-loss", metavar="DURATION", help="Maximum replication lag for automatic failover."),
         click.option(
             "--failover",
             type=click.Choice(["auto", "manual"]),
-            help="With manual, a copy takes over only by `volume promote`.",
+            help="With manual, only `volume promote` fails over.",
         ),
     )
 )
@@ -40,14 +40,14 @@ add_policy_options = combine_options(
 @click.command()
 @click.argument("name")
 @add_policy_options
-@click.option("--size", help="New limit of a volume in the storage pool, such as 20G; 0 for none.")
+@click.option("--size", help="New size limit of a pooled volume, such as 20G; 0 for none.")
 @click.option("--detach", "-d", is_flag=True, help="Do not wait until the data is in the pool and replicated.")
 @pass_session
 def update(session: Session, name: str, detach: bool, **options: Any) -> None:
-    """Change the copies, the failover or the size of a local volume.
+    """Change the replication, failover or size of a local volume.
 
-    Data that is not in the storage pool yet moves there, which restarts its apps once. Volumes that are mounted
-    together get the same number of copies. A lower number deletes copies.
+    Data outside the storage pool is moved into it, which restarts its apps once. Volumes that are mounted together get
+    the same number of copies. Lowering the number deletes copies.
     """
     path, body = f"/volumes/{path_part(name)}", {key: value for key, value in options.items() if value is not None}
     if not body:
@@ -68,15 +68,15 @@ def update(session: Session, name: str, detach: bool, **options: Any) -> None:
 @click.command()
 @click.argument("name")
 @click.argument("node", required=False)
-@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
-@click.option("--dry-run", is_flag=True, help="Only say what would be lost.")
-@click.option("--timeout", "timeout_s", type=Seconds(), default=120.0, show_default=True, help="Seconds to wait.")
+@click.option("--yes", is_flag=True, help="Skip the confirmation prompt.")
+@click.option("--dry-run", is_flag=True, help="Only show what would be lost.")
+@click.option("--timeout", "timeout_s", type=Seconds(), default=120.0, show_default=True, help="Time to wait.")
 @pass_session
 def promote(session: Session, name: str, node: str | None, yes: bool, dry_run: bool, timeout_s: float) -> None:
-    """Go on with a copy of a volume whose node is lost, or has lost the data.
+    """Fail over to a copy of a volume whose node or data is lost.
 
-    The newest copy takes over, or that on NODE, and the volume's apps start there. They lack what was written after
-    the copy's time. If the old node returns, its data is a kept copy.
+    The newest copy, or the one on NODE, is promoted, and the volume's apps start there. Writes after the copy's time
+    are missing. If the old node returns, its data becomes a kept copy.
     """
     body = {} if node is None else {"node": node}
 
@@ -102,7 +102,7 @@ def promote(session: Session, name: str, node: str | None, yes: bool, dry_run: b
     path = "/volumes/" + path_part(f"{plan['namespace']}/{plan['name']}")
     former = session.ask(lambda client: client.post(f"{path}/promote", body))["former_node_id"]
     follow = f"`hivemind volume info {plan['name']} -n {plan['namespace']}` shows the result"
-    with explain_interrupt(f"The promotion goes on: {follow}"):
+    with explain_interrupt(f"The promotion continues: {follow}"):
         volume = session.run(lambda client: _wait(client, path, former, timeout_s))
     if volume is None or volume["node_id"] == former:
         print_remark(f"hivemind: {_explain_failure(volume, former, follow)}")
@@ -136,7 +136,7 @@ async def _wait(client: Client, path: str, former: str, timeout_s: float) -> Row
 def _explain_failure(volume: Row | None, former: str, follow: str) -> str:
     """Return why the volume is not on another node. None is a wait that timed out."""
     if volume is None:
-        return f"no copy has taken over yet, and the promotion goes on: {follow}"
+        return f"no copy has taken over yet, and the promotion continues: {follow}"
     pending = (volume["replication"] or {}).get("pending_failover")
     reason = f"node {former} is back" if pending is None else pending["problem"]
     return f"no copy was promoted: {reason}"

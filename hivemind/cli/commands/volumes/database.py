@@ -54,14 +54,14 @@ def _format_row(row: Row) -> Row:
     return {**row, "lag": lag, "archive": list(dict.fromkeys(each["state"] for each in row["archives"]))}
 
 
-add_list(database, "/databases", "databases", _COLUMNS, "List the databases.", row=_format_row)
+add_list(database, "/databases", "databases", _COLUMNS, "List databases.", row=_format_row)
 
 
 @database.command()
 @click.argument("name")
 @details_options
 def info(session: Session, name: str) -> None:
-    """Show the protection of a database, its archives, and the times that can be restored."""
+    """Show a database's replication, archives and recovery window."""
 
     async def read(client: AsyncRequests) -> Row:
         row: Row = await client.get(f"/databases/{path_part(name)}")
@@ -98,7 +98,7 @@ def info(session: Session, name: str) -> None:
         row["archives"] = f"none: volume {row['volume']} needs the storage pool, and `hivemind backup init`"
     show(session.output, row)
     for problem in problems:
-        warn(f"some times that can be restored may be missing: {escape_controls(problem)}")
+        warn(f"the recovery window may be incomplete: {escape_controls(problem)}")
 
 
 def _format_second(text: str) -> str:
@@ -173,15 +173,15 @@ def _finish_replacement(session: Session, before: Row, answer: Row) -> None:
     required=True,
     callback=_parse_time,
     metavar="TIME",
-    help='latest, or a time such as "2026-03-01 14:02", which is local unless it ends in Z or an offset.',
+    help='latest, or a time such as "2026-03-01 14:02", local unless it ends in Z or an offset.',
 )
 @click.option(
     "--history", metavar="ID", help="History from `database info` (default: the one with the newest real data)."
 )
 @click.option("--node", help="Node for the data if the database's node is lost (default: any).")
-@click.option("--replace", "replaces", is_flag=True, help="Give the data to the live database, which restarts.")
+@click.option("--replace", "replaces", is_flag=True, help="Restore into the live database, which restarts.")
 @click.option("--name", "new_name", help="Name of the new app and its volume (default: NAME-restored).")
-@click.option("--schedule", help="Backup schedule whose target is read (default: any that has the time).")
+@click.option("--schedule", help="Backup schedule to read from (default: any that covers the time).")
 @click.option("--dry-run", is_flag=True, help="Only check that the time can be restored.")
 @add_yes_option
 @pass_session
@@ -197,10 +197,10 @@ def restore(
     dry_run: bool,
     yes: bool,
 ) -> None:
-    """Restore a database to a point in time.
+    """Restore a database to a point in time (PITR).
 
-    By default, a new app without a network gets the data, and the live database is not touched. `database undo` takes
-    --replace back. After the loss of a node or a cluster, `--to latest --replace` recovers all archived commits.
+    By default, the data goes to a new app without a network, and the live database is untouched. `database undo`
+    reverts --replace. After losing a node or cluster, `--to latest --replace` recovers all archived commits.
     """
     if replaces and new_name is not None:
         raise click.UsageError("expected --replace or --name, not both: the database keeps its name")
@@ -243,17 +243,17 @@ def restore(
 
 @database.command()
 @click.argument("name")
-@click.option("--image", help="Image of the later major version, such as postgres:18.")
+@click.option("--image", help="Image of the new major version, such as postgres:18.")
 @click.option("--check", is_flag=True, help="Only rehearse the upgrade, and list what it drops. The app keeps running.")
-@click.option("--cancel", is_flag=True, help="End the upgrade that goes on. The data stays as it was.")
+@click.option("--cancel", is_flag=True, help="Cancel the upgrade in progress. The data is unchanged.")
 @click.option("--detach", "-d", is_flag=True, help="Do not wait for the upgrade to finish.")
 @add_yes_option
 @pass_session
 def upgrade(session: Session, name: str, image: str | None, check: bool, cancel: bool, detach: bool, yes: bool) -> None:
-    """Convert a database for a later major version.
+    """Upgrade a database to a new major version.
 
-    A check comes first, and lists what the upgrade drops. The app is then stopped while its data is dumped and loaded.
-    If the new version does not start, the upgrade is rolled back. Later, `database undo` reverts it.
+    A check first lists what the upgrade drops. The app is then stopped while its data is dumped and reloaded. If the
+    new version does not start, the upgrade is rolled back. `database undo` reverts it later.
     """
     if cancel and (image is not None or check):
         raise click.UsageError("--cancel: expected neither --image nor --check with it")
@@ -296,8 +296,8 @@ def _wait_for_upgrade(session: Session, row: Row, upgrade_id: str, what: str, wa
     """Return the result of an upgrade or a check, or exit if it has failed. `warned` has the printed warnings."""
     name, argument = row["name"], session.qualify(row["name"])
     with explain_interrupt(
-        f"The {what} goes on: `hivemind database info {argument}` shows it, and"
-        f" `hivemind database upgrade {argument} --cancel` ends it"
+        f"The {what} continues: `hivemind database info {argument}` shows it, and `hivemind database upgrade"
+        f" {argument} --cancel` cancels it"
     ):
         result = session.run(lambda client: _follow_upgrade(client, name, upgrade_id, warned))
     answer = {"name": name, "namespace": row["namespace"], **result}
@@ -322,7 +322,7 @@ async def _follow_upgrade(client: Client, name: str, upgrade_id: str, warned: se
         found = (await client.get(f"/databases/{path_part(name)}"))["upgrade"]
         if found is None or found["id"] != upgrade_id:
             if seen:
-                raise click.ClickException(f"another upgrade of {name} has begun, so the result of this one is gone")
+                raise click.ClickException(f"another upgrade of {name} has started, so the result of this one is gone")
             return False  # This node has not applied its beginning yet.
         for text in found.get("warnings", ()):
             if text not in warned:
@@ -342,17 +342,16 @@ async def _follow_upgrade(client: Client, name: str, upgrade_id: str, warned: se
 @add_yes_option
 @pass_session
 def undo(session: Session, name: str, yes: bool) -> None:
-    """Take back the last upgrade, or `restore --replace`.
+    """Revert the last upgrade or `restore --replace`.
 
-    The database restarts with the data and the image that it had before. Its present data is kept in turn, so a second
-    undo returns to it.
+    The database restarts with its previous data and image. The current data is kept, so a second undo returns to it.
     """
     session, row = _find_own(session, name)
     if (volume := row["volume"]) is None:
         raise click.ClickException(f"database {row['name']!r} has not run yet, so there is nothing to undo")
 
     async def send(client: AsyncRequests) -> Any:
-        preview = await announce_loss(client, volume, "Go back to it?", yes=yes, by="undo")
+        preview = await announce_loss(client, volume, "Revert to it?", yes=yes, by="undo")
         return await client.post(f"/volumes/{path_part(volume)}/undo", {"kept_copy": preview.get("source")})
 
     before = _fetch_app(session, row["name"])

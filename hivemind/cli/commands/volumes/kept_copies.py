@@ -42,10 +42,10 @@ _RECOVER_S = 86400.0
 
 @click.group()
 def kept() -> None:
-    """Manage kept copies: data of volumes that is not in use."""
+    """Manage kept copies: former volume data that is no longer in use."""
 
 
-add_list(kept, "/kept-copies", "kept_copies", _COLUMNS, "List the kept copies.", qualified=False)
+add_list(kept, "/kept-copies", "kept_copies", _COLUMNS, "List kept copies.", qualified=False)
 add_request(kept, "info", "GET", "/kept-copies/{id}", "Show a kept copy.")
 add_request(kept, "delete", "DELETE", "/kept-copies/{id}", "Delete kept copies and their contents.")
 
@@ -67,12 +67,12 @@ def backup(session: Session, id: str, file: Path, compression: str, passphrase_f
 
 @kept.command()
 @click.argument("id")
-@click.option("--volume", help="Volume that gets the data, by default the one that had it. A new name creates one.")
+@click.option("--volume", help="Target volume (default: the original one). A new name creates a volume.")
 @pass_session
 def restore(session: Session, id: str, volume: str | None) -> None:
-    """Make a kept copy the data of its volume.
+    """Restore a volume from a kept copy.
 
-    The volume is then on the copy's node. The data that the volume has now is not deleted: it becomes a kept copy.
+    The volume moves to the copy's node. Its current data becomes a kept copy.
     """
 
     async def work(client: AsyncRequests) -> Any:
@@ -115,9 +115,9 @@ def fetch(session: Session, id: str, file: Path, path: str | None) -> None:
 @click.argument("paths", nargs=-1, metavar="[PATH]...")
 @pass_session
 def recover(session: Session, id: str, paths: Sequence[str]) -> None:
-    """Copy the files that only a kept copy has back into its volume.
+    """Copy files that exist only in a kept copy back into its volume.
 
-    The apps keep running. No file is replaced, and database files and lock files are skipped.
+    The apps keep running. No file is overwritten; database and lock files are skipped.
     """
     path, body = f"/kept-copies/{path_part(id)}/recover", {"paths": list(paths)}
     show(session.output, session.ask(lambda client: client.request("POST", path, body=body, timeout_s=_RECOVER_S)).data)

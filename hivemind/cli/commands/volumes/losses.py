@@ -13,7 +13,7 @@ from hivemind.terminal.remarks import print_remark
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
 
-add_yes_option = click.option("--yes", "-y", is_flag=True, help="Do not ask at a terminal.")
+add_yes_option = click.option("--yes", "-y", is_flag=True, help="Skip the confirmation prompt.")
 
 
 def may_ask(*, yes: bool) -> bool:

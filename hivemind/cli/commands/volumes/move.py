@@ -24,13 +24,13 @@ _FIRST_LOOK_S = 0.3
 @click.command()
 @click.argument("name")
 @click.argument("node", required=False)
-@click.option("--cancel", is_flag=True, help="Cancel the move of a volume in the storage pool. Give no NODE.")
+@click.option("--cancel", is_flag=True, help="Cancel the move of a pooled volume. Omit NODE.")
 @pass_session
 def move(session: Session, name: str, node: str | None, cancel: bool) -> None:
-    """Move a volume to NODE, and wait until it is there.
+    """Move a volume to NODE, and wait for it.
 
-    A volume in the storage pool moves while its apps run, together with the volumes that they mount, too. The apps
-    stop only for the last changes. For other volumes, the apps must be stopped, and no job may run on them.
+    A pooled volume moves while its apps run, together with their other volumes. The apps stop only for the final sync.
+    For other volumes, the apps must be stopped and no job may be using them.
     """
     path = f"/volumes/{path_part(name)}"
     if cancel == (node is not None):
@@ -86,7 +86,7 @@ async def _show_progress(client: Client, path: str) -> None:
         line = _describe_move(volume)
         if line and not shown:
             where = f"{volume['name']} -n {volume['namespace']}"
-            print_remark(f"The move goes on after Ctrl-C: `hivemind volume move {where} --cancel` ends it")
+            print_remark(f"The move continues after Ctrl-C: `hivemind volume move {where} --cancel` cancels it")
         if line and line != shown:
             print_remark(line)
             shown = line

@@ -88,7 +88,7 @@ def _format_row(row: Row) -> Row:
 
 
 @volume.command("ls")
-@click.option("--usage", is_flag=True, help="Add the column USED. The nodes count the files of their local volumes.")
+@click.option("--usage", is_flag=True, help="Add the column USED, measured by the nodes for local volumes.")
 @list_options(
     _COLUMNS,
     readable=_format_row,
@@ -98,10 +98,10 @@ def _format_row(row: Row) -> Row:
     optional=_OF_COPIES,
 )
 def ls(session: Session, usage: bool) -> Sequence[Row]:
-    """List the volumes.
+    """List volumes.
 
-    LIMIT is the size that a volume was created with, not what it uses. In a pipe without --usage, its header is SIZE.
-    If a volume has copies, COPIES says how many of them are ready, and LAG how old each is.
+    LIMIT is the configured size, not the usage; in a pipe without --usage, its header is SIZE. For replicated volumes,
+    COPIES shows how many are ready, and LAG how old each is.
     """
     rows = fetch_all_rows(session, "/volumes", "volumes")
 
@@ -122,7 +122,7 @@ async def _fetch_usage(client: AsyncRequests, row: Row) -> int | None:
         return None
 
 
-add_request(volume, "info", "GET", "/volumes/{name}", "Show one volume.", readable=format_volume)
+add_request(volume, "info", "GET", "/volumes/{name}", "Show a volume.", readable=format_volume)
 
 
 @volume.command()
@@ -167,9 +167,9 @@ def create(session: Session, name: str, kind: str, labels: Sequence[str], **opti
 @add_yes_option
 @pass_session
 def delete(session: Session, name: Sequence[str], force: bool, yes: bool) -> None:
-    """Delete volumes and their contents. That cannot be undone.
+    """Permanently delete volumes and their contents.
 
-    It waits up to 30 s for the containers of a deleted app to stop.
+    Waits up to 30 s for a deleted app's containers to stop.
     """
 
     async def work(client: AsyncRequests, name: str) -> Any:
@@ -200,11 +200,11 @@ async def _confirm_deletion(client: AsyncRequests, path: str) -> None:
     except ApiError as error:
         if error.status != 403:
             raise
-        return confirm("Delete the volume with its data for good?", yes=False)
+        return confirm("Permanently delete the volume and its data?", yes=False)
     if row["type"] == "local" and row["node_id"] is not None and row.get("status") in (None, "present", "unknown"):
         size_bytes = await _fetch_usage(client, row)
         data = "its data" if size_bytes is None else f"its {format_size(size_bytes)} of data"
-        confirm(f"Delete volume {row['namespace']}/{row['name']} with {data} for good?", yes=False)
+        confirm(f"Permanently delete volume {row['namespace']}/{row['name']} with {data}?", yes=False)
     return None
 
 
@@ -222,7 +222,7 @@ async def _has_app(client: AsyncRequests, containers: Sequence[str]) -> bool:
     return False
 
 
-add_request(volume, "usage", "GET", "/volumes/{name}/usage", "Show the disk usage of a volume, and its node.")
+add_request(volume, "usage", "GET", "/volumes/{name}/usage", "Show a volume's disk usage and node.")
 
 
 @volume.command()
@@ -245,15 +245,14 @@ def backup(session: Session, name: str, file: Path, compression: str, passphrase
 @click.argument("file", type=click.Path(exists=True, dir_okay=False, path_type=Path))
 @click.option("--node", help="Node for a volume without data, or whose node is gone.")
 @click.option(
-    "--passphrase-file", type=click.Path(exists=True, path_type=Path), help="File with the passphrase of the backup."
+    "--passphrase-file", type=click.Path(exists=True, path_type=Path), help="File with the backup's passphrase."
 )
 @add_yes_option
 @pass_session
 def restore(session: Session, name: str, file: Path, node: str | None, passphrase_file: Path | None, yes: bool) -> None:
-    """Replace the contents of a volume with the backup FILE. `volume undo` takes that back.
+    """Replace a volume's contents with the backup FILE. `volume undo` reverts this.
 
-    If the volume's node is away, the backup is restored on another node. The data on the absent node is not deleted:
-    it becomes a kept copy.
+    If the volume's node is down, the backup is restored on another node, and the old data becomes a kept copy.
     """
     from hivemind.cli.commands.volumes.files import restore_from
 
@@ -274,14 +273,14 @@ def restore(session: Session, name: str, file: Path, node: str | None, passphras
 @add_yes_option
 @pass_session
 def reset(session: Session, name: str, yes: bool) -> None:
-    """Go on with an empty volume, if its data is missing.
+    """Continue with an empty volume if its data is missing.
 
-    This also works while the volume's node is away. No data is deleted: data that turns up later is a kept copy.
+    Also works while the volume's node is down. No data is deleted: data found later becomes a kept copy.
     """
     path = f"/volumes/{path_part(name)}"
 
     async def send(client: AsyncRequests) -> Any:
-        await announce_loss(client, name, "Go on with an empty volume?", yes=yes, by="reset")
+        await announce_loss(client, name, "Continue with an empty volume?", yes=yes, by="reset")
         return await client.post(f"{path}/reset")
 
     show(session.output, session.ask(lambda client: change_own(client, path, lambda: send(client))))
@@ -292,15 +291,15 @@ def reset(session: Session, name: str, yes: bool) -> None:
 @add_yes_option
 @pass_session
 def undo(session: Session, name: str, yes: bool) -> None:
-    """Take back the last restore, rollback, reset or folder deploy.
+    """Revert the last restore, rollback, reset or directory deploy.
 
-    The volume gets the data that it had before, and its apps restart. Its present data is kept in turn, so a second
-    undo returns to it. `volume kept ls` lists all earlier data, with its size and its end.
+    The volume gets its previous data, and its apps restart. The current data is kept, so a second undo returns to it.
+    `volume kept ls` lists all earlier data with its size and expiry.
     """
     path = f"/volumes/{path_part(name)}"
 
     async def send(client: AsyncRequests) -> Any:
-        preview = await announce_loss(client, name, "Go back to it?", yes=yes, by="undo")
+        preview = await announce_loss(client, name, "Revert to it?", yes=yes, by="undo")
         return await client.post(f"{path}/undo", {"kept_copy": preview.get("source")})
 
     show(session.output, session.ask(lambda client: change_own(client, path, lambda: send(client))))
@@ -330,7 +329,7 @@ def snapshot(session: Session, name: str, snapshot_name: str) -> None:
 @click.argument("name")
 @pass_session
 def snapshots(session: Session, name: str) -> None:
-    """List the snapshots of a volume, oldest first."""
+    """List a volume's snapshots, oldest first."""
     rows = fetch_all_rows(session, f"/volumes/{path_part(name)}/snapshots", "snapshots")
     show(session.output, rows, _choose_columns())
 
@@ -341,7 +340,7 @@ def snapshots(session: Session, name: str) -> None:
 @add_yes_option
 @pass_session
 def rollback(session: Session, name: str, snapshot_name: str, yes: bool) -> None:
-    """Restore a volume to the snapshot SNAPSHOT_NAME. `volume undo` takes that back."""
+    """Roll a volume back to SNAPSHOT_NAME. `volume undo` reverts this."""
     path = f"/volumes/{path_part(name)}"
 
     async def send(client: AsyncRequests) -> Any:

@@ -136,7 +136,7 @@ def test_the_last_price_holds_while_the_provider_does_not_tell_it() -> None:
     world.settle()
     plan = world.plan(silent)
     assert not plan.creations
-    assert "the price of small is unknown, because cloud does not tell it" in world.message(plan)
+    assert "the price of small is unknown, because cloud does not report it" in world.message(plan)
     for command in world.plan().commands:
         world.do(command)
     assert world.plan(silent).creations == {"workers": 2}
