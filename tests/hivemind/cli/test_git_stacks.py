@@ -92,4 +92,4 @@ async def test_a_webhook_that_is_made_on_a_node_says_that_its_address_is_local(h
     for command in ((*DEPLOY, "--repository", URL, "--webhook"), ("pipeline", "webhook", "shop/shop")):
         made = await hivemind(*command)
         assert "http://127.0.0.1:4483/api/cicd/webhooks/" in made.stdout
-        assert "replace http://127.0.0.1:4483 by" in made.stderr
+        assert "replace http://127.0.0.1:4483 with" in made.stderr
