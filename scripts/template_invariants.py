@@ -92,10 +92,10 @@ def _check_databases(apps: Mapping[str, AppSpec], schedules: Sequence[BackupSpec
         paths = [each.mount_path.rstrip("/") for mounts in (app.volumes, app.binds) for each in mounts]
         is_client = app.entrypoint or re.search(r"\b(psql|sh|bash|mongosh)\b", str((app.command, app.args)))
         if expected and not is_client and expected not in paths and app.env.get("PGDATA") not in paths:
-            yield Violation("data", f"service {name}: its data directory")
+            yield Violation("data", f"{name}: its data directory")
         data = {each.name for each in app.volumes if _SQL_MOUNT.fullmatch(each.mount_path)}
         if re.search("postg|pgvec|timescale|mysql|mariadb", image) and data - dumped and not app.database:
-            yield Violation("dump", f"service {name}: it is not dumped")
+            yield Violation("dump", f"{name}: it is not dumped")
 
 
 def _check_failover(
@@ -107,7 +107,7 @@ def _check_failover(
         mounts = [each for each in app.volumes if each.name in copied]
         safe = {each.name for each in mounts if app.database and _SQL_MOUNT.fullmatch(each.mount_path)}
         if not safe and any(line.startswith(f"{name} confirms each commit") for line in plan):
-            yield Violation("failover", f"service {name}: it can lose commits")
+            yield Violation("failover", f"{name}: it can lose commits")
         for volume in {short(each.name) for each in mounts if each.name not in safe} - lossy:
             yield Violation("failover", f"volume {volume}: it can lose files")
 
