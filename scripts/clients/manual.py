@@ -281,7 +281,7 @@ def _command(
         return
     usage = command.collect_usage_pieces(click.Context(command, info_name=path))
     if usage != [command.options_metavar]:
-        yield from ("```text", " ".join([path, *usage]), "```", "")
+        yield from ("```text", " ".join([path, *usage]).rstrip(), "```", "")
     yield from _help(command)
     if "Short for `" not in (command.help or ""):
         options = (each for each in command.params if isinstance(each, click.Option) and not each.hidden)
