@@ -46,8 +46,8 @@ def test_a_disk_needs_speed() -> None:
     [
         (True, {"a": 2.0}, Level.OK, "synchronised"),
         (False, {"a": 2.0}, Level.NOTE, "not synchronised"),
-        (True, {"a": 2.0, "b": -300.0}, Level.PROBLEM, "300 s behind that of b"),
-        (None, {"a": 90.0}, Level.PROBLEM, "90 s ahead of that of a"),
+        (True, {"a": 2.0, "b": -300.0}, Level.PROBLEM, "300 s behind the clock of b"),
+        (None, {"a": 90.0}, Level.PROBLEM, "90 s ahead of the clock of a"),
     ],
 )
 def test_a_clock_is_compared_with_other_nodes(
