@@ -373,6 +373,8 @@ RESTORED_LINES = 6
 """From this level on, a volume records which line of its data a restore has begun."""
 STRIPPED_PREFIXES = 6
 """From this level on, a route can strip a part of its path."""
+ROUTE_RULES = 6
+"""From this level on, a route can have headers, CORS, a rate limit, and patterns that redirect and rewrite."""
 OBSERVED_DATABASES = 6
 """From this level on, a database's confirmation ends with its replica, and a failover records that it was lossless."""
 DURABLE_RESPONSES = 6
@@ -629,6 +631,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (FinishMajorUpgrade, "warnings"): REHEARSED_UPGRADES,
     (HttpRoute, "compress"): OBSERVED_DOMAINS,
     (HttpRoute, "strip_prefix"): STRIPPED_PREFIXES,
+    **{(HttpRoute, name): ROUTE_RULES for name in ("headers", "cors", "rate_limit", "redirects", "rewrites")},
     (HttpRoute, "hsts"): OBSERVED_DOMAINS,
     (HttpRoute, "hold_timeout"): 6,
     (HttpRoute, "probe"): OBSERVED_DOMAINS,

@@ -33,6 +33,7 @@ expansion.py         limits on what a user's document may grow to while it is re
 quantity.py          sizes and durations as users write them; urls.py: checks of URLs and servers
 service.py           services; published_port.py: ports that nodes open for clients
 http_route.py        domains and paths under which HTTP clients reach apps; route_login.py: their logins
+route_headers.py     their headers and CORS; route_patterns.py: their rewrites; rate_limit.py: their rate limits
 forward_auth.py      another server that decides about the requests of a route
 network.py           the overlay
 address.py           floating addresses

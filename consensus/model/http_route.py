@@ -15,7 +15,10 @@ from consensus.model.forward_auth import ForwardAuth
 from consensus.model.health_check import ProbePort
 from consensus.model.namespace import Reference
 from consensus.model.quantity import Duration, Memory, duration_problems, duration_s, memory_bytes, unreadable
+from consensus.model.rate_limit import RateLimit
+from consensus.model.route_headers import Cors, RouteHeaders
 from consensus.model.route_login import RouteLogin
+from consensus.model.route_patterns import REDIRECT_STATUSES, PathRewrite, PatternRedirect
 from consensus.model.urls import range_problems
 
 AUTO = "auto"
@@ -35,7 +38,8 @@ _ADDRESS = re.compile(r"https?://[A-Za-z0-9.-]+(:[0-9]{1,5})?" + rf"({_PATH.patt
 _QUERY_TEXT = r"([A-Za-z0-9._~!$&'()*+,;=:@/?-]|%[0-9A-Fa-f]{2})*"
 _QUERY = re.compile(rf"(\?{_QUERY_TEXT})?(#{_QUERY_TEXT})?")
 _SHORT_FORM = re.compile(r"(?:(https?)://)?([^/=:\s]+)(/[^\s]*?)?(?:=([a-z0-9-]+))?")
-_STATUSES = (301, 302, 303, 307, 308)
+MAX_PATTERNS = 16
+"""Of the rewrites of a route, and of its redirects."""
 _OF_REPLICAS = (
     "durable_responses",
     "port",
@@ -46,6 +50,7 @@ _OF_REPLICAS = (
     "max_body",
     "sticky",
     "compress",
+    "rewrites",
 )
 
 
@@ -98,6 +103,11 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
             that write on a second node, so that a failover cannot lose it.
         hold_timeout: how long a request waits while the app, or a service that it depends on, is being updated,
             restarted, moved or failed over. With ``0s``, requests never wait.
+        headers: request and response headers to set or remove.
+        cors: cross-origin resource sharing: which other sites may call the route from a browser.
+        rate_limit: the most requests that one client address may send.
+        redirects: regular expressions for URLs to redirect. The first one that changes the URL applies.
+        rewrites: regular expressions that change the path for replicas, in turn, after a prefix has been stripped.
     """
 
     domain: Annotated[str, Meta(min_length=1, max_length=255)]
@@ -121,6 +131,11 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
     strip_prefix: Annotated[str, Meta(max_length=1024)] = ""
     durable_responses: bool = False
     hold_timeout: Duration = _DEFAULT_HOLD
+    headers: RouteHeaders | None = None
+    cors: Cors | None = None
+    rate_limit: RateLimit | None = None
+    redirects: Annotated[tuple[PatternRedirect, ...], Meta(max_length=MAX_PATTERNS)] = ()
+    rewrites: Annotated[tuple[PathRewrite, ...], Meta(max_length=MAX_PATTERNS)] = ()
 
     def __post_init__(self) -> None:
         """Routes that mean the same are equal. What cannot be read stays as it is, for `problems`."""
@@ -212,6 +227,20 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
             yield from ((f"login.{name}", text) for name, text in self.login.problems())
         if self.login_groups and (self.tls == OFF or self.keep_http):
             yield "login", "expected a route with HTTPS only, without `tls: off` and `keep_http`"
+        yield from self.rule_problems()
+
+    def rule_problems(self) -> Iterator[tuple[str, str]]:
+        """The errors of headers, CORS, the rate limit and patterns, as in `problems`."""
+        parts = [(name, getattr(self, name)) for name in ("headers", "cors", "rate_limit")]
+        for name in ("redirects", "rewrites"):
+            parts += [(f"{name}[{i}]", each) for i, each in enumerate(getattr(self, name))]
+        for place, part in parts:
+            if part is not None:
+                yield from ((f"{place}.{name}", text) for name, text in part.problems())
+        if self.headers is not None and self.headers.user and self.basic_auth is None:
+            yield "headers.user", "expected none without basic_auth"
+        if self.rate_limit is not None and self.basic_auth is not None and self.login_groups:
+            yield "rate_limit", "expected none on a route with both basic_auth and login.groups"
 
     def path_problems(self) -> Iterator[tuple[str, str]]:
         """The errors of `path`, as in `problems`."""
@@ -231,7 +260,7 @@ class HttpRoute(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
         elif redirect.keep_path and address.end() < len(redirect.to):
             whole = f"{{to: {redirect.to!r}, keep_path: false}}"
             yield to, f"expected no query, since path and query of the request are appended, or {whole}"
-        if redirect.status not in _STATUSES:
+        if redirect.status not in REDIRECT_STATUSES:
             yield "redirect.status", f"expected 301, 302, 303, 307 or 308, got {redirect.status}"
         default = HttpRoute(domain=self.domain)
         for name in _OF_REPLICAS:

@@ -11,6 +11,7 @@ from hivemind.deploying.errors import InvalidInput
 
 if TYPE_CHECKING:
     from api.formats.compose.loader.loading import Project
+from api.formats.compose.unselected import outline_services
 
 
 def select_services(project: Project, names: Sequence[str], *, with_needed: bool) -> Project:
@@ -21,7 +22,10 @@ def select_services(project: Project, names: Sequence[str], *, with_needed: bool
     services = project.document["services"]
     _require(services, names)
     kept = set(list_needed(services, names)) if with_needed else set(names)
-    project = replace(project, inactive=(*project.inactive, *(name for name in services if name not in kept)))
+    others = {name: service for name, service in services.items() if name not in kept}
+    project = replace(project, inactive=(*project.inactive, *others))
+    if outlines := outline_services(others):
+        project = replace(project, document={**project.document, "x-hivemind-unselected": outlines})
     return _replace_services(project, {name: service for name, service in services.items() if name in kept})
 
 

@@ -5,6 +5,9 @@ config     pure: translates them into HAProxy's configuration
 encoding   pure: how values are written there
 paths      pure: which route has a path, in any spelling
 forwarded  pure: the headers that tell replicas about the client
+headers    pure: a route's own headers, and CORS
+rewrites   pure: rewrites paths and redirects URLs by regular expressions
+rate_limits  pure: limits the request rate of each client
 refusals   pure: finds the routes that HAProxy refuses
 login      pure: the rules of the cluster's login in front of a route
 login_tokens  pure: its tickets, codes and sessions

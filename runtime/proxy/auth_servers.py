@@ -107,6 +107,8 @@ def _find_at_domain(state: State, server: AuthServer, own_domain: str, sources: 
     _, key, route = max(having, key=lambda each: each[:2], default=(None, "", None))
     if route is None or route.is_guarded or route.redirect is not None:
         raise _Unreachable(f"no app of this cluster has a route to {domain}{path} without a guard")
+    if route.rewrites:
+        raise _Unreachable(f"the route to {domain}{path} rewrites paths: name the server's service instead")
     if route.stripped:
         path = "/" + path.removeprefix(route.stripped).lstrip("/")
     port = state.apps[key].spec.port_of(route)

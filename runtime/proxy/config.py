@@ -21,7 +21,19 @@ from consensus.model.http_route import LONGEST_TIMEOUT_S, OFF, WILDCARD, wildcar
 from consensus.model.quantity import duration_s
 from consensus.model.service import Strategy
 from runtime.network.policy_check import Clients
-from runtime.proxy import apache_hashes, body_limit, cut_responses, durable, forward_auth, holding, login, pages
+from runtime.proxy import (
+    apache_hashes,
+    body_limit,
+    cut_responses,
+    durable,
+    forward_auth,
+    headers,
+    holding,
+    login,
+    pages,
+    rate_limits,
+    rewrites,
+)
 from runtime.proxy.encoding import Unencodable, bare_name, literal, network, quoted, server_address
 from runtime.proxy.forwarded import forwarded_rules
 from runtime.proxy.htpasswd import User
@@ -394,7 +406,7 @@ def _sections(
 ) -> list[tuple[str, str]]:
     """The users and the backend of a target. `checks` are the rules of logins. Raises Unencodable."""
     name, sections = bare_name(target.name), []
-    for field, problem in target.route.path_problems():
+    for field, problem in (*target.route.path_problems(), *target.route.rule_problems()):
         raise Unencodable(f"{field}: {problem}")
     if access is not None and access.users:
         users = (f"user {quoted(user.name)} password {quoted(user.hash)}" for user in access.users if not user.by_lua)
@@ -402,6 +414,9 @@ def _sections(
     if target.verifier is not None:
         verifier = forward_auth.name_backend(target)
         sections.append((verifier, _section(f"backend {verifier}", forward_auth.write_backend())))
+    if target.route.rate_limit is not None:
+        table = rate_limits.name_table(target)
+        sections.append((table, _section(f"backend {table}", [rate_limits.write_table(target.route.rate_limit)])))
     checks = [*checks, *pages.write_rules(target.page, surroundings.folder)]
     rules = list(_backend(target, access, checks))
     if target.may_hold and any(rule.startswith("http-request") for rule in rules):
@@ -704,11 +719,25 @@ def _name_sticky_cookie(target: RouteTarget) -> str:
 
 def _backend(target: RouteTarget, access: Access | None, checks: Sequence[str]) -> Iterator[str]:
     route = target.route
+    if route.cors is not None:
+        yield from headers.write_cors_rules(route.cors)
+    if route.headers is not None:
+        yield from headers.write_response_rules(route.headers)
+    if route.cors is not None and route.cors.anonymous_preflight:
+        yield headers.write_preflight_rule(route.cors)
+    if route.rate_limit is not None:
+        yield from rate_limits.write_rules(target, route.rate_limit)
     yield from checks
     if access is not None:
         yield from _authentication(target, access)
     if route.forward_auth is not None:
         yield from forward_auth.write_rules(target, route.forward_auth)
+    if route.cors is not None and not route.cors.anonymous_preflight:
+        yield headers.write_preflight_rule(route.cors)
+    if route.redirects or route.rewrites:
+        yield from rewrites.write_normalisation()
+    if route.redirects:
+        yield from rewrites.write_redirects(route.redirects)
     redirect = route.redirection
     if redirect is not None:
         if not redirect.keep_path:
@@ -738,6 +767,10 @@ def _backend(target: RouteTarget, access: Access | None, checks: Sequence[str]) 
         # Other spellings of the same path have another length.
         yield f"http-request deny deny_status 400 unless {{ path -m beg {quoted(route.stripped)} }}"
         yield f"http-request set-path /%[path,bytes({len(route.stripped)}),ltrim(/)]"
+    if route.rewrites:
+        yield from rewrites.write_rewrites(route.rewrites)
+    if route.headers is not None:
+        yield from headers.write_request_rules(route.headers)
     if target.may_hold:
         yield holding.RESEND
     if route.sticky:

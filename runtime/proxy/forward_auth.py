@@ -24,7 +24,7 @@ TIMEOUT_S = 30
 _SOCKET = "verifiers.sock"
 _CHOICE = "x-hivemind-verifier"
 """The header by which the script names a backend, and by which it tells the server's responses from HAProxy's."""
-_CLIMBS = r"(?i)(/|%2f|%5c|\\)([.]|%2e){1,2}($|[/;\\]|%2f|%5c)"
+CLIMBS = r"(?i)(/|%2f|%5c|\\)([.]|%2e){1,2}($|[/;\\]|%2f|%5c)"
 _REPLY_BYTES = 56_000
 """A reply of Lua must fit into one buffer of HAProxy."""
 _LUA = """
@@ -253,7 +253,7 @@ def write_rules(target: RouteTarget, auth: ForwardAuth) -> Iterator[str]:
     if target.verifier is None:
         raise Unencodable("login.forward: its server was not looked up")
     # The server may let `/public/../admin` pass by a rule for `/public`.
-    yield f"http-request deny deny_status 400 if {{ path -m reg {quoted(_CLIMBS)} }} || !{{ path -m beg / }}"
+    yield f"http-request deny deny_status 400 if {{ path -m reg {quoted(CLIMBS)} }} || !{{ path -m beg / }}"
     yield f"http-request lua.forward_auth {name_backend(target)}"
     text = "The login server of this address does not answer.\\n"
     is_verified = "{ var(txn.verified) -m bool }"

@@ -22,6 +22,7 @@ from consensus.model.health_check import GrpcProbe, HttpProbe, TcpProbe
 from consensus.model.http_route import HttpRoute
 from consensus.model.job import JobSpec, KeptRuns
 from consensus.model.mounts import DataMount
+from consensus.model.route_headers import Cors
 from consensus.model.route_login import RouteLogin
 from consensus.model.side_container import SideContainer
 from consensus.model.strategy import ABTesting, BaseStrategy, BlueGreen
@@ -44,6 +45,7 @@ _TITLES = {
     BaseStrategy: "All strategies",
     BlueGreen: "Blue-green",
     ABTesting: "A/B testing",
+    Cors: "CORS",
     HttpRoute: "Route",
     RouteLogin: "Route login",
     ForwardAuth: "Forward authentication",

@@ -185,11 +185,15 @@ def test_patterns_redirect_domains(regex: str, replacement: str, redirect: Redir
 @pytest.mark.parametrize(
     ("regex", "replacement", "reason"),
     [
-        (r"^(https?://[^/]+/\w+)$", "$${1}/", "its pattern depends on the path"),
-        (r"^(https?://[^/]{1,99})$", "$${1}/", "its pattern is not understood"),
+        (r"^(https?://[^/]+/\pL+)$", "$${1}/", r"expected characters, classes, groups, | and repeats, got '\\pL+)$'"),
+        (
+            r"^(https?://[^/]+$",
+            "$${1}/",
+            "expected a regular expression: missing ), unterminated subpattern at position 1",
+        ),
     ],
 )
-def test_other_patterns_are_ignored(regex: str, replacement: str, reason: str) -> None:
+def test_unsupported_patterns_that_hide_nothing_are_ignored(regex: str, replacement: str, reason: str) -> None:
     labels = {
         RULE: "Host(`a.example`)",
         PORT: "80",
@@ -274,6 +278,11 @@ _WRITTEN = {
     "strip_prefix": ["''", '""'],
     "hsts": ["180d", "0", "31536000"],
     "hold_timeout": ["2m", "0", "0s", "90"],
+    "headers": ["{request: {X-Level: '1', Cookie: ''}, response: {X-Frame-Options: DENY}}"],
+    "cors": ["{origins: ['*'], credentials: yes, max_age: 600, anonymous_preflight: off}"],
+    "rate_limit": ["{requests: 1_000, period: 60, burst: 5}", "{requests: 5, period: 0.5}"],
+    "redirects": ["[{pattern: '/old$', to: /new, status: 302}]"],
+    "rewrites": ["[{pattern: '^/v[0-9]', to: ''}]"],
     "probe": ["/health", "off", "'off'"],
 }
 """Spellings in YAML for each field of a route."""

@@ -5,11 +5,11 @@ Routes differ from routers in these ways, which let no other client in:
 - A request that Traefik passed by plain HTTP may pass by HTTPS, too.
 - A route also has other spellings of its paths, such as `/a/` for a guarded `Path(/a)`.
 - The route of `PathPrefix(/a/)` has `/a` if no router does.
-- `/ab` goes to the route `/`, not to that of `PathPrefix(/a)`.
+- `/ab` and `/a;v` go to the route `/`, not to that of `PathPrefix(/a)`.
 - So do the requests of an unguarded router with `HostRegexp`, which gets no route.
 
 A file without routes is compared the other way round: a warning must name each service that Traefik serves. A random
-file that a deploy would refuse is compared without the routers that cause the refusal.
+file that a deploy would refuse is compared without the routers that cause the refusal. So no random file is skipped.
 
 `HIVEMIND_TRAEFIK_FILES` is the number of random files, and `HIVEMIND_TRAEFIK_SEED` the seed of the first one.
 """
@@ -29,6 +29,7 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 
+from api.formats.compose.traefik_labels import read_named
 from consensus.model.http_route import OFF
 from consensus.model.service import Strategy
 from runtime.network.routes import Backend
@@ -129,9 +130,13 @@ def backends():
     """The address of each service's server."""
 
     def answering_as(name):
-        return type(
-            "Backend", (traefik.Quiet,), {"do_GET": lambda self: self.answer(200, Backend=name, Seen=self.path)}
-        )
+        class Server(traefik.Quiet):
+            def do_GET(self):
+                # A request that is not confined to the folder, or that has another user, gets something else.
+                marks = ("confined" * self.path.startswith("/public/"), self.headers.get("X-User"))
+                self.answer(200, Backend=" ".join(filter(None, (name, *marks))), Seen=self.path)
+
+        return Server
 
     addresses = dict(zip(("one", "two", "proxy"), free_addresses(3, (PORT,)), strict=True))
     with ExitStack() as servers:
@@ -227,7 +232,7 @@ def compare(services, result, backends, folder):
             answers = {each.get(host, usual, client) for each in ways}
             if has_patterns and any(isinstance(answer, str) for answer in answers):
                 continue
-            nearby = {"/ab": "/x", "/a": "/a/", "/a/b": "/a/b/"}.get(usual)
+            nearby = "/x" if path == "/a;v/x" else {"/ab": "/x", "/a": "/a/", "/a/b": "/a/b/"}.get(usual)
             unguarded = (each for each in ways if each.get(host, usual, client) not in (401, 403, 418))
             if nearby and any(each.get(host, nearby, client) == backend for each in unguarded):
                 continue
@@ -238,13 +243,16 @@ def compare(services, result, backends, folder):
 def list_silent_losses(services, result, backends, folder):
     """Return the services that Traefik serves, and about which a result without routes says nothing."""
     with run_traefik(services, backends, folder) as theirs:
-        served = {way.get(*rest) for way, *rest in itertools.product(theirs, HOSTS, PATHS, CLIENTS[2:3])}
+        requests = itertools.product(theirs, HOSTS, PATHS, CLIENTS[2:3])
+        served = {str(way.get(*rest)).split()[0] for way, *rest in requests}
     # A router may lead to the service of another container.
     named = {
         name
         for name in ("one", "two")
         for note in result.notes
-        if f"{name}.labels" in note.place or f"{name}-s" in note.message
+        if f"{name}.labels" in note.place
+        or any(f"service {each!r}" in note.message for each in read_named(services[name]["labels"], "http.services"))
+        or f"{name}-s" in note.message
     }
     return [f"{name} has neither a route nor a warning" for name in served & {"one", "two"} - named]
 

@@ -125,5 +125,5 @@ def test_everyday_middlewares_have_routes_and_no_warning(name):
 def test_compression_and_hsts_become_settings():
     result = translate(with_middleware(A, headers_stsSeconds="600", headers_stsPreload="true"))
     assert result.apps["one"].routes[0].hsts == "600s"
-    assert "ignored: `headers.stspreload` of middleware 'm'" in [note.message for note in result.notes]
+    assert result.apps["one"].routes[0].headers.response == {"Strict-Transport-Security": "max-age=600; preload"}
     assert translate(with_middleware(A, compress_minResponseBodyBytes="9")).apps["one"].routes[0].compress

@@ -38,6 +38,18 @@ MIDDLEWARES = {
     "away.redirectregex.regex": ".*",
     "away.redirectregex.replacement": "https://away.test/",
     "hosts.headers.allowedhosts": "b.test",
+    "confine.addprefix.prefix": "/public",
+    "fixed.replacepath.path": "/public/index.html",
+    "mask.replacepathregex.regex": "^/a/(.*)",
+    "mask.replacepathregex.replacement": "/public/$1",
+    "hide.redirectregex.regex": "^https?://[^/]+/a/.+",
+    "hide.redirectregex.replacement": "https://away.test/",
+    "admin.headers.customrequestheaders.X-User": "admin",
+    "safe.headers.framedeny": "true",
+    "safe.headers.accesscontrolalloworiginlist": "https://b.test",
+    "slow.ratelimit.average": "100000",
+    "slow.ratelimit.burst": "100000",
+    "small.buffering.maxrequestbodybytes": "1000",
     "digest.digestauth.users": "ann:traefik:a2688e031edb4be6a3797f3882655c05",
 }
 A = "Host(`a.test`)"
@@ -71,6 +83,12 @@ def compose(one, two=None, *, proxy=None, flags=(), ports=PORTS, image="traefik:
 
 def translate(services):
     return translate_project(msgspec.convert({"services": services}, ComposeProject), "s")
+
+
+def define(name="m", **options):
+    """The labels of a middleware. In the names of `options`, `_` is a dot and `__` a dash."""
+    prefix = f"traefik.http.middlewares.{name}."
+    return {prefix + key.replace("__", "-").replace("_", "."): text for key, text in options.items()}
 
 
 REDIRECT = router("plain", entrypoints="web", middlewares="https")
@@ -178,15 +196,44 @@ CASES = {
             | {"traefik.http.middlewares.m.redirectregex.regex": "^.*/a.*"}
             | {"traefik.http.middlewares.m.redirectregex.replacement": "https://a.test/"}
         ),
-        [],
+        ["one https://a.test/"],
     ),
     "a header that clients must not forge": (
         compose(secure("r", middlewares="m") | {"traefik.http.middlewares.m.headers.customrequestheaders.x-user": "-"}),
+        ["one https://a.test/"],
+    ),
+    "a header that only a hidden router sets": (
+        compose(secure("r", priority="99") | secure("s", below("/a/"), middlewares="admin")),
+        REFUSED,
+    ),
+    "a header that only HTTPS sets": (
+        compose(secure("r", middlewares="admin") | router("plain", entrypoints="web")),
+        ["one https://a.test/"],
+    ),
+    "a rewrite that hides paths of the same service": (
+        compose(secure("r") | secure("s", below("/a"), middlewares="fixed")),
+        REFUSED,
+    ),
+    "a rewrite for another service": (
+        compose(secure("r"), secure("s", below("/a"), middlewares="strip,confine")),
+        ["one https://a.test/", "two https://a.test/a"],
+    ),
+    "a pattern that hides a path after a rewrite": (compose(secure("r", middlewares="confine,hide")), []),
+    "a middleware of two kinds": (
+        compose(secure("r", middlewares="m") | define(compress="true", headers_framedeny="true")),
         [],
+    ),
+    "a guard of the service": (
+        compose(
+            secure("r")
+            | {"traefik.http.services.s.middlewares": "login"}
+            | {"traefik.http.services.s.loadbalancer.server.port": str(PORT)}
+        ),
+        ["one https://a.test/ login.users"],
     ),
     "a prefix that confines clients to a folder": (
         compose(secure("r", middlewares="m") | {"traefik.http.middlewares.m.addprefix.prefix": "/public"}),
-        [],
+        ["one https://a.test/"],
     ),
     "a rewrite of a well-known path": (
         compose(
@@ -235,11 +282,8 @@ CASES = {
 
 
 def with_middleware(rule, **options):
-    """The services with one router, and one middleware. In the names of `options`, `_` is a dot and `__` a dash."""
-    labels = {
-        f"traefik.http.middlewares.m.{key.replace('__', '-').replace('_', '.')}": text for key, text in options.items()
-    }
-    return compose(secure("r", rule, middlewares="m") | labels)
+    """The services with one router, and one middleware as in `define`."""
+    return compose(secure("r", rule, middlewares="m") | define(**options))
 
 
 def with_redirect(regex, replacement):

@@ -19,7 +19,7 @@ _DURATIONS = (
     *("timeout", "interval", "start_period", "stop_grace_period", "drain_timeout", "reschedule_after", "window"),
     *("backoff", "max_backoff", "min_healthy", "progress_deadline", "batch_delay", "monitor", "verification_timeout"),
     *("keep_old", "duration", "up_window", "down_window", "starting_deadline", "retry_delay", "session_timeout"),
-    *("delay", "start_interval", "hold_timeout"),
+    *("delay", "start_interval", "hold_timeout", "period", "max_age"),
 )
 _SIZES = (
     *("size", "memory", "memory_limit", "memswap_limit", "shm_size", "max_size", "max_body", "storage_limit"),
@@ -96,6 +96,11 @@ class Samples:
             "Hook": ({"command": ["true"], "image": IMAGE},),
             "Hooks": ({"pre": {"command": ["true"], "image": IMAGE}},),
             "Redirect": ({"to": "https://other.test/x"},),
+            "RouteHeaders": ({"request": {"X-Team": "shop"}, "response": {"X-Frame-Options": "DENY"}},),
+            "Cors": ({"origins": ["https://other.test"]},),
+            "RateLimit": ({"requests": 1000},),
+            "PathRewrite": ({"pattern": "^/old/(.*)", "to": "/new/$1"},),
+            "PatternRedirect": ({"pattern": "/old$", "to": "/new"},),
             "ForwardAuth": ({"url": "http://sso:9091/verify"},),
             "RouteLogin": ({"forward": {"url": "http://sso:9091/verify"}},),
             "ABTesting": ({"variants": [{"image": IMAGE, "percentage": 50, "name": name} for name in "ab"]},),

@@ -32,9 +32,12 @@ from consensus.model.pipeline_stack import PipelineStack
 from consensus.model.pipeline_step import PipelineStep, StepSecret
 from consensus.model.pipeline_trigger import PipelineTriggers
 from consensus.model.preview import PreviewSettings
+from consensus.model.rate_limit import RateLimit
 from consensus.model.resources import Resources
 from consensus.model.restart import RestartPolicy
+from consensus.model.route_headers import Cors, RouteHeaders
 from consensus.model.route_login import RouteLogin
+from consensus.model.route_patterns import PathRewrite, PatternRedirect
 from consensus.model.service import GivenEndpoint, ServiceChange, ServiceCheck, ServicePort
 from consensus.model.side_container import SideContainer
 from consensus.model.strategy import ABTesting, BlueGreen, Canary, RollingUpdate, Simple, Variant
@@ -136,8 +139,14 @@ RULES: Mapping[type[Struct], Mapping[str, Rule]] = {
     HttpRoute: _all(
         CONFINED,
         "domain path exact port scheme tls keep_http strip_path redirect basic_auth allow_from timeout max_body sticky"
-        " login compress hsts probe strip_prefix durable_responses hold_timeout",
+        " login compress hsts probe strip_prefix durable_responses hold_timeout headers cors rate_limit redirects"
+        " rewrites",
     ),
+    RouteHeaders: _all(CONFINED, "request response user"),
+    Cors: _all(CONFINED, "origins methods headers expose_headers credentials max_age anonymous_preflight"),
+    RateLimit: _all(CONFINED, "requests period burst"),
+    PatternRedirect: _all(CONFINED, "pattern to status"),
+    PathRewrite: _all(CONFINED, "pattern to"),
     RouteLogin: _all(CONFINED, "groups forward"),
     ForwardAuth: _all(CONFINED, "url style method request_headers response_headers cookies signin keep_location"),
     Redirect: _all(CONFINED, "to status keep_path"),

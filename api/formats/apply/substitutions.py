@@ -111,6 +111,9 @@ def _join_visible_texts(wanted: Wanted) -> str:
 
     def clear(container: C) -> C:
         cleared: C = _map_texts(container, lambda _: "")
+        if isinstance(cleared, AppSpec):
+            # A token in a header is no name. It stays hidden elsewhere, and `_note_shown` warns about the route.
+            return replace(cleared, routes=[replace(route, headers=None) for route in cleared.routes])
         return cleared
 
     def list_texts(value: Any) -> Iterator[str]:

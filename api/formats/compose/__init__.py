@@ -34,10 +34,14 @@ stored_variables.py  the secret variables that a stack keeps for its files
 strangers.py         detects different projects that accidentally share a stack
 traefik.py           reads the labels of Traefik on services of compose files as routes
 traefik_forward_auth.py  reads its middleware that asks a login server
+traefik_headers.py   reads its middleware `headers` as response headers and CORS settings
 traefik_labels.py    groups the labels of Traefik by router, service and middleware, as Traefik does
+traefik_middlewares.py  reads the middlewares of a router as settings of routes
 traefik_overlaps.py  compares the route that a request gets with the router that Traefik chooses for it
+traefik_patterns.py  reads its middlewares that change paths and URLs as regular expressions of routes
 traefik_rules.py     reads the rules of Traefik's routers as domains and paths
 traefik_static.py    reads the static configuration of a compose file's Traefik: its file, flags or variables
+unselected.py        what a deploy of some services needs to know of the others
 url_patterns.py      applies the regular expressions in labels of Traefik to URLs
 volume_names.py      finds the volume that `name:` means, whatever its key is today
 volume_settings.py   `x-hivemind` of volumes, and at the top of a compose file for all of them

@@ -42,6 +42,7 @@ from api.views.stack import (
     FOLDER_LABEL,
     LABEL,
 )
+from consensus.log.features import ROUTE_RULES
 from consensus.model.namespace import short
 from consensus.model.published_port import PublishedPort
 from consensus.model.stack_deploy import DeploySource
@@ -206,7 +207,9 @@ def translate_stack(state: State, compose: Mapping[str, Any], stack: str) -> Wan
     except msgspec.ValidationError as error:
         raise InvalidRequest(f"compose: {error}") from None
     project, notes = apply_volume_names(state, project, stack)
-    wanted = translate_project(project, stack, proxy=_traefik(state, stack))
+    wanted = translate_project(
+        project, stack, proxy=_traefik(state, stack), has_route_rules=state.feature_level >= ROUTE_RULES
+    )
     notes += check_level(state, wanted.jobs)
     inactive = {(kind, service.lower()) for kind in ("app", "job") for service in project.inactive}
     return replace(wanted, notes=(*wanted.notes, *notes), spared=wanted.spared | inactive)

@@ -18,7 +18,7 @@ from api.formats.compose.model import ComposeProject, ComposeService, ComposeVol
 from api.formats.compose.networks import Networks, check_addresses, check_drivers
 from api.formats.compose.other_keys import check_keys
 from api.formats.compose.progress_deadline import add_progress_deadlines
-from api.formats.compose.routes import add_routes
+from api.formats.compose.routes import Routed, add_routes
 from api.formats.compose.schedules import drop_server_settings, make_jobs, read_schedules
 from api.formats.compose.service import ServiceMapping
 from api.formats.compose.shared_network import join_shared_networks
@@ -34,10 +34,10 @@ _NFS_OPTION = "addr="
 
 
 @limit_document("shared names, routes and warnings")
-def translate_project(project: ComposeProject, stack: str, *, proxy: str = "") -> Wanted:
+def translate_project(project: ComposeProject, stack: str, *, proxy: str = "", has_route_rules: bool = True) -> Wanted:
     """Return the objects that `project` describes.
 
-    What cannot be honoured is in `notes`. `proxy` is as in `add_routes`.
+    What cannot be honoured is in `notes`. `proxy` and `has_route_rules` are as in `add_routes`.
     """
     notes = list(check_drivers(project))
     apps: dict[str, AppSpec] = {}
@@ -71,9 +71,7 @@ def translate_project(project: ComposeProject, stack: str, *, proxy: str = "") -
     by_service = add_databases(project, add_image_updates(project, by_service, notes), notes)
     schedules = read_schedules(project, by_service, notes)
     by_service |= {name: drop_server_settings(name, by_service[name], notes) for name in schedules}
-    proxies = {name: service for name, service in services.items() if is_traefik(service)}
-    contents = {**project.secrets, **project.configs}
-    routes = add_routes(project.services, by_service, notes, proxies=proxies, contents=contents, proxy=proxy)
+    routes = _route_services(project, stack, services, by_service, notes, proxy=proxy, has_route_rules=has_route_rules)
     by_service = add_durable_responses(project, routes.apps, notes)
     apps = join_shared_networks(services, {app.name: app for app in by_service.values()}, notes)
     jobs, scheduled = make_jobs(services, apps, schedules, notes), set(map(str.lower, schedules))
@@ -103,6 +101,36 @@ def translate_project(project: ComposeProject, stack: str, *, proxy: str = "") -
         notes=tuple(notes),
         suggestions=tuple(suggest_databases(apps, volumes)),
     )
+
+
+def _route_services(
+    project: ComposeProject,
+    stack: str,
+    services: Mapping[str, ComposeService],
+    apps: Mapping[str, AppSpec],
+    notes: list[Note],
+    *,
+    proxy: str,
+    has_route_rules: bool,
+) -> Routed:
+    """Return `apps` with the routes that they would get in a deploy of the whole project."""
+    given = {name: each for name, each in project.unselected.items() if name not in project.services}
+    found: list[Note] = []
+    others, allowance = _select_services(replace(project, services=given), found), Allowance("ranges of ports")
+    unselected = {name: ServiceMapping(name, each, stack, allowance).make_app() for name, each in others.items()}
+    routes = add_routes(
+        {**project.services, **given},
+        {**apps, **unselected},
+        found,
+        proxies={name: each for name, each in {**services, **others}.items() if is_traefik(each)},
+        contents={**project.secrets, **project.configs},
+        proxy=proxy,
+        has_route_rules=has_route_rules,
+        unselected=unselected,
+    )
+    places = tuple(f"services.{name}." for name in given)
+    notes += [note for note in found if note.refused or not f"{note.place}.".startswith(places)]
+    return replace(routes, apps={name: app for name, app in routes.apps.items() if name not in unselected})
 
 
 def _list_services(app: AppSpec) -> list[str]:

@@ -1,6 +1,6 @@
 """Reads the middleware RedirectRegex of Traefik as redirects of routes. Pure.
 
-Routes have no patterns. The usual ones redirect a whole domain, or a few single paths.
+The usual patterns redirect a whole domain, or a few single paths. Such routes need no replica.
 
 Source: Traefik 3, "RedirectRegex". A request whose URL the replacement leaves as it is, is not redirected.
 """
@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from api.formats.compose.traefik_labels import is_true, unescape_dollars
 from api.formats.compose.url_patterns import ANY_REST, Unreadable, UrlPattern
 from consensus.model.http_route import Redirect
 
@@ -21,11 +22,10 @@ def translate_redirect(options: Mapping[str, str], domain: str, *, has_tls: bool
 
     Raises ValueError if no redirects of routes do the same.
     """
-    # `docker compose config` writes a dollar sign as two.
     regex, replacement = (
-        options.get(f"redirectregex.{name}", "").replace("$$", "$") for name in ("regex", "replacement")
+        unescape_dollars(options.get(f"redirectregex.{name}", "")) for name in ("regex", "replacement")
     )
-    pattern, status = UrlPattern(regex), 308 if options.get("redirectregex.permanent", "").lower() == "true" else 307
+    pattern, status = UrlPattern(regex), 308 if is_true(options.get("redirectregex.permanent", "")) else 307
 
     def find_target(path: str) -> str | None:
         # A route with TLS also stands for a router of plain HTTP, and sends such clients to HTTPS by itself.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Any
 
 from msgspec import Struct, inspect
@@ -70,6 +70,8 @@ def add_routes(
     proxies: Mapping[str, ComposeService],
     contents: Mapping[str, ComposeContent],
     proxy: str = "",
+    has_route_rules: bool = True,
+    unselected: Collection[str] = (),
 ) -> Routed:
     """Give the apps of a stack their routes, and collect the secrets that these need.
 
@@ -79,10 +81,12 @@ def add_routes(
         proxies: the services that run Traefik.
         contents: the project's configs and secrets, among which Traefik's configuration may be.
         proxy: the app that runs Traefik for the cluster; "" if none does. Labels are then for that one.
+        has_route_rules: as in `Declared`.
+        unselected: those of the services that this deploy leaves as they are. Their labels count for the others.
     """
     result, secrets = dict(apps), dict[str, ComposeContent]()
     static, refusals = _read_proxies(proxies, contents)
-    declared = read_declared((app.labels for app in apps.values()), static)
+    declared = read_declared((app.labels for app in apps.values()), static, has_route_rules=has_route_rules)
     claims: list[Claim] = []
     translated: list[Translated] = []
     for name, app in apps.items():
@@ -110,7 +114,8 @@ def add_routes(
         for key, route in labelled.routes.items():
             where = labelled.routers[key]
             translated.append(Translated(route, routers[where], tuple(labelled.details.get((where, key), ()))))
-        secrets |= {secret: ComposeContent(content=lines) for secret, lines in labelled.secrets.items()}
+        if name not in unselected:
+            secrets |= {secret: ComposeContent(content=lines) for secret, lines in labelled.secrets.items()}
     if not translated:
         return Routed(result, secrets)
     notes += refusals

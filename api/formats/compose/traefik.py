@@ -9,49 +9,48 @@ are not case-sensitive.
 
 from __future__ import annotations
 
-import ipaddress
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from typing import Any
 
 from msgspec import Struct, field
 from msgspec.structs import replace
 
 from api.formats.apply.notes import Note
-from api.formats.compose.redirect_regex import WELL_KNOWN, translate_redirect
-from api.formats.compose.traefik_forward_auth import translate_forward_auth
-from api.formats.compose.traefik_labels import Declared, Middlewares, Options, check_labels, is_enabled, read_named
+from api.formats.compose.traefik_labels import (
+    Declared,
+    Middlewares,
+    Options,
+    check_labels,
+    is_enabled,
+    is_true,
+    read_named,
+)
+from api.formats.compose.traefik_middlewares import (
+    RouterSettings,
+    expand_chain,
+    may_protect,
+    only_edits,
+    redirects_to_https,
+)
 from api.formats.compose.traefik_overlaps import ALWAYS, Claim
 from api.formats.compose.traefik_rules import NotCarried, estimate_rule, read_rule
 from api.formats.compose.traefik_static import FALSE, EntryPoint, Static
 from api.formats.route_defaults import ASSUMED_PORT, TRAEFIK_DEFAULTS
-from consensus.model.expansion import TooLarge, get_allowance, spend
+from consensus.model.expansion import get_allowance, spend
 from consensus.model.http_route import AUTO, OFF, HttpRoute, Redirect, ascii_domain
-from consensus.model.namespace import name_from
 from consensus.model.quantity import is_count
-from consensus.model.route_login import RouteLogin
 
 _PORT_LABEL = "traefik.http.services.NAME.loadbalancer.server.port"
 _ROUTER_OPTION = re.compile(
     r"rule|rulesyntax|entrypoints|middlewares|service|priority|observability\..*|tls(\.certresolver|\.domains.*)?"
 )
-_KEEPS_PATH = re.compile(r"(https://)?\$\$?\{?1\}?/?")
-"""Replacements of redirects that only add a slash or HTTPS, and so hide nothing."""
+_SERVICE_OPTION = re.compile(r"middlewares|loadbalancer\.(server\.(port|scheme)|sticky.*)")
 ONLY_REDIRECTS = "no route: its requests are only redirected to HTTPS"
 _SECURE = re.compile(r"secure|https|tls|443", re.IGNORECASE)
-_OF_REDIRECTS = ("tls", "basic_auth", "allow_from", "login", "hsts")
+_OF_REDIRECTS = ("tls", "basic_auth", "allow_from", "login", "hsts", "headers", "cors", "rate_limit")
 """The settings that a route with a redirect may have."""
-_HARMLESS = frozenset((
-    "circuitbreaker", "compress", "contenttype", "errors", "grpcweb", "headers", "inflightreq",
-    "ratelimit", "retry", "stripprefixregex",
-))  # fmt: skip
-"""Middlewares that let no client in or out."""
-_REQUEST_HEADER = "headers.customrequestheaders."
-_PLAIN_HEADERS = frozenset((
-    "connection", "front-end-https", "upgrade", "x-forwarded-port", "x-forwarded-prefix", "x-forwarded-proto",
-    "x-forwarded-protocol", "x-forwarded-scheme", "x-forwarded-ssl", "x-scheme", "x-script-name", "x-url-scheme",
-))  # fmt: skip
-"""Request headers that only describe the connection. Overwriting any other may keep clients from forging a login."""
 
 
 class Labelled(Struct, kw_only=True):
@@ -116,6 +115,7 @@ def translate_labels(
             if kind == "tcp" and not _has_tls(options):
                 result.claims += _list_tcp_claims(options, static, where)
     services = read_named(labels, "http.services")
+    backends = Backends(service, services, tuple(ports))
     # Of routers with the same requests, the first one gets the route.
     for name in sorted(routers, key=lambda name: (-_priority(routers[name]), name)):
         options, where = routers[name], f"{place}.traefik.http.routers.{name}"
@@ -125,7 +125,10 @@ def translate_labels(
         except NotCarried as error:
             result.notes.append(_note_no_route(where, error))
             continue
-        names = (*(each.middlewares for each in entry_points.values()), options.get("middlewares", ""))
+        names = [*(each.middlewares for each in entry_points.values()), options.get("middlewares", "")]
+        # A router without a service may still redirect.
+        with suppress(NotCarried):
+            names.append(backends.choose(options).get("middlewares", ""))
         spend(size=sum(map(len, names)), values=len(names))
         options = {**options, "middlewares": ",".join(names)}
         # Of a Traefik outside of the file, the default entry points may have no TLS. A service's only router needs it.
@@ -137,7 +140,7 @@ def translate_labels(
             if not is_proxy:
                 tls = _choose_tls(options, entry_points.values(), middlewares, is_known=is_known or len(routers) == 1)
                 if tls is not None:
-                    _add_routes(result, options, tls, where, middlewares, Backends(service, services, tuple(ports)))
+                    _add_routes(result, options, tls, where, declared, backends)
                     is_routed = True
                 else:
                     result.notes.append(Note(where, ONLY_REDIRECTS))
@@ -157,37 +160,46 @@ def _note_no_route(where: str, error: NotCarried) -> Note:
 
 
 def _add_routes(
-    result: Labelled, options: Options, tls: str, where: str, middlewares: Middlewares, backends: Backends
+    result: Labelled, options: Options, tls: str, where: str, declared: Declared, backends: Backends
 ) -> None:
     """Add the routes of one router. Raises NotCarried."""
-    settings = _translate_settings(options, tls, middlewares, where, result)
+    if "tls.options" in options:
+        raise NotCarried("its `tls.options` may ask for client certificates")
+    for name in options:
+        if not _ROUTER_OPTION.fullmatch(name):
+            raise NotCarried(f"its `{name}` is not supported, and may protect the service")
     matches = read_rule(options.get("rule", ""))
-    domains = dict.fromkeys(match[0] for match in matches)
-    if refused := [domain for domain in domains for hosts in settings["hosts"] if domain not in hosts]:
-        raise NotCarried(f"{refused[0]} is not among the `allowedHosts` of its middlewares")
-    redirects = _find_redirects(options, middlewares, domains, where, result, has_tls=tls != OFF)
-    port = None
-    is_served = any(None not in redirects[domain] for domain in domains)
+    settings = RouterSettings(
+        (match[0] for match in matches),
+        has_tls=tls != OFF,
+        adds_tls=tls != OFF and not _has_tls(options),
+        has_route_rules=declared.has_route_rules,
+    )
+    for name, middleware in expand_chain(options["middlewares"], declared.middlewares):
+        settings.add(name, middleware)
+    fields, warnings, port = settings.make_fields(), settings.warnings, None
+    is_served = any(None not in each for each in settings.redirects.values())
     if is_served:
         given = backends.choose(options)
         port = _choose_port(given, backends.ports)
-        settings |= {**_translate_balancing(given), "port": port or ASSUMED_PORT, **TRAEFIK_DEFAULTS}
+        fields |= {**_translate_balancing(given, warnings), "port": port or ASSUMED_PORT, **TRAEFIK_DEFAULTS}
     for domain, path, is_exact in matches:
-        route = HttpRoute(domain=domain, path=path, exact=is_exact, tls=tls)
-        if (whole := redirects[domain].get(None)) is not None:
-            fields = {name: settings[name] for name in _OF_REDIRECTS if name in settings}
-            route = replace(route, **fields, redirect=whole.of_path(path) if is_exact else whole)
-        elif is_exact and path in redirects[domain]:
-            route = replace(route, redirect=redirects[domain][path])
+        redirects, patterns = settings.redirects[domain], tuple(settings.patterns[domain])
+        route = HttpRoute(domain=domain, path=path, exact=is_exact, tls=tls, redirects=patterns)
+        if (whole := redirects.get(None)) is not None:
+            kept = {name: fields[name] for name in _OF_REDIRECTS if name in fields}
+            route = replace(route, **kept, redirect=whole.of_path(path) if is_exact else whole)
+        elif is_exact and path in redirects:
+            route = replace(route, redirect=redirects[path])
         else:
-            route = replace(
-                route, **{name: value for name, value in settings.items() if name not in ("strip", "hosts")}
-            )
-            details = _list_details(route, path, settings["strip"], redirects[domain], where, result)
+            route = replace(route, **fields)
+            details = _list_details(route, path, settings.strip, redirects, where, result)
             result.details[where, route.key] = list(details)
-            route = _apply_strip(route, path, settings["strip"], where, result)
+            route = _apply_strip(route, path, settings.strip, where, result)
         _add(result, route, where)
-    if "login" in settings and (caveat := settings["login"].forward.server.caveat):
+    result.secrets |= settings.secrets
+    result.notes += (Note(where, warning) for warning in dict.fromkeys(warnings))
+    if "login" in fields and (caveat := fields["login"].forward.server.caveat):
         result.notes.append(Note(where, caveat))
     if is_served and port is None:
         assumed = f"port {ASSUMED_PORT} of the container is assumed; `{_PORT_LABEL}` names another"
@@ -242,8 +254,9 @@ def _make_claim(
     is_routed: bool,
 ) -> Claim:
     """Return the router's claim to all domains and paths."""
-    guards = {name.removesuffix("@docker") for name in _expand_chain(options["middlewares"], middlewares)}
-    guards = {name for name in guards if _may_refuse(middlewares.get(name, {}))}
+    chain = {name.removesuffix("@docker"): each for name, each in expand_chain(options["middlewares"], middlewares)}
+    guards = {name for name, each in chain.items() if may_protect(each)}
+    edits = frozenset(name for name in guards if only_edits(chain[name]))
     guards |= {name for name in options if not _ROUTER_OPTION.fullmatch(name)}
     if "@" in options.get("service", "").removesuffix("@docker") and not is_routed:
         guards.add(options["service"])
@@ -253,7 +266,8 @@ def _make_claim(
         where=where,
         service=service,
         priority=priority,
-        guards=frozenset(guards),
+        guards=frozenset(guards - edits if is_routed else guards),
+        edits=edits,
         lanes=frozenset(lanes),
         redirected=frozenset(
             lane for lane, each in lanes.items() if not lane[1] and (redirects or each.redirects(priority))
@@ -281,25 +295,6 @@ def _list_tcp_claims(options: Options, static: Static, where: str) -> list[Claim
     return [Claim(where=where, priority=ALWAYS, guards=frozenset({"its TCP router"}), lanes=lanes)]
 
 
-def _may_refuse(middleware: Options) -> bool:
-    if _KEEPS_PATH.fullmatch(middleware.get("redirectregex.replacement", "")) or _rewrites_well_known(middleware):
-        return False
-    passing = {*_HARMLESS, "redirectscheme", "stripprefix", "buffering"}
-    return not middleware or any(
-        option.partition(".")[0] not in passing
-        or option.startswith("headers.allowedhosts")
-        or (option.startswith(_REQUEST_HEADER[:-1]) and option.removeprefix(_REQUEST_HEADER) not in _PLAIN_HEADERS)
-        for option in middleware
-    )
-
-
-def _rewrites_well_known(middleware: Options) -> bool:
-    """Return whether the middleware is a ReplacePathRegex for public paths, as in Nextcloud's files."""
-    regex = middleware.get("replacepathregex.regex", "").replace("\\.", ".").removeprefix("^")
-    is_alone = all(option.startswith("replacepathregex.") for option in middleware)
-    return is_alone and regex.startswith(WELL_KNOWN) and "|" not in re.sub(r"\([^()]*\)", "", regex)
-
-
 def _add(result: Labelled, route: HttpRoute, where: str) -> None:
     """Add the route of a router. A router for HTTP and one for HTTPS make one route."""
     get_allowance().spend_tree(route)
@@ -320,129 +315,9 @@ def _add(result: Labelled, route: HttpRoute, where: str) -> None:
 # -- settings
 
 
-def _translate_settings(
-    options: Options, tls: str, middlewares: Middlewares, where: str, result: Labelled
-) -> dict[str, Any]:
-    """Return the fields of the router's routes.
-
-    `strip` has the prefixes of each StripPrefix, and `hosts` lists of allowed ones.
-    """
-    if "tls.options" in options:
-        raise NotCarried("its `tls.options` may ask for client certificates")
-    for name in options:
-        if not _ROUTER_OPTION.fullmatch(name):
-            raise NotCarried(f"its `{name}` is not supported, and may protect the service")
-    settings: dict[str, Any] = {"tls": tls, "strip": [], "hosts": []}
-    for name in _expand_chain(options.get("middlewares", ""), middlewares):
-        _add_middleware(settings, name, middlewares.get(name.removesuffix("@docker"), {}), where, result)
-    return settings
-
-
-def _find_redirects(
-    options: Options, middlewares: Middlewares, domains: Iterable[str], where: str, result: Labelled, *, has_tls: bool
-) -> dict[str, dict[str | None, Redirect]]:
-    """Return the redirects by patterns for each domain, as `translate_redirect` does. The first middleware wins."""
-    found: dict[str, dict[str | None, Redirect]] = {domain: {} for domain in domains}
-    for name in _expand_chain(options.get("middlewares", ""), middlewares):
-        chosen = middlewares.get(name.removesuffix("@docker"), {})
-        for domain in found if "redirectregex.regex" in chosen else ():
-            try:
-                found[domain] = translate_redirect(chosen, domain, has_tls=has_tls) | found[domain]
-            except TooLarge:
-                raise
-            except ValueError as error:
-                if _may_refuse(chosen):
-                    raise NotCarried(f"middleware {name!r} may hide paths: {error}") from None
-                result.notes.append(Note(where, f"ignored: `redirectregex.regex` of middleware {name!r}: {error}"))
-    return found
-
-
 def _redirects(options: Options, middlewares: Middlewares) -> bool:
     """Return whether the router redirects all requests to HTTPS."""
-    names = _expand_chain(options.get("middlewares", ""), middlewares)
-    chosen = (middlewares.get(name.removesuffix("@docker"), {}) for name in names)
-    return any(
-        each.get("redirectscheme.scheme") == "https"
-        or (each.get("redirectregex.regex", "").lstrip("^").startswith("http://") and not _may_refuse(each))
-        for each in chosen
-    )
-
-
-def _expand_chain(names: str, middlewares: Middlewares, depth: int = 0) -> Iterator[str]:
-    spend(size=len(names), values=1 + names.count(","))
-    for name in filter(None, map(str.strip, names.split(","))):
-        inner = middlewares.get(name.removesuffix("@docker"), {}).get("chain.middlewares")
-        if inner is None or depth > 10:
-            yield name
-        else:
-            yield from _expand_chain(inner, middlewares, depth + 1)
-
-
-def _add_middleware(settings: dict[str, Any], name: str, options: Options, where: str, result: Labelled) -> None:
-    if not options:
-        raise NotCarried(f"middleware {name!r} is not in this file exactly once, and may protect the service")
-    spend(size=sum(map(len, options.values())), values=sum(1 + value.count(",") for value in options.values()))
-    if any(option.startswith("forwardauth.") for option in options):
-        login = RouteLogin(forward=translate_forward_auth(name, options))
-        if settings.setdefault("login", login) != login:
-            raise NotCarried(f"middleware {name!r} asks for a second login")
-        if settings["strip"]:
-            raise NotCarried(f"middleware {name!r} would get the whole path: name it before `stripPrefix`")
-        return
-    for option, value in options.items():
-        kind = option.partition(".")[0]
-        match option:
-            case "basicauth.users":
-                secret = name_from(f"{name.removesuffix('@docker')}.users")
-                # `docker compose config` writes a dollar sign as two.
-                lines = value.replace("$$", "$").split(",")
-                result.secrets[secret] = "".join(f"{line.strip()}\n" for line in lines)
-                if settings.setdefault("basic_auth", secret) != secret:
-                    raise NotCarried(f"middleware {name!r} asks for a second login")
-            case "basicauth.realm" | "basicauth.removeheader" if "basicauth.users" in options:
-                pass
-            case "headers.allowedhosts":
-                settings["hosts"].append([each.strip().lower() for each in value.split(",")])
-            case "redirectscheme.scheme" if value != "https":
-                raise NotCarried(f"middleware {name!r} redirects to {value!r}")
-            case "ipallowlist.sourcerange" | "ipwhitelist.sourcerange":
-                ranges = tuple(each.strip() for each in value.split(","))
-                settings["allow_from"] = _intersect(settings.get("allow_from", ranges), ranges)
-            case "stripprefix.prefixes":
-                settings["strip"].append([each.strip() for each in value.split(",") if each.strip()])
-            case "compress":
-                settings["compress"] = value.lower() not in FALSE
-            case _ if kind == "compress":
-                settings["compress"] = True
-                result.notes.append(Note(where, f"ignored: `{option}` of middleware {name!r}: text is sent with gzip"))
-            case "headers.stsseconds" if is_count(value):
-                settings["hsts"] = f"{int(value)}s" if int(value) else None
-            case "headers.customrequestheaders.x-forwarded-proto" if value == "https" and settings["tls"] != OFF:
-                pass  # Routes send it anyway.
-            case "buffering.maxrequestbodybytes":
-                settings["max_body"] = int(value) if is_count(value) and int(value) else None
-            case _ if kind in ("redirectregex", "redirectscheme", "stripprefix", "buffering"):
-                pass
-            case _ if not _may_refuse({option: value}) or _rewrites_well_known(options):
-                result.notes.append(Note(where, f"ignored: `{option}` of middleware {name!r}"))
-            case _:
-                raise NotCarried(f"`{option}` of middleware {name!r} is not supported, and may protect the service")
-
-
-def _intersect(first: tuple[str, ...], second: tuple[str, ...]) -> tuple[str, ...]:
-    """Return the ranges of the clients that pass both lists. Raises NotCarried."""
-    if first == second:
-        return first
-    try:
-        ones, others = ([ipaddress.ip_network(each, strict=False) for each in texts] for texts in (first, second))
-    except ValueError as error:
-        raise NotCarried(f"allow_from: {error}") from None
-    spend(values=len(ones) * len(others) // 10)
-    pairs = ((one, other) for one in ones for other in others if one.version == other.version and one.overlaps(other))
-    common = tuple(dict.fromkeys(str(max(pair, key=lambda each: each.prefixlen)) for pair in pairs))
-    if not common:
-        raise NotCarried("no address is in all of its allow lists")
-    return common
+    return any(redirects_to_https(each) for _, each in expand_chain(options.get("middlewares", ""), middlewares))
 
 
 def _list_details(
@@ -496,7 +371,14 @@ def _choose_port(service: Options, ports: Iterable[int]) -> int | None:
     return int(given) if is_count(given) else min(ports, default=None)
 
 
-def _translate_balancing(given: Options) -> dict[str, Any]:
+def _translate_balancing(given: Options, warnings: list[str]) -> dict[str, Any]:
+    """Return the fields for the options of a service of Traefik. Raises NotCarried."""
+    for name, value in given.items():
+        if name == "loadbalancer.server.url" or not name.startswith(("loadbalancer.", "middlewares")):
+            raise NotCarried(f"`{name}` of its service is not supported")
+        is_default = name == "loadbalancer.passhostheader" and is_true(value)
+        if not (is_default or _SERVICE_OPTION.fullmatch(name)):
+            warnings.append(f"ignored: `{name}` of its service")
     scheme = given.get("loadbalancer.server.scheme", "http").lower()
     sticky = any(name.startswith("loadbalancer.sticky") and value.lower() != "false" for name, value in given.items())
     return {"scheme": scheme if scheme in ("https", "h2c") else "http", "sticky": sticky}

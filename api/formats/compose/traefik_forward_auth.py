@@ -7,9 +7,8 @@ from __future__ import annotations
 
 import re
 
-from api.formats.compose.traefik_labels import Options
+from api.formats.compose.traefik_labels import Options, is_true, split_list
 from api.formats.compose.traefik_rules import NotCarried
-from api.formats.compose.traefik_static import TRUE
 from consensus.model.forward_auth import ForwardAuth
 
 _PREFIX = re.compile(r"(?:\(\?i\))?\^([A-Za-z0-9_-]+)(?:\.\*\$?)?")
@@ -28,10 +27,10 @@ def translate_forward_auth(name: str, middleware: Options) -> ForwardAuth:
     options = {option.removeprefix("forwardauth."): value.strip() for option, value in middleware.items()}
 
     def read_flag(option: str) -> bool:
-        return bool(options.get(option)) and options[option].lower() in TRUE
+        return is_true(options.get(option, ""))
 
     def read_list(option: str) -> tuple[str, ...]:
-        return tuple(filter(None, map(str.strip, options.get(option, "").split(","))))
+        return tuple(split_list(options.get(option, "")))
 
     for option in options:
         if option not in _READ | _WITHOUT_EFFECT and (option != "forwardbody" or read_flag(option)):

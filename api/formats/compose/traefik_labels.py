@@ -21,17 +21,32 @@ _KNOWN = re.compile(r"traefik\.http\.(routers|services|middlewares|serverstransp
 
 
 class Declared(Struct, frozen=True):
-    """What the labels of all services declare together. Any router may name any of the `middlewares`."""
+    """What the labels of all services declare together. Any router may name any of the `middlewares`.
+
+    `has_route_rules`: whether the cluster's routes can have headers, CORS, rate limits and patterns.
+    """
 
     middlewares: Middlewares
     conflicting_routers: frozenset[str]
+    has_route_rules: bool
+
+
+def is_true(value: str) -> bool:
+    return bool(value) and value.lower() in TRUE
+
+
+def split_list(value: str) -> list[str]:
+    return list(filter(None, map(str.strip, value.split(","))))
+
+
+def unescape_dollars(value: str) -> str:
+    """`docker compose config` writes a dollar sign as two."""
+    return value.replace("$$", "$")
 
 
 def is_enabled(labels: Mapping[str, str], static: Static) -> bool:
     """Return whether Traefik reads these labels of a service."""
-    given = [
-        bool(value) and value.lower() in TRUE for label, value in labels.items() if label.lower() == "traefik.enable"
-    ]
+    given = [is_true(value) for label, value in labels.items() if label.lower() == "traefik.enable"]
     return all(given) if given else static.exposes_by_default
 
 
@@ -54,7 +69,7 @@ def read_named(labels: Mapping[str, str], kind: str) -> dict[str, dict[str, str]
     return found
 
 
-def read_declared(services: Iterable[Mapping[str, str]], static: Static) -> Declared:
+def read_declared(services: Iterable[Mapping[str, str]], static: Static, *, has_route_rules: bool) -> Declared:
     """Read what the labels of all services declare. `services`: the labels of each one."""
     middlewares: dict[str, Options] = {}
     routers: dict[str, Options] = {}
@@ -68,4 +83,4 @@ def read_declared(services: Iterable[Mapping[str, str]], static: Static) -> Decl
             # A router that names no service has that of its own container.
             if known is not options and (known != options or "service" not in options):
                 conflicting.add(name)
-    return Declared(middlewares, frozenset(conflicting))
+    return Declared(middlewares, frozenset(conflicting), has_route_rules)

@@ -33,6 +33,7 @@ class Claim(Struct, frozen=True, kw_only=True):
         service: of the compose file, or of Traefik if the router names that of another container.
         domain: None for any.
         guards: the names of the middlewares and TLS options that may refuse clients.
+        edits: the names of the middlewares that change paths or headers in a way that may protect the service.
         redirected: the lanes in which the requests are redirected to HTTPS.
         is_certain: whether the router certainly matches these requests, and a route has them.
     """
@@ -44,6 +45,7 @@ class Claim(Struct, frozen=True, kw_only=True):
     is_exact: bool = False
     priority: int
     guards: frozenset[str]
+    edits: frozenset[str] = frozenset()
     lanes: frozenset[Lane]
     redirected: frozenset[Lane] = frozenset()
     is_certain: bool = False
@@ -153,9 +155,13 @@ def _find_conflict(own: Claim, matching: Sequence[Claim], path: str, *, has_tls:
         is_own_lane = lane in own.lanes or own.lanes.isdisjoint(lanes)
         is_hidden = all(claim.service != own.service for claim in winners)
         for claim in winners:
-            if lost := claim.guards - own.guards:
+            edits = claim.edits if claim.service == own.service else frozenset()
+            if lost := (claim.guards | edits) - own.guards - own.edits:
                 hint = "end a guarded PathPrefix with a slash, or " if path == claim.path + _OTHER else ""
                 return claim, f"without {', '.join(sorted(lost))}; {hint}"
+            # A header or a prefix may also grant access.
+            if claim.service == own.service and lane not in claim.redirected and (added := own.edits - edits):
+                return claim, f"with {', '.join(sorted(added))}, unlike Traefik; raise its priority, or "
             if lane in claim.redirected and is_own_lane:
                 return claim, "that Traefik redirects to HTTPS; "
             is_whole = claim.is_exact or f"{path}/".startswith(f"{claim.path.rstrip('/')}/")

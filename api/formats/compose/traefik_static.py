@@ -8,7 +8,7 @@ Source: Traefik 3, "Install Configuration Options". The first source that exists
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import PurePosixPath
 from typing import Any
 
@@ -87,9 +87,13 @@ class Static(Struct, frozen=True):
 
 
 def is_traefik(service: ComposeService) -> bool:
-    """Return whether `service` runs Traefik. An image of the project's own is known by its flags or variables."""
     words = (*(service.entrypoint or ()), *(service.command or ()), *service.environment)
-    return bool(IMAGE.fullmatch(service.image or "") or any(map(_PROVIDER.match, words)))
+    return runs_traefik(service.image or "", words)
+
+
+def runs_traefik(image: str, words: Iterable[str]) -> bool:
+    """Return whether a service runs Traefik. An image of the project's own is known by its flags or variables."""
+    return bool(IMAGE.fullmatch(image) or any(map(_PROVIDER.match, words)))
 
 
 def read_static(service: ComposeService, contents: Mapping[str, ComposeContent]) -> Static:

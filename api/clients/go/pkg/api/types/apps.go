@@ -644,6 +644,16 @@ type HttpRoute struct {
 	// HoldTimeout: how long a request waits while the app, or a service that it depends on, is being updated,
 	// restarted, moved or failed over. With 0s, requests never wait.
 	HoldTimeout Quantity `json:"hold_timeout,omitempty"`
+	// Headers: request and response headers to set or remove.
+	Headers *RouteHeaders `json:"headers,omitempty"`
+	// Cors: cross-origin resource sharing: which other sites may call the route from a browser.
+	Cors *Cors `json:"cors,omitempty"`
+	// RateLimit: the most requests that one client address may send.
+	RateLimit *RateLimit `json:"rate_limit,omitempty"`
+	// Redirects: regular expressions for URLs to redirect. The first one that changes the URL applies.
+	Redirects []PatternRedirect `json:"redirects,omitempty"`
+	// Rewrites: regular expressions that change the path for replicas, in turn, after a prefix has been stripped.
+	Rewrites []PathRewrite `json:"rewrites,omitempty"`
 
 	rest string // of a newer server
 }
@@ -694,6 +704,74 @@ type ForwardAuth struct {
 	Signin string `json:"signin,omitempty"`
 	// KeepLocation: leave a relative redirect unchanged, instead of resolving it against URL.
 	KeepLocation bool `json:"keep_location,omitempty"`
+
+	rest string // of a newer server
+}
+
+// RouteHeaders is part of what POST /deploy takes. Headers that the proxy sets, by name. Each replaces those of the
+// same name, and an empty value only removes them.
+type RouteHeaders struct {
+	// Request: the headers that replicas get. They are set after the login has been checked.
+	Request map[string]string `json:"request,omitempty"`
+	// Response: the headers that clients get, also with the proxy's own redirects and errors.
+	Response map[string]string `json:"response,omitempty"`
+	// User: the name of a request header in which replicas get the user of basic_auth.
+	User string `json:"user,omitempty"`
+
+	rest string // of a newer server
+}
+
+// Cors is part of what POST /deploy takes. Which other sites may call the route from a browser. The proxy responds to
+// preflight requests.
+type Cors struct {
+	// Origins: such as https://app.example.com, or * for all.
+	Origins []string `json:"origins,omitempty"`
+	// Methods: the allowed methods, beyond GET, HEAD and POST.
+	Methods []string `json:"methods,omitempty"`
+	// Headers: the allowed request headers, such as Authorization.
+	Headers []string `json:"headers,omitempty"`
+	// ExposeHeaders: the response headers that scripts may read.
+	ExposeHeaders []string `json:"expose_headers,omitempty"`
+	// Credentials: allow requests with cookies. Browsers do not accept this for the origin *.
+	Credentials bool `json:"credentials,omitempty"`
+	// MaxAge: how long browsers may cache the response to a preflight request.
+	MaxAge Quantity `json:"max_age,omitempty"`
+	// AnonymousPreflight: preflight requests need no login. Browsers send them without credentials.
+	AnonymousPreflight *bool `json:"anonymous_preflight,omitempty"`
+
+	rest string // of a newer server
+}
+
+// RateLimit is a token bucket for each client address on each node. Requests beyond it get the status 429.
+type RateLimit struct {
+	// Requests: how many requests a client may send in each Period, on average.
+	Requests int `json:"requests"`
+	// Period: the time to which Requests refers.
+	Period Quantity `json:"period,omitempty"`
+	// Burst: how many requests a client may send at once; by default Requests.
+	Burst *int `json:"burst,omitempty"`
+
+	rest string // of a newer server
+}
+
+// PatternRedirect is part of what POST /deploy takes. Redirects the requests whose URL the replacement changes.
+type PatternRedirect struct {
+	// Pattern: a regular expression for the URL with its query and without a port, such as ^https://[^/]+/blog/(.*).
+	Pattern string `json:"pattern"`
+	// To: replaces each match, such as https://blog.example.com/$1.
+	To string `json:"to"`
+	// Status: 301 or 308 for a permanent redirect; 302, 303 or 307 for a temporary one.
+	Status *int `json:"status,omitempty"`
+
+	rest string // of a newer server
+}
+
+// PathRewrite is part of what POST /deploy takes. Changes the path that replicas get. The query stays.
+type PathRewrite struct {
+	// Pattern: a regular expression for the path, such as ^/old/(.*).
+	Pattern string `json:"pattern"`
+	// To: replaces each match, such as /new/$1.
+	To string `json:"to"`
 
 	rest string // of a newer server
 }

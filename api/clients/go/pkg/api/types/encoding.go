@@ -350,6 +350,66 @@ func (f ForwardAuth) MarshalJSON() ([]byte, error) {
 	return marshal(plain(f), f.rest)
 }
 
+// UnmarshalJSON keeps the fields that RouteHeaders lacks.
+func (r *RouteHeaders) UnmarshalJSON(data []byte) error {
+	type plain RouteHeaders
+	return unmarshal(data, (*plain)(r), &r.rest)
+}
+
+// MarshalJSON adds the fields that RouteHeaders lacks.
+func (r RouteHeaders) MarshalJSON() ([]byte, error) {
+	type plain RouteHeaders
+	return marshal(plain(r), r.rest)
+}
+
+// UnmarshalJSON keeps the fields that Cors lacks.
+func (c *Cors) UnmarshalJSON(data []byte) error {
+	type plain Cors
+	return unmarshal(data, (*plain)(c), &c.rest)
+}
+
+// MarshalJSON adds the fields that Cors lacks.
+func (c Cors) MarshalJSON() ([]byte, error) {
+	type plain Cors
+	return marshal(plain(c), c.rest)
+}
+
+// UnmarshalJSON keeps the fields that RateLimit lacks.
+func (r *RateLimit) UnmarshalJSON(data []byte) error {
+	type plain RateLimit
+	return unmarshal(data, (*plain)(r), &r.rest)
+}
+
+// MarshalJSON adds the fields that RateLimit lacks.
+func (r RateLimit) MarshalJSON() ([]byte, error) {
+	type plain RateLimit
+	return marshal(plain(r), r.rest)
+}
+
+// UnmarshalJSON keeps the fields that PatternRedirect lacks.
+func (p *PatternRedirect) UnmarshalJSON(data []byte) error {
+	type plain PatternRedirect
+	return unmarshal(data, (*plain)(p), &p.rest)
+}
+
+// MarshalJSON adds the fields that PatternRedirect lacks.
+func (p PatternRedirect) MarshalJSON() ([]byte, error) {
+	type plain PatternRedirect
+	return marshal(plain(p), p.rest)
+}
+
+// UnmarshalJSON keeps the fields that PathRewrite lacks.
+func (p *PathRewrite) UnmarshalJSON(data []byte) error {
+	type plain PathRewrite
+	return unmarshal(data, (*plain)(p), &p.rest)
+}
+
+// MarshalJSON adds the fields that PathRewrite lacks.
+func (p PathRewrite) MarshalJSON() ([]byte, error) {
+	type plain PathRewrite
+	return marshal(plain(p), p.rest)
+}
+
 // UnmarshalJSON keeps the fields that VirtualService lacks.
 func (v *VirtualService) UnmarshalJSON(data []byte) error {
 	type plain VirtualService

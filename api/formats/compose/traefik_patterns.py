@@ -1,0 +1,84 @@
+"""Reads Traefik's middlewares that change paths and URLs as the regular expressions of routes. Pure.
+
+All functions raise ValueError for what routes cannot do. Sources: Traefik 3, "HTTP Middlewares", and Go's `regexp`.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from typing import TypeVar
+from urllib.parse import quote
+
+from api.formats.compose.traefik_labels import Options, is_true, unescape_dollars
+from consensus.model.expansion import spend
+from consensus.model.route_patterns import PathRewrite, PatternRedirect, count_groups
+
+_GROUP = re.compile(r"\\.|\[(?:[^]\[\\]|\\.)*\]|(?P<opening>\((?:\?P?<(?P<name>\w+)>|(?!\?)))")
+_REFERENCE = re.compile(r"\$(?:\{(\w+)\}|(\w+))|[^$]+|\$", re.ASCII)
+_IN_PATHS = "!&()*+,;=:@/%"
+_LITERAL = re.compile(r"\^?((?:/(?:[\w~-]|\\\.)+)+/?)", re.ASCII)
+_LONGEST = 1024
+_Rule = TypeVar("_Rule", PathRewrite, PatternRedirect)
+
+
+def translate_rewrite(kind: str, options: Options) -> PathRewrite:
+    """Return what a middleware of the `kind` addprefix, replacepath or replacepathregex does."""
+    if kind == "replacepathregex":
+        regex, replacement = (options.get(f"{kind}.{name}", "").strip() for name in ("regex", "replacement"))
+        pattern, to = _translate(regex, replacement, _IN_PATHS)
+        return _check(PathRewrite(pattern=pattern, to=to))
+    path = options.get("addprefix.prefix" if kind == "addprefix" else "replacepath.path", "")
+    if not path:
+        raise ValueError("expected a path")
+    if kind == "addprefix":
+        return _check(PathRewrite(pattern="^/", to=quote(f"{path}/", _IN_PATHS.replace("%", ""), errors="replace")))
+    return _check(PathRewrite(pattern="^/.*", to=quote(path, _IN_PATHS, errors="replace")))
+
+
+def translate_strip(patterns: Iterable[str]) -> PathRewrite:
+    """Return the rewrite that strips the first of `patterns` with which a path begins."""
+    pattern, to = _translate(f"^(?:{'|'.join(patterns)})", "", _IN_PATHS)
+    return _check(PathRewrite(pattern=pattern, to=to))
+
+
+def read_literal(pattern: str) -> str | None:
+    """Return the path that a pattern for prefixes spells out; None if it matches several."""
+    found = _LITERAL.fullmatch(pattern)
+    return found[1].replace("\\", "") if found else None
+
+
+def translate_pattern_redirect(options: Options, *, adds_tls: bool) -> PatternRedirect:
+    """Return what a RedirectRegex does. `adds_tls`: whether the route serves by HTTPS what the router did by HTTP."""
+    regex, replacement = (options.get(f"redirectregex.{name}", "") for name in ("regex", "replacement"))
+    pattern, to = _translate(regex.replace("http:", "https?:") if adds_tls else regex, replacement, f"{_IN_PATHS}?#")
+    status = 308 if is_true(options.get("redirectregex.permanent", "")) else 307
+    return _check(PatternRedirect(pattern=pattern, to=to, status=status))
+
+
+def _translate(regex: str, replacement: str, safe: str) -> tuple[str, str]:
+    """Return the pattern and the replacement with numbers in place of the names of groups."""
+    if len(regex) > _LONGEST or len(replacement) > _LONGEST:
+        raise ValueError(f"expected a pattern and a replacement of at most {_LONGEST} characters")
+    spend(values=10 * len(regex))
+    regex = unescape_dollars(regex)
+    names = [group["name"] for group in _GROUP.finditer(regex) if group["opening"]]
+    pattern = _GROUP.sub(lambda group: "(" if group["opening"] else group[0], regex)
+    numbers = {str(number): number for number in range(count_groups(pattern) + 1)}
+    numbers |= {name: number for number, name in enumerate(names, 1) if name}
+
+    def convert(part: re.Match[str]) -> str:
+        if not (name := part[1] or part[2]):
+            return quote(part[0], safe, errors="replace")
+        # As in Go, `$1x` names the group `1x`, and an unknown group is empty.
+        return f"${{{numbers[name]}}}" if name in numbers else ""
+
+    return pattern, _REFERENCE.sub(convert, unescape_dollars(replacement))
+
+
+def _check(rule: _Rule) -> _Rule:
+    for _, problem in rule.problems():
+        raise ValueError(problem)
+    if len(rule.to) > _LONGEST:
+        raise ValueError(f"expected a replacement of at most {_LONGEST} characters")
+    return rule

@@ -1,0 +1,32 @@
+"""What a deploy of some services needs to know of the others: Traefik's labels and configuration. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from api.formats.compose.traefik_static import runs_traefik
+
+_OF_TRAEFIK = ("command", "entrypoint", "volumes", "configs", "secrets", "network_mode")
+
+
+def outline_services(services: Mapping[str, Mapping[str, Any]]) -> dict[str, dict[str, Any]]:
+    """Return the value of `ComposeProject.unselected` for `services`. It has no variables but those of Traefik."""
+    outlines = {}
+    for name, service in services.items():
+        given = {**(service.get("labels") or {}), **((service.get("deploy") or {}).get("labels") or {})}
+        labels = {label: value for label, value in given.items() if label.lower().startswith("traefik.")}
+        # An image that is not built yet has no name.
+        outline = {"image": service.get("image") or "unbuilt", "labels": labels}
+        outline |= {key: service[key] for key in ("ports", "expose") if key in service}
+        if isinstance(extension := service.get("x-hivemind"), dict) and "routes" in extension:
+            outline["x-hivemind"] = {"routes": extension["routes"]}
+        environment = service.get("environment") or {}
+        words = (*(service.get("entrypoint") or ()), *(service.get("command") or ()), *environment)
+        if runs_traefik(outline["image"], words):
+            variables = {key: value for key, value in environment.items() if key.upper().startswith("TRAEFIK_")}
+            outlines[name] = outline | {key: service[key] for key in _OF_TRAEFIK if key in service}
+            outlines[name]["environment"] = variables
+        elif labels:
+            outlines[name] = outline
+    return outlines

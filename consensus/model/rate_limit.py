@@ -1,0 +1,48 @@
+"""The limit of a route for the request rate of each client."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Annotated
+
+from msgspec import Meta, Struct
+
+from consensus.model.quantity import Duration, duration_problems, duration_s
+
+_MOST_REQUESTS = 1_000_000
+_LONGEST_REFILL_S = 20 * 86400
+"""HAProxy keeps the entries of a table for less than 25 days."""
+_Requests = Annotated[int, Meta(ge=1, le=_MOST_REQUESTS)]
+
+
+class RateLimit(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
+    """A token bucket for each client address on each node. Requests beyond it get the status 429.
+
+    Attributes:
+        requests: how many requests a client may send in each `period`, on average.
+        period: the time to which `requests` refers.
+        burst: how many requests a client may send at once; by default `requests`.
+    """
+
+    requests: _Requests
+    period: Duration = "1s"
+    burst: _Requests | None = None
+
+    @property
+    def interval_s(self) -> float:
+        """The time in which a client earns one request."""
+        return duration_s(self.period) / self.requests
+
+    @property
+    def capacity(self) -> int:
+        return self.requests if self.burst is None else self.burst
+
+    def problems(self) -> Iterator[tuple[str, str]]:
+        """The errors that the types cannot catch, as pairs of field and message."""
+        found = list(duration_problems(self, ("period",), positive=("period",)))
+        for name, count in (("requests", self.requests), ("burst", self.capacity)):
+            if not 1 <= count <= _MOST_REQUESTS:
+                found.append((name, f"expected 1 to {_MOST_REQUESTS}, got {count}"))
+        yield from found
+        if not found and self.capacity * self.interval_s > _LONGEST_REFILL_S:
+            yield "period", f"expected a limit that allows a whole burst again within 20d, got {self.period}"

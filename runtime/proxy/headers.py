@@ -1,0 +1,68 @@
+"""The rules for a route's own headers and for CORS. Pure. All functions raise Unencodable."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from consensus.model.quantity import duration_s
+from consensus.model.route_headers import Cors, RouteHeaders
+from runtime.proxy.encoding import bare_name, literal, quoted
+
+_IS_PREFLIGHT = "{ method OPTIONS } { req.fhdr(origin) -m found } { req.fhdr(access-control-request-method) -m found }"
+
+
+def write_request_rules(headers: RouteHeaders) -> Iterator[str]:
+    """Yield the rules for a request that has passed the login."""
+    if headers.user:
+        yield "http-request set-var(txn.basic_user) http_auth_user"
+    values = {name: value and literal(value) for name, value in headers.request.items()}
+    for name, value in (values | ({headers.user: "%[var(txn.basic_user)]"} if headers.user else {})).items():
+        # CGI and WSGI read underscores in names as hyphens, so clients must not send those spellings either.
+        spellings = bare_name(name).replace("_", "-").replace("-", "[-_]")
+        if spellings != name or not value:
+            yield f"http-request del-header {quoted(f'(?i)^{spellings}$')} -m reg"
+        if value:
+            yield f"http-request set-header {name} {value}"
+
+
+def write_response_rules(headers: RouteHeaders) -> Iterator[str]:
+    for name, value in headers.response.items():
+        if not value:
+            yield f"http-after-response del-header {bare_name(name)}"
+        elif name.lower() == "strict-transport-security":
+            # RFC 6797, §7.2 forbids it over plain HTTP.
+            yield _set(name, value) + " if { ssl_fc } || { var(txn.secure) -m bool }"
+        else:
+            yield _set(name, value)
+
+
+def write_cors_rules(cors: Cors) -> Iterator[str]:
+    """Yield the rules that add the headers of CORS to all responses."""
+    if "*" in cors.origins:
+        yield _set("Access-Control-Allow-Origin", "*")
+    elif cors.origins:
+        yield from (f"acl cors_origin req.fhdr(origin) -m str -- {quoted(origin)}" for origin in cors.origins)
+        yield "http-request set-var(txn.origin) req.fhdr(origin) if cors_origin { req.fhdr_cnt(origin) eq 1 }"
+        is_allowed = "{ var(txn.origin) -m found }"
+        yield f"http-after-response set-header Access-Control-Allow-Origin %[var(txn.origin)] if {is_allowed}"
+    yield "http-after-response add-header Vary Origin unless { res.hdr(vary) -i -m str origin }"
+    if cors.credentials:
+        yield _set("Access-Control-Allow-Credentials", "true")
+    if cors.expose_headers:
+        yield _set("Access-Control-Expose-Headers", ",".join(cors.expose_headers))
+
+
+def write_preflight_rule(cors: Cors) -> str:
+    """Return the rule that responds to preflight requests. `write_cors_rules` must precede it."""
+    values = {
+        "Access-Control-Allow-Methods": ",".join(cors.methods),
+        "Access-Control-Allow-Headers": ",".join(cors.headers),
+        "Access-Control-Max-Age": "" if cors.max_age is None else str(round(duration_s(cors.max_age))),
+    }
+    headers = "".join(f" hdr {name} {literal(value)}" for name, value in values.items() if value)
+    # HAProxy ignores the headers of a response without a body.
+    return f"http-request return status 200 content-type text/plain string OK{headers} if {_IS_PREFLIGHT}"
+
+
+def _set(name: str, value: str) -> str:
+    return f"http-after-response set-header {bare_name(name)} {literal(value)}"

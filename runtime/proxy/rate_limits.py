@@ -1,0 +1,47 @@
+"""The table and the rules that limit the request rate of each client of a route. Pure.
+
+HAProxy's own rates are sliding windows, which have no separate burst. These rules are a token bucket in the form of the
+generic cell rate algorithm: the table has the time at which a client's bucket is full again. Its values have 32 bits,
+so times are in ticks, modulo 2³².
+"""
+
+from __future__ import annotations
+
+import hashlib
+import math
+from collections.abc import Iterator
+
+from consensus.model.rate_limit import RateLimit
+from runtime.proxy.plan import RouteTarget
+
+_TICKS_PER_REQUEST = 100
+_MASK = 2**32 - 1
+
+
+def name_table(target: RouteTarget) -> str:
+    """Return the name of the backend with the table. It has no colon, so figures count it for no app."""
+    return f"rate-{hashlib.blake2s(target.name.encode(), digest_size=16).hexdigest()}"
+
+
+def write_table(limit: RateLimit) -> str:
+    return f"stick-table type ipv6 size 100k expire {math.ceil((limit.capacity + 1) * limit.interval_s)}s store gpt0"
+
+
+def write_rules(target: RouteTarget, limit: RateLimit) -> Iterator[str]:
+    """Yield the rules of the target's backend."""
+    # HAProxy 2.6 has three counters. Basic authentication uses 0, tunnels use 1, and the cluster's login uses 2.
+    counter = 0 if target.route.login_groups else 2
+    tick_us = max(1, int(limit.interval_s * 1e6 / _TICKS_PER_REQUEST))
+    cost = max(1, round(limit.interval_s * 1e6 / tick_us))
+    # Traefik admits a request that is up to half an interval early.
+    most_debt = (limit.capacity - 1) * cost + cost // 2
+    # Greater debts are times in the past. The second allows for threads whose clocks differ.
+    horizon = most_debt + cost + 1_000_000 // tick_us
+    yield f"http-request track-sc{counter} src table {name_table(target)}"
+    yield f"http-request set-var(txn.tick) date(0,us),div({tick_us})"
+    yield f"http-request set-var(txn.debt) sc_get_gpt0({counter}),sub(txn.tick),and({_MASK})"
+    is_full = f"{{ sc_get_gpt0({counter}) eq 0 }} || {{ var(txn.debt) -m int gt {horizon} }}"
+    yield f"http-request set-var(txn.debt) int(0) if {is_full}"
+    refusal = f'content-type text/plain string "Too many requests.\\n" hdr Retry-After {math.ceil(limit.interval_s)}'
+    yield f"http-request return status 429 {refusal} if {{ var(txn.debt) -m int gt {most_debt} }}"
+    yield f"http-request sc-set-gpt0({counter}) var(txn.debt),add(txn.tick),add({cost}),and({_MASK})"
