@@ -17,7 +17,7 @@ def outline_services(services: Mapping[str, Mapping[str, Any]]) -> dict[str, dic
         given = {**(service.get("labels") or {}), **((service.get("deploy") or {}).get("labels") or {})}
         labels = {label: value for label, value in given.items() if label.lower().startswith("traefik.")}
         # An image that is not built yet has no name.
-        outline = {"image": service.get("image") or "unbuilt", "labels": labels}
+        outline: dict[str, Any] = {"image": service.get("image") or "unbuilt", "labels": labels}
         outline |= {key: service[key] for key in ("ports", "expose") if key in service}
         if isinstance(extension := service.get("x-hivemind"), dict) and "routes" in extension:
             outline["x-hivemind"] = {"routes": extension["routes"]}
