@@ -16,8 +16,9 @@ _CONTROL = re.compile(r"[\0-\x1f\x7f]")
 _WORD = re.compile(r"[!-+\--~]{1,300}")
 _MAX_BYTES = 16_000
 """Of the headers for one message, which must fit into a buffer of the proxy together with its own."""
-_Values = Annotated[dict[str, str], Meta(max_length=100)]
-_Words = Annotated[tuple[str, ...], Meta(max_length=100)]
+_MAX_COUNT = 100
+_Values = Annotated[dict[str, str], Meta(max_length=_MAX_COUNT)]
+_Words = Annotated[tuple[str, ...], Meta(max_length=_MAX_COUNT)]
 
 
 class RouteHeaders(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -42,6 +43,8 @@ class RouteHeaders(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
             for name, value in values.items():
                 if problem := find_header_problem(name, value, is_request=side == "request"):
                     yield side, problem
+            if len(values) > _MAX_COUNT:
+                yield side, f"expected at most {_MAX_COUNT} headers"
             if len({name.lower() for name in values}) < len(values):
                 yield side, "expected each header once: names are not case-sensitive"
             if sum(len(f"{name}{value}".encode(errors="replace")) for name, value in values.items()) > _MAX_BYTES:
@@ -85,6 +88,8 @@ class Cors(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_d
     def problems(self) -> Iterator[tuple[str, str]]:
         """The errors that the types cannot catch, as pairs of field and message."""
         for name in ("origins", "methods", "headers", "expose_headers"):
+            if len(getattr(self, name)) > _MAX_COUNT:
+                yield name, f"expected at most {_MAX_COUNT} values"
             for i, word in enumerate(getattr(self, name)):
                 if not _WORD.fullmatch(word):
                     yield f"{name}[{i}]", f"expected one value in ASCII, without spaces and commas, got {word[:100]!r}"
