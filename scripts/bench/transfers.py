@@ -187,10 +187,10 @@ class Transfers:
         cluster.post(ENTRY, "/volumes/create", {"name": name, "node": cluster.node(ENTRY).name, "copies": 2})
         (container,) = cluster.deploy(ENTRY, name, 1, volumes=[{"name": name, "mount_path": "/data"}])
 
-        def find_mirror() -> str | None:
+        def find_mirror() -> str:
             state = cluster.get(ENTRY, f"/volumes/{name}")["replication"] or {"copies": []}
             ready = (each for each in state["copies"] if each["role"] == "copy" and each["lag_s"] is not None)
-            return next((each["node_id"] for each in ready), None)
+            return next((each["node_id"] for each in ready), "")
 
         mirror = cluster.number_of(wait_until(find_mirror, WAIT_S, "the first copy", poll_s=0.3))
         pool = self._reach(mirror, cluster.node(mirror).data_dir / "pool/root")
