@@ -71,7 +71,8 @@ class ImageComparer:
 
         async def read(digest: str) -> Manifest:
             key = namespace, digest
-            manifest = self._cache[key] = self._cache.pop(key, None) or await fetch(digest)
+            manifest = self._cache.pop(key) if key in self._cache else await fetch(digest)
+            self._cache[key] = manifest
             if len(self._cache) > _MOST_CACHED:
                 del self._cache[next(iter(self._cache))]
             return manifest
