@@ -28,7 +28,7 @@ FIRST_SEED = int(os.environ.get("HIVEMIND_CONTEXTS_SEED", "100"))
 CONTEXTS = int(os.environ.get("HIVEMIND_CONTEXTS", "2000"))
 DOCKERFILE = "FROM scratch\nCOPY . /\n"
 FOLDERS = ["a", "src", "config", "node_modules", ".git", "[id]", "with space", "ünï"]
-FILES = ["a", "b", "a.log", "README.md", "x.md", ".env", "#c", "d!", "a+(b)", "é🐝", "*", "e\u2028f", "long" * 40]
+FILES = ["a", "b", "a.log", "README.md", "volumes.md", ".env", "#c", "d!", "a+(b)", "é🐝", "*", "e\u2028f", "long" * 40]
 WILDCARDS = ["*", "*", "**", "**", "?", "*.md", "**.log", "a**", "a*", ".*", "[a-c]", "[^a]*", r"\[id\]", "[[]id]"]
 Entries = dict[str, tuple[str, str, bytes | str]]
 """The kind, the mode, and the content or the link's target, by path."""

@@ -158,7 +158,7 @@ def test_the_image_lacks_an_ignored_unreadable_folder_and_an_ignored_dockerfile(
         "compose.yaml": json.dumps({"services": {"web": {"build": ".", **_RUNS}}}),
         "Dockerfile": f"FROM {BUSYBOX_IMAGE}\nCOPY . /app\nRUN ls -A /app > /names\n",
         ".dockerignore": "pgdata\n*.md\n!README.md\nDockerfile\n.dockerignore\n",
-        **dict.fromkeys(("pgdata/file", "README.md", "NOTES.md"), ""),
+        **dict.fromkeys(("pgdata/file", "README.md", "CHANGELOG.md"), ""),
     }
     write_files(tmp_path / "project", files)
     (tmp_path / "project/pgdata").chmod(0)

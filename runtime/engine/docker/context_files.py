@@ -104,7 +104,7 @@ class ContextFiles:
                 waiting += [(entry.children[name], (*path, name), rest[1:]) for name in _match(entry, rest[0])]
         return chosen
 
-    def walk(self) -> Iterator[tuple[bytes, Entry]]:
+    def list_paths(self) -> Iterator[tuple[bytes, Entry]]:
         """Yield all paths, each directory before its contents, and names in the order of their bytes."""
         waiting = [(b"", self._root)]
         while waiting:

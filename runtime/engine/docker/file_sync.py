@@ -26,7 +26,7 @@ class FileSync:
         self._listed: list[Entry] = []
 
     def list_entries(self) -> Iterator[bytes]:
-        for path, entry in self._files.walk():
+        for path, entry in self._files.list_paths():
             self._listed.append(entry)
             yield encode_message({1: _STAT, 2: _encode_stat(path, entry)})
         yield encode_message({1: _STAT})

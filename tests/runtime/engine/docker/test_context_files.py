@@ -48,7 +48,7 @@ async def index(folder: Path, *archives: bytes) -> list[ContextFiles] | None:
 
 
 def list_paths(files: ContextFiles) -> str:
-    return " ".join(path.decode() for path, _ in files.walk())
+    return " ".join(path.decode() for path, _ in files.list_paths())
 
 
 @pytest.mark.parametrize(
@@ -77,7 +77,7 @@ async def test_what_cannot_be_decided_selects_more(tmp_path: Path, pattern: str)
 
 async def test_archives_follow_each_other_and_contents_decide_the_times(tmp_path: Path) -> None:
     trees = await index(tmp_path, *(pack({"a": content}) for content in (bytes(2000), b"1", b"2", b"1")))
-    times = [entry.modified_ns for files in trees for _, entry in files.walk()]
+    times = [entry.modified_ns for files in trees for _, entry in files.list_paths()]
     assert len(times) == 4
     assert times[1] == times[3] != times[2]
 
