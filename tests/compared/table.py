@@ -9,8 +9,9 @@ from tests.compared.project import read_projects
 PAGE = Path(__file__).parents[2] / "hivemind/docs/reference/compose-behaviour.md"
 _PAGE = """# Compose compatibility
 
-Of {all} tested behaviours, {same} are the same under Docker Compose and on a one-node cluster. A deploy and `stack diff` report
-the others before anything changes. Several nodes add [more differences](compose.md#differences-from-docker-compose).
+Of {all} tested behaviours, {same} are the same under Docker Compose and on a one-node cluster. A deploy and
+`stack diff` report the others before anything changes. Several nodes add
+[more differences](compose.md#differences-from-docker-compose).
 
 | Docker Compose | Hivemind |
 | --- | --- |

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
+from typing import Any
 
+import httpx2
 import pytest
 
 from tests.support.cluster import Cluster
@@ -14,19 +16,21 @@ from tests.support.waiting import wait_until
 
 
 class Site:
-    def __init__(self, cluster, client, git):
+    def __init__(self, cluster: Cluster, client: httpx2.Client, git: GitServer) -> None:
         self.cluster, self.client, self.git = cluster, client, git
 
-    def ask(self, method, path, body=None):
+    def ask(self, method: str, path: str, body: object = None) -> Any:
         answer = self.client.request(method, f"/api{path}", json=body)
         assert answer.status_code < 300, f"{method} {path}: {answer.status_code} {answer.text}"
         return answer.json()["data"]
 
-    def follow(self, name, more=(), **config):
-        spec = {"repository_url": self.git.url, "stack_config": {"path": name, **config}, **dict(more)}
+    def follow(self, name: str, more: Mapping[str, object] = {}, **config: object) -> None:
+        spec = {"repository_url": self.git.url, "stack_config": {"path": name, **config}, **more}
         self.ask("POST", "/cicd/pipelines", {"name": name, "namespace": name, **spec})
 
-    def push(self, name, files, meanwhile=lambda place: None):
+    def push(
+        self, name: str, files: Mapping[str, str], meanwhile: Callable[[str], object] = lambda _: None
+    ) -> dict[str, Any]:
         """Return the ended run, with its log."""
         self.git.push("A change", files)
         run_id = self.ask("POST", f"/cicd/pipelines/{name}/trigger")["run_id"]
@@ -37,18 +41,18 @@ class Site:
         )
         return {**self.ask("GET", place), "log": "\n".join(self.ask("GET", f"{place}/log")["lines"])}
 
-    def deploy(self, name, files):
+    def deploy(self, name: str, files: Mapping[str, str]) -> dict[str, Any]:
         run = self.push(name, files)
         assert run["status"] == "success", f"{run['message']}\n{run['log']}"
         return run
 
-    def get_app(self, stack, name):
+    def get_app(self, stack: str, name: str) -> Any:
         return self.ask("GET", f"/apps/{name}?namespace={stack}")
 
-    def list_apps(self, stack):
+    def list_apps(self, stack: str) -> list[str]:
         return [app["name"] for app in self.ask("GET", f"/stacks/{stack}")["services"]]
 
-    def list_volumes(self, stack):
+    def list_volumes(self, stack: str) -> set[str]:
         return {volume["name"] for volume in self.ask("GET", f"/volumes?namespace={stack}")["volumes"]}
 
 

@@ -15,5 +15,5 @@ def collect_wheels(clone: Path, folder: Path) -> None:
         subprocess.run([sys.executable, "-m", "venv", f"{work}/venv"], check=True)
         pins = Path(work, "pins")
         pins.write_text("\n".join(line.removesuffix(" \\") for line in lines if "==" in line and line[0] != "#"))
-        pip = [f"{work}/venv/bin/python", "-m", "pip", "wheel", "--quiet", "--wheel-dir", str(folder)]
+        pip = [f"{work}/venv/bin/python", "-m", "pip", "wheel", "--quiet", "--use-pep517", "--wheel-dir", str(folder)]
         subprocess.run([*pip, "--constraint", str(pins), str(clone), "hatchling", "editables", "uv"], check=True)
