@@ -30,7 +30,7 @@ USER = "haproxy"
 _LOG_BLOCKS = 262_144
 """The largest file that HAProxy writes, in blocks of `ulimit`: 128 MB. The daemon keeps the log much shorter."""
 _START = 'trap "" XFSZ; ulimit -f "$0"; pid=$1; shift; "$@" & echo $! >"$pid"'
-_SHARED_POOLS = "-dMglobal"
+SHARED_POOLS = "-dMglobal"
 """A thread caches only a few buffers of this proxy's size, and would get the others from malloc for each request."""
 _MASTER = re.compile(r"^(\d+)\s+master\s+(\d+)(?:\s+\[failed: (\d+)\])?", re.MULTILINE)
 _WORKER = re.compile(r"^(\d+)\s+worker\s+(\d+)", re.MULTILINE)
@@ -207,7 +207,7 @@ class Haproxy:
         place = self._requests.parent
         place.mkdir(exist_ok=True)
         master = f"{self._socket},mode,600,level,admin"
-        command = [program, _SHARED_POOLS, "-W", "-S", master, "-C", str(place), "-f", str(self.config_path)]
+        command = [program, SHARED_POOLS, "-W", "-S", master, "-C", str(place), "-f", str(self.config_path)]
         self._errors.unlink(missing_ok=True)
         with self._requests.open("ab") as requests, self._errors.open("ab") as messages:
             # The shell ends at once, so that HAProxy is nobody's child and outlives the daemon.

@@ -21,6 +21,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from unittest import mock
 
+from runtime.proxy.haproxy import max_connections
 from scripts.bench import domains
 from scripts.bench.requirements import require_programs, require_root
 from tests.runtime.proxy.test_answers import HTTP, HTTPS
@@ -117,9 +118,11 @@ def start_haproxy(folder: Path, suite: str | None, ports: dict[str, int]) -> Ite
     bundle = self_signed(SITE)
     (folder / "own.pem").write_text(bundle.chain + bundle.key)
     targets = [target(f"app{port}", domain=domain, tls="own", ports=(port,)) for domain, port in ports.items()]
+    served = {each.name: "own.pem" for each in targets}
     with (
         mock.patch.dict(os.environ, PATH=f"{folder}:{os.environ['PATH']}"),
-        proxy(folder, targets, served={each.name: "own.pem" for each in targets}) as address,
+        # The daemon's limit. With a low one, HAProxy keeps hardly any idle connection to a replica.
+        proxy(folder, targets, served=served, max_connections=max_connections()) as address,
     ):
         version = subprocess.check_output(["haproxy", "-v"], text=True).split()[2]
         yield f"HAProxy {version.partition('-')[0]}", address

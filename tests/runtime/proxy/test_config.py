@@ -49,6 +49,7 @@ def compiled(
     trusted_proxies: tuple[str, ...] = (),
     clients: dict[str, Clients] | None = None,
     logins: Logins = NO_LOGINS,
+    max_connections: int = 100,
 ) -> Config:
     backends = {each.name: [replica.backend for replica in each.replicas] for each in targets}
     backends |= {name_backend(each): each.verifier.backends for each in targets if each.verifier}
@@ -61,7 +62,7 @@ def compiled(
             public_https_port=8002,
             trusted_proxies=trusted_proxies,
         ),
-        surroundings=Surroundings(folder=folder, api="http://127.0.0.1:4483", max_connections=100),
+        surroundings=Surroundings(folder=folder, api="http://127.0.0.1:4483", max_connections=max_connections),
         served=served or {},
         access=access or {},
         addresses={name: {b.task_id: f"{b.address}:{b.port}" for b in each} for name, each in backends.items()},

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from consensus.model.http_route import Redirect
 from runtime.proxy.config import Access
-from runtime.proxy.haproxy import find_program
+from runtime.proxy.haproxy import SHARED_POOLS, find_program
 from runtime.proxy.htpasswd import users_of
 from tests.runtime.proxy.test_answers import _USERS, HTTP, HTTPS
 from tests.runtime.proxy.test_config import compiled, target
@@ -70,7 +70,7 @@ def proxy(folder, targets, **options):
     lists = {name: "".join(f"{each}\n" for each in listed) for name, listed in config.addresses.items()}
     for name, content in {**config.files, **lists, "haproxy.cfg": config.text}.items():
         (folder / name).write_text(content)
-    with started([find_program(), "-db", "-f", "haproxy.cfg"], folder, address, HTTP):
+    with started([find_program(), SHARED_POOLS, "-db", "-f", "haproxy.cfg"], folder, address, HTTP):
         yield address
 
 
