@@ -706,6 +706,8 @@ def _admission(target: RouteTarget, ticket: str, lists: Iterable[str], surroundi
         # to a lost node. Other routes save the buffer that each repeatable request takes.
         yield "retry-on conn-failure empty-response"
         yield "http-request disable-l7-retry unless { method GET HEAD OPTIONS }"
+        if not surroundings.relayed:
+            yield durable.SKIP_RETRY_IF_BUSY
     if route.sticky:
         # Earlier versions had one cookie for all apps.
         for name in (STICKY_COOKIE, _name_sticky_cookie(target)):

@@ -10,54 +10,66 @@ its latency is the unit for that of 16.
 from __future__ import annotations
 
 import argparse
+import subprocess
 import tempfile
-import time
 from collections import defaultdict
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from statistics import median, quantiles
+from statistics import median
+from typing import NamedTuple
 
 from scripts.bench.domains import measure
 from scripts.bench.requirements import require_lab, require_programs
 from tests.e2e.copied_databases import Site
-from tests.e2e.file_site import DURABLE, PLAIN, connect, open_file_site, read_replication
+from tests.e2e.file_site import DURABLE, PLAIN, open_file_site, read_replication
 
 WRITERS = 16
+_WRITER = """
+local count, body = 0, string.rep("x", 4096)
+function request()
+  count = count + 1
+  return wrk.format(METHOD, METHOD == "PUT" and "/" .. count % FILES or "/", nil, body)
+end
+function done(summary, latency)
+  print(latency:percentile(50) / 1000, latency:percentile(95) / 1000, summary.requests / summary.duration * 1e6)
+end
+"""
 
 
-def write(site: Site, node: int, domain: str, method: str, writers: int, seconds: int) -> list[float]:
-    """Return the latency of each request in milliseconds. A POST changes nothing."""
+class Writes(NamedTuple):
+    median_ms: float
+    p95_ms: float
+    per_s: float
 
-    def run(number: int) -> list[float]:
-        latencies, until_s = [], time.perf_counter() + seconds
-        with connect(site, node, domain) as client:
-            while (began_s := time.perf_counter()) < until_s:
-                client.request(method, f"/{number}" if method == "PUT" else "/", content=bytes(4096)).raise_for_status()
-                latencies.append(1000 * (time.perf_counter() - began_s))
-        return latencies
 
-    with ThreadPoolExecutor(writers) as pool:
-        return [each for latencies in pool.map(run, range(writers)) for each in latencies]
+def write(url: str, domain: str, method: str, writers: int, seconds: int) -> Writes:
+    """A POST changes nothing. The writers are wrk's, because threads of Python would take a core from the nodes."""
+    with tempfile.NamedTemporaryFile("w", suffix=".lua") as script:
+        script.write(f'local METHOD, FILES = "{method}", {WRITERS}\n{_WRITER}')
+        script.flush()
+        command = ["wrk", "-t1", f"-c{writers}", f"-d{seconds}s", "-s", script.name, "-H", f"Host: {domain}", url]
+        report = subprocess.check_output(command, text=True)
+    if "Non-2xx" in report or "Socket errors" in report:
+        raise RuntimeError(report)
+    return Writes(*map(float, report.split()[-3:]))
 
 
 def run_round(site: Site, node: int, number: int, seconds: int) -> dict[str, float]:
     url, order = f"http://{site.cluster.node(node).address}/", (PLAIN, DURABLE)[:: 1 if number % 2 else -1]
     reads = {domain: measure(url, domain, seconds).requests_per_s for domain in order}
-    plain = write(site, node, PLAIN, "PUT", 1, 1)
-    unchanged = write(site, node, DURABLE, "POST", 1, 1)
-    one, many = (write(site, node, DURABLE, "PUT", writers, seconds) for writers in (1, WRITERS))
+    plain = write(url, PLAIN, "PUT", 1, 1)
+    unchanged = write(url, DURABLE, "POST", 1, 1)
+    one, many = (write(url, DURABLE, "PUT", writers, seconds) for writers in (1, WRITERS))
     if (status := site.call("GET", "/stacks/files")["durable_responses"])["state"] != "active":
         raise RuntimeError(f"responses did not wait for a replica: {status['reason']}")
     return {
         "GETs per second, plain": reads[PLAIN],
         "GET rate, durable / plain": reads[DURABLE] / reads[PLAIN],
-        "PUT, plain (ms)": median(plain),
-        "POST without a change, durable (ms)": median(unchanged),
-        "PUT, durable (ms)": median(one),
-        "PUT, durable, 16 writers (ms)": median(many),
-        "95th percentile, 16 writers / one": quantiles(many, n=20, method="inclusive")[-1]
-        / quantiles(one, n=20, method="inclusive")[-1],
-        "write rate, 16 writers / one": WRITERS * len(many) / sum(many) / (len(one) / sum(one)),
+        "PUT, plain (ms)": plain.median_ms,
+        "POST without a change, durable (ms)": unchanged.median_ms,
+        "PUT, durable (ms)": one.median_ms,
+        "PUT, durable, 16 writers (ms)": many.median_ms,
+        "95th percentile, 16 writers / one": many.p95_ms / one.p95_ms,
+        "write rate, 16 writers / one": many.per_s / one.per_s,
     }
 
 

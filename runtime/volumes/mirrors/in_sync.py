@@ -147,7 +147,7 @@ class InSyncMirrors:
         expected, took_s, ended_s = 0, 0.0, -math.inf
         while True:
             await self._wait_for_tickets(1)
-            with trio.move_on_at(min(self._tickets[0] + took_s, ended_s + took_s / 2)):
+            with trio.move_on_at(min(self._tickets[0], ended_s) + took_s):
                 await self._wait_for_tickets(expected)
             began_s, served = trio.current_time(), len(self._tickets)
             for link in filter(None, map(self._find_link, self._awaited)):
