@@ -13,7 +13,7 @@ from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.loading import Project
 from api.formats.compose.loader.local_files import read_limited
 
-OpenSecret = Callable[[Path, bytes], bytes]
+Decrypt = Callable[[Path, bytes], bytes]
 
 
 def drop_build_secrets(project: Project) -> Project:
@@ -26,11 +26,11 @@ def drop_build_secrets(project: Project) -> Project:
     return replace(project, document={**project.document, "secrets": kept})
 
 
-def make_secret_readers(project: Project, open_secret: OpenSecret) -> dict[str, Callable[[], bytes | None]]:
-    """Return the value of `Project.build_secrets`. `open_secret` is as for `embed_local_files`."""
+def make_secret_readers(project: Project, decrypt: Decrypt) -> dict[str, Callable[[], bytes | None]]:
+    """Return the value of `Project.build_secrets`. `decrypt` gets the file of a secret with its content."""
     defined = project.document.get("secrets", {})
     return {
-        name: partial(_read_secret, name, defined[name], project.variables, open_secret)
+        name: partial(_read_secret, name, defined[name], project.variables, decrypt)
         for name in _list_build_secrets(project) & defined.keys()
     }
 
@@ -40,11 +40,9 @@ def _list_build_secrets(project: Project) -> set[str]:
     return {each["source"] for build in builds for each in build.get("secrets", ())}
 
 
-def _read_secret(
-    name: str, item: Mapping[str, Any], variables: Mapping[str, str], open_secret: OpenSecret
-) -> bytes | None:
+def _read_secret(name: str, item: Mapping[str, Any], variables: Mapping[str, str], decrypt: Decrypt) -> bytes | None:
     if "file" in item:
-        return open_secret(Path(item["file"]), read_limited(f"secrets.{name}", Path(item["file"])))
+        return decrypt(Path(item["file"]), read_limited(f"secrets.{name}", Path(item["file"])))
     if "environment" not in item:
         raise ComposeError(f"secrets.{name}: expected `file` or `environment` for a build, as under docker compose")
     value = variables.get(item["environment"])
