@@ -130,9 +130,9 @@ def test_a_site_on_a_server_with_1_gb_is_backed_up_and_restored_on_an_empty_one(
         }
         keys = f"echo {garage.secret} >key.txt && echo correct horse battery staple >passphrase.txt"
 
-        reader.follow(FIRST_SITE, end="## Describe the site")
+        reader.follow(FIRST_SITE, end="## Write the compose")
         load_images(old, shared)
-        reader.follow(FIRST_SITE, "## Describe the site", "## Clean up")
+        reader.follow(FIRST_SITE, "## Write the compose", "## Clean up")
         reader.run(1, keys)
         reader.follow(BACKING_UP, end="## Point-in-time recovery")
         assert old.shell(read_order) == "1042"
