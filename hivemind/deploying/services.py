@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
+from api.formats.compose.unselected import outline_services
 from hivemind.deploying.errors import InvalidInput
 
 if TYPE_CHECKING:
     from api.formats.compose.loader.loading import Project
-from api.formats.compose.unselected import outline_services
 
 
 def select_services(project: Project, names: Sequence[str], *, with_needed: bool) -> Project:

@@ -40,6 +40,7 @@ traefik_middlewares.py  reads the middlewares of a router as settings of routes
 traefik_overlaps.py  compares the route that a request gets with the router that Traefik chooses for it
 traefik_patterns.py  reads its middlewares that change paths and URLs as regular expressions of routes
 traefik_rules.py     reads the rules of Traefik's routers as domains and paths
+traefik_service.py   recognises the service that runs Traefik
 traefik_static.py    reads the static configuration of a compose file's Traefik: its file, flags or variables
 unselected.py        what a deploy of some services needs to know of the others
 url_patterns.py      applies the regular expressions in labels of Traefik to URLs

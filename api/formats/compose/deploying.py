@@ -22,7 +22,6 @@ from api.formats.apply.stages import Stage
 from api.formats.apply.submission import Submission, Timeout, find_own_deploy, replanning
 from api.formats.apply.substitutions import Variables
 from api.formats.apply.wanted import Owner, Wanted
-from api.formats.compose import traefik_static
 from api.formats.compose.backup_settings import plan_backup_settings
 from api.formats.compose.decrypted_files import separate_decrypted
 from api.formats.compose.files import ComposeFiles
@@ -35,6 +34,7 @@ from api.formats.compose.schedules import check_level
 from api.formats.compose.shared_volumes import note_namesakes
 from api.formats.compose.stored_files import plan_storage
 from api.formats.compose.strangers import spare_strangers
+from api.formats.compose.traefik_service import runs_traefik
 from api.formats.compose.volume_names import apply_volume_names
 from api.http.errors import ApiError, Conflict, InvalidRequest, PermissionDenied, translate
 from api.resources.names import get_read_need
@@ -195,7 +195,7 @@ def _traefik(state: State, stack: str) -> str:
     for port in (80, 443):
         owner = state.find_publisher(PublishedPort(port, "tcp"))
         spec = None if owner is None else state.apps[owner].spec
-        if spec is not None and spec.namespace != stack and traefik_static.IMAGE.fullmatch(spec.image):
+        if spec is not None and spec.namespace != stack and runs_traefik(spec.image):
             return spec.name
     return ""
 

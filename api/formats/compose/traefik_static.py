@@ -8,7 +8,7 @@ Source: Traefik 3, "Install Configuration Options". The first source that exists
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import PurePosixPath
 from typing import Any
 
@@ -18,14 +18,13 @@ from msgspec import Struct
 from api.formats import bounded_toml
 from api.formats.apply.wanted import ComposeContent
 from api.formats.compose.model import ComposeService
+from api.formats.compose.traefik_service import runs_traefik
 from consensus.encoding import bounded_yaml
 from consensus.model.expansion import limit_document, spend
 from consensus.model.quantity import is_count
 
 TRUE = ("true", "t", "1", "")
 FALSE = ("false", "f", "0")
-IMAGE = re.compile(r"(?:.*/)?traefik(?:[:@].*)?")
-_PROVIDER = re.compile(r"(--|traefik_)providers[._](docker|swarm)", re.IGNORECASE)
 _SECURE = re.compile(r"(?<!in)secure|https")
 _PUBLIC = re.compile(r"(web|http)[-_]?(s|secure|secured|insecure)?|(in)?secure")
 """The usual names of public entry points, for files without their Traefik."""
@@ -89,11 +88,6 @@ class Static(Struct, frozen=True):
 def is_traefik(service: ComposeService) -> bool:
     words = (*(service.entrypoint or ()), *(service.command or ()), *service.environment)
     return runs_traefik(service.image or "", words)
-
-
-def runs_traefik(image: str, words: Iterable[str]) -> bool:
-    """Return whether a service runs Traefik. An image of the project's own is known by its flags or variables."""
-    return bool(IMAGE.fullmatch(image) or any(map(_PROVIDER.match, words)))
 
 
 def read_static(service: ComposeService, contents: Mapping[str, ComposeContent]) -> Static:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from api.formats.compose.traefik_static import runs_traefik
+from api.formats.compose.traefik_service import runs_traefik
 
 _OF_TRAEFIK = ("command", "entrypoint", "volumes", "configs", "secrets", "network_mode")
 
