@@ -13,6 +13,7 @@ from tests.support.browser import faults, load, logged_in
 from tests.support.cluster import Cluster
 from tests.support.images import BUSYBOX_IMAGE
 from tests.support.registry import Registry
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.browser
 
@@ -107,7 +108,7 @@ def test_the_life_of_an_app(open_page: Any, cluster: Any) -> None:
     expect(page.get_by_role("link", name="shop")).to_have_count(0)
 
 
-def test_a_compose_file_with_its_plan(open_page: Any) -> None:
+def test_a_compose_file_with_its_plan(open_page: Any, cluster: Any) -> None:
     page = open_page("deploy/compose")
     page.get_by_role("textbox", name="Stack").fill("blog")
     file = page.get_by_label("File", exact=True)
@@ -132,6 +133,14 @@ def test_a_compose_file_with_its_plan(open_page: Any) -> None:
     expect(page.locator(".plan")).to_contain_text("update")
     expect(page.locator(".plan ins")).to_contain_text("+ env.COLOUR: red")
     page.get_by_role("button", name="Deploy", exact=True).click()
+
+    def is_deployed() -> bool:
+        with cluster.client(1) as client:
+            last = client.get("/api/stacks/blog").raise_for_status().json()["data"]["last_deploy"]
+        return (last["number"], last["status"]) == (2, "succeeded")
+
+    # Until the page has reloaded the stack, it shows the success of the first deploy.
+    wait_until(is_deployed, 60, "the second deploy", poll_s=0.2)
     expect(page.locator(".rollout")).to_contain_text("Deploy succeeded")
     stop_and_start(page)
 
