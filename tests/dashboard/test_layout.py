@@ -191,7 +191,7 @@ def test_a_project_leads_to_its_gaps_its_schedule_and_its_maintenance(open_wide,
     expect(site).to_contain_text("unprotected")
     site.get_by_role("link", name=STACK).click()
     page.get_by_role("row", name=VOLUME).get_by_role("button", name="Edit").click()
-    page.get_by_role("dialog").get_by_label("Schedule").fill("@weekly")
+    page.get_by_role("dialog").get_by_label("Schedule", exact=True).fill("@weekly")
     page.get_by_role("button", name="Save").click()
     expect(page.get_by_text("@weekly", exact=True)).to_be_visible()
     page.get_by_role("link", name="Survival").click()
