@@ -113,8 +113,9 @@ class WatchedServer:
         libraries = re.findall(rb"\0(/[^\0 ]+)/share/zoneinfo(?=\0)", (self._programs / "postgres").read_bytes())
         shared = {"/usr", "/etc", "/dev", "/proc", str(self._programs.parent), *map(os.fsdecode, libraries)}
         mounts = [
-            *(f"--rbind {path} $ROOT{path}" for path in sorted(shared)),
+            # First, because the programs may be below /tmp.
             *(f"-t tmpfs none $ROOT{path}" for path in ("/tmp", SWITCH)),
+            *(f"--rbind {path} $ROOT{path}" for path in sorted(shared)),
             f"--bind {self.volume} $ROOT{DATA}",
             f"--bind {self.other} $ROOT/other",
             *self.mounts,
