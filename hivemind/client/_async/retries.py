@@ -177,7 +177,7 @@ class AsyncRetries:
 
     async def _wait_for_cluster(self, server: str, error: ApiError | ServerUnreachable) -> bool:
         pause_s = min(_OUTAGE_PAUSE_S, max(0.1, self._paused_s))
-        if not await self._wait(pause_s, f"waiting for the server to answer again ({error})"):
+        if not await self._wait(pause_s, f"waiting for the server to respond again ({error})"):
             return False
         if is_outage(error):
             await self._client._move_to_current(server)

@@ -178,7 +178,7 @@ class SyncRetries:
 
     def _wait_for_cluster(self, server: str, error: ApiError | ServerUnreachable) -> bool:
         pause_s = min(_OUTAGE_PAUSE_S, max(0.1, self._paused_s))
-        if not self._wait(pause_s, f"waiting for the server to answer again ({error})"):
+        if not self._wait(pause_s, f"waiting for the server to respond again ({error})"):
             return False
         if is_outage(error):
             self._client._move_to_current(server)
