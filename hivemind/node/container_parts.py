@@ -102,6 +102,10 @@ class ContainerParts:
             network.packet_rules.note_report()
             tracing.containers.note(task_id, status)
 
+        async def drain(task_id: str) -> None:
+            await proxy.drain.wait(task_id)
+            await network.packet_rules.delete_closed_connections(task_id)
+
         self.fences = make_fence_keeper(core, caught_up, lambda: self.mirrors.measure_lags())
         self.folders = folders = FolderStore(images.content, lambda: fsm.state, config.data_dir / "folder-syncs")
         self.folder_copies = FolderCopies(core.engine, folders, cluster_id=core.identity.cluster_id, node_id=node_id)
@@ -123,7 +127,7 @@ class ContainerParts:
             noted=note_status,
             unseal=keys.member_keys.unseal,
             urls=urls,
-            drain=proxy.drain.wait,
+            drain=drain,
             pool=self.pool,
             fences=self.fences,
             provide_folder=self.folder_copies.provide,

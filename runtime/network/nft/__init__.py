@@ -14,7 +14,7 @@ netlink        sends encoded changes to the kernel, and reads its chains and cou
 nft            applies changes through netlink or, where they are too complex for that, through the nft command
 bridge_filter  the bridge settings that the rules depend on
 bridge_probe   proves with packets that rules apply between the containers of this node
-conntrack      deletes the kernel's entries for UDP clients whose backend is gone
+conntrack      reads the kernel's connection tracking entries, and deletes those of former backends
 resets         resets the TCP connections whose server is off or fenced
 traffic_log    writes connections logged by policies to the daemon's log
 forgotten      keeps the rules of abandoned replicas until the proxy no longer uses them

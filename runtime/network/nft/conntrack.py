@@ -1,4 +1,4 @@
-"""Deletes the kernel's connection tracking entries for UDP clients whose backend is gone.
+"""Reads the kernel's connection tracking entries, and deletes those whose backend is gone or is about to stop.
 
 NAT rules are applied to the first packet of a connection only. A UDP client that keeps using one socket therefore keeps
 sending to the backend of its first datagram, even after that backend is gone. Without its entry, the client's next
@@ -42,14 +42,17 @@ _NETLINK_NETFILTER = 12
 _GET, _DELETE = 1 << 8 | 1, 1 << 8 | 2
 _FAMILY_HEADER, _FAMILY_HEADER6 = (struct.pack("!BBH", each, 0, 0) for each in (socket.AF_INET, socket.AF_INET6))
 _ORIGINAL, _REPLY, _FILTER = 1, 2, 25
+_ORIGINAL_FLAGS, _REPLY_FLAGS = 1, 2
 _ADDRESSES, _PROTOCOL = 1, 2
 _SOURCE, _TARGET, _SOURCE6, _TARGET6 = 1, 2, 3, 4
 _NUMBER, _SOURCE_PORT, _TARGET_PORT = 1, 2, 3
-_BY_TARGET, _BY_PROTOCOL, _BY_TARGET_PORT = 1 << 1, 1 << 3, 1 << 5
+_BY_SOURCE, _BY_TARGET, _BY_PROTOCOL, _BY_TARGET_PORT = 1 << 0, 1 << 1, 1 << 3, 1 << 5
 _PROTOCOL_INFO, _TCP_INFO, _TCP_STATE = 4, 1, 1
 _SYN_SENT = 1
 _OPEN_STATES = range(_SYN_SENT, 6)
 """From SYN_SENT to CLOSE_WAIT, in which one side has closed, and may wait for the other (nf_conntrack_tcp.h)."""
+_CLOSED_STATES = (7, 8)
+"""TIME_WAIT and CLOSE, in which a new connection from the same port replaces the entry."""
 _READ_BYTES = 8192
 _UDP = attribute(_NUMBER, bytes([socket.IPPROTO_UDP]))
 _MAX_FILTERED_DUMPS = 16
@@ -83,7 +86,7 @@ def _delete_all(header: bytes, tuples: Iterable[bytes], direction: int = _ORIGIN
 
 
 class TcpFlow(Struct, frozen=True):
-    """An open connection from `client` to `server`, which this machine's rules have led to `backend`.
+    """A connection from `client` to `server`, which this machine's rules have led to `backend`.
 
     `client_at_backend` is the client as the backend sees it. `is_answered` is false while it is being opened.
     """
@@ -101,12 +104,41 @@ def list_tcp_flows(is_ipv6: bool, *, mentioning: Collection[bytes]) -> list[TcpF
     Args:
         mentioning: the first bytes of addresses. Entries without any of them are skipped, since decoding takes long.
     """
-    header, flows = _FAMILY_HEADER6 if is_ipv6 else _FAMILY_HEADER, []
-    for body in dump(_NETLINK_NETFILTER, _GET, header):
+    return _list_flows(_FAMILY_HEADER6 if is_ipv6 else _FAMILY_HEADER, b"", mentioning, _OPEN_STATES)
+
+
+def delete_closed(backend: str) -> int:
+    """Delete the entries of closed connections that rules led to the address `backend`, and return their number.
+
+    When a container stops, Docker lists the entries with its address, and then deletes each by its client and server.
+    A client that reuses its port in between has a new connection to another backend under that key, which then hangs.
+    The entry's ID does not prevent this, because the kernel derives it from the key and a reused memory address.
+
+    Blocks: run it in a thread. Raises NftError.
+    """
+    address = ipaddress.ip_address(backend)
+    header, filter_ = _FAMILY_HEADER6, b""
+    # The kernel's filter inverts its comparison of IPv6 addresses in some versions.
+    if address.version == 4:
+        reply = nested(_REPLY, nested(_ADDRESSES, attribute(_SOURCE, address.packed)))
+        flags = nested(_FILTER, attribute(_REPLY_FLAGS, struct.pack("=I", _BY_SOURCE)))
+        header, filter_ = _FAMILY_HEADER, reply + flags
+    try:
+        flows = _list_flows(header, filter_, [address.packed], _CLOSED_STATES)
+    except OSError as error:
+        raise NftError(f"connection tracking entries cannot be read: {error.strerror}") from error
+    translated = [flow for flow in flows if flow.backend[0] == str(address) and flow.backend != flow.server]
+    delete_tcp_flows(translated)
+    return len(translated)
+
+
+def _list_flows(header: bytes, filter_: bytes, mentioning: Collection[bytes], states: Collection[int]) -> list[TcpFlow]:
+    flows = []
+    for body in dump(_NETLINK_NETFILTER, _GET, header + filter_):
         if any(part in body for part in mentioning):
             entry = _by_type(body[len(header) :])
             state = _by_type(_by_type(entry.get(_PROTOCOL_INFO, b"")).get(_TCP_INFO, b"")).get(_TCP_STATE)
-            if state is not None and state[0] in _OPEN_STATES:
+            if state is not None and state[0] in states:
                 original, reply = _source_and_target(entry[_ORIGINAL]), _source_and_target(entry[_REPLY])
                 flows.append(TcpFlow(*original, *reply, is_answered=state[0] != _SYN_SENT))
     return flows
@@ -248,7 +280,7 @@ def _udp_entries(target: Endpoint | None, header: bytes = _FAMILY_HEADER) -> Ite
         flags |= _BY_TARGET
         addresses = nested(_ADDRESSES, attribute(_TARGET, socket.inet_aton(target[0])))
     original = nested(_ORIGINAL, addresses, nested(_PROTOCOL, _UDP, port))
-    filter_ = nested(_FILTER, attribute(1, struct.pack("=I", flags)))
+    filter_ = nested(_FILTER, attribute(_ORIGINAL_FLAGS, struct.pack("=I", flags)))
     for body in dump(_NETLINK_NETFILTER, _GET, header + original + filter_):
         entry = _by_type(body[len(_FAMILY_HEADER) :])
         if _by_type(_by_type(entry[_ORIGINAL])[_PROTOCOL])[_NUMBER][0] == socket.IPPROTO_UDP:

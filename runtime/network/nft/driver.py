@@ -123,6 +123,8 @@ class PacketRules:
         self._changed = trio.Event()
         self._scope = trio.CancelScope()
         self._is_removed = False
+        self._deleting = trio.CapacityLimiter(1)
+        """Each deletion reads the kernel's whole table, and a drained node stops all its replicas at once."""
         self.problem: str | None = None
         self.enforced: State | None = None
         self._enforced_changed = trio.Event()
@@ -148,6 +150,17 @@ class PacketRules:
                 return
         reason = self.problem or "its packet rules are not loaded yet"
         raise NetworkNotReady(f"not started, because node {self._node_id} cannot isolate it: {reason}")
+
+    async def delete_closed_connections(self, task_id: str) -> None:
+        """Must follow a replica's drain and precede its stop; `conntrack.delete_closed` says why."""
+        task = self._fsm.state.tasks.get(task_id)
+        if task is None or self._in_kernel is None:
+            return
+        try:
+            for address in filter(None, task.addresses):
+                await trio.to_thread.run_sync(conntrack.delete_closed, address, limiter=self._deleting)
+        except NftError as error:
+            log.warning("closed_connections_not_deleted", task=task_id, reason=str(error))
 
     def note_report(self) -> None:
         """Notes that `unreported` has a new report, which may have the address of a container that has just started."""

@@ -1,4 +1,4 @@
-"""UDP clients that keep their socket get a new backend, in a network namespace with real rules."""
+"""The connection tracking entries of backends that are gone or about to stop, in a network namespace with real rules."""
 
 from __future__ import annotations
 
@@ -9,8 +9,9 @@ import socket
 import subprocess
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import partial
+from pathlib import Path
 
 import pytest
 import trio
@@ -169,3 +170,39 @@ def test_a_connection_to_a_spared_address_goes_on_while_its_server_knows_it(own_
         wait_until(lambda: not tickle_spared() and select.select([client], [], [], 0)[0], 30, "the reset")
         with pytest.raises(ConnectionResetError):
             client.recv(1)
+
+
+@pytest.mark.parametrize(
+    ("frontend", "leaving", "staying"), [(_NODE, *_BACKENDS), ("fd00::7", "fd00:0::2", "fd00::3")], ids=["v4", "v6"]
+)
+def test_only_the_closed_translated_connections_of_a_stopping_backend_are_deleted(
+    own_network: None, frontend: str, leaving: str, staying: str
+) -> None:
+    is_ipv6 = ":" in frontend
+    table, family = ("ip6", socket.AF_INET6) if is_ipv6 else ("ip", socket.AF_INET)
+    subprocess.run(["sysctl", "-qw", "net.ipv6.conf.lo.disable_ipv6=0"], check=True)
+    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+    for address in (frontend, leaving, staying):
+        subprocess.run(["ip", "address", "add", address, "dev", "lo", *["nodad"] * is_ipv6], check=True)
+    chain = "type nat hook output priority -100; dnat to tcp dport map"
+    rules = f"table {table} t {{ chain c {{ {chain} {{ 1 : {leaving}, 2 : {staying} }}; }}; }}"
+    subprocess.run(["nft", "-f", "-"], input=rules, text=True, check=True)
+    with ExitStack() as stack:
+        targets = {(frontend, 1): leaving, (frontend, 2): staying, (leaving, 3): leaving}
+        servers = {
+            target: stack.enter_context(socket.create_server((backend, target[1]), family=family))
+            for target, backend in targets.items()
+        }
+        for target, server in servers.items():
+            with socket.create_connection(target, 60) as client:
+                server.accept()[0].close()
+                assert client.recv(1) == b""
+        client = stack.enter_context(socket.create_connection((frontend, 1), 60))
+        accepted = stack.enter_context(servers[frontend, 1].accept()[0])
+
+        wait_until(lambda: Path("/proc/thread-self/net/nf_conntrack").read_text().count("TIME_WAIT") == 3, 60, "closed")
+        assert conntrack.delete_closed(leaving) == 1
+        assert conntrack.delete_closed(leaving) == 0
+        accepted.sendall(b"!")
+        assert client.recv(1) == b"!"
+        assert conntrack.delete_closed(staying) == 1
