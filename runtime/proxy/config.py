@@ -88,8 +88,6 @@ _COMPRESSED = (
 _LEFT_OUT = "left-out"
 _ALL_CLIENTS = Clients()
 _HOST = r"(?i)^([a-z0-9_-][a-z0-9_.-]*|\[[0-9a-f:.]+\])(:[0-9]*)?$"
-_POOL = " pool-purge-delay 5s pool-max-conn -1"
-"""HAProxy's defaults, which servers that are added later do not get: their connections would be used once."""
 _SERVER_OPTIONS = {"http": "", "https": " ssl verify none alpn h2,http/1.1", "h2c": " proto h2"}
 _LOG = (
     '{"at":%Ts.%ms,"target":"%b","replica":"%s","client":"%[src]","method":"%[capture.req.method,json(utf8s)]",'
@@ -153,10 +151,13 @@ class Server(Struct, frozen=True, kw_only=True):
     address: str
     weight: int
     options: str = ""
+    reuses_connections: bool = True
 
     @property
     def arguments(self) -> str:
-        return f"{self.address} weight {self.weight}{_POOL}{self.options}"
+        # These are HAProxy's defaults, but a server that is added at runtime does not get them.
+        pool = "pool-purge-delay 5s pool-max-conn -1" if self.reuses_connections else "pool-max-conn 0"
+        return f"{self.address} weight {self.weight} {pool}{self.options}"
 
 
 class Config(Struct, frozen=True, kw_only=True):
@@ -810,14 +811,15 @@ def list_servers(
             address=holding.locate_server(folder),
             weight=target.hold,
             options=holding.write_server_options(target.route.scheme),
+            reuses_connections=False,
         )
     if (verifier := target.verifier) is not None:
         name, replicas = forward_auth.name_backend(target), [Replica(each, 1) for each in verifier.backends]
         servers[name] = _servers(replicas, verifier.scheme, addresses.get(name, {}))
     if target.route.durable_responses:
+        # On an idle connection to a lost node, a write would fail, since it may not be repeated.
         servers[durable.name_backend(target)] = {
-            name: replace(server, options=server.options + durable.SERVER_OPTIONS)
-            for name, server in servers[target.name].items()
+            name: replace(server, reuses_connections=False) for name, server in servers[target.name].items()
         }
     return servers
 

@@ -22,8 +22,6 @@ SOCKET = "relays/durable"
 """Within the proxy's folder."""
 TIMEOUT_S = 55
 """How long a response waits for the daemon, which may be restarting."""
-SERVER_OPTIONS = " pool-max-conn 0"
-"""Each write opens a connection. On an idle one to a lost node it would fail, since it may not be repeated."""
 SKIP_RETRY_IF_BUSY = "http-request disable-l7-retry if { be_sess_rate gt 1000 }"
 """To repeat a read, HAProxy copies its buffer, which costs a fifth of the highest rate. But on a busy route, no
 connection stays idle for longer than a request takes, so a read on one fails like those that were in progress.

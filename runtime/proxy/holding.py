@@ -174,7 +174,7 @@ def locate_server(folder: Path) -> str:
 def write_server_options(scheme: str) -> str:
     """Return the options of `SERVER`. gRPC needs HTTP/2 all the way."""
     protocol = "" if scheme == "http" else " proto h2 ws h1"
-    return f" backup pool-max-conn 0 send-proxy-v2 proxy-v2-options unique-id{protocol}"
+    return f" backup send-proxy-v2 proxy-v2-options unique-id{protocol}"
 
 
 def write_wait(target: RouteTarget, ticket: str, folder: Path) -> Iterator[str]:
