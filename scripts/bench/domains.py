@@ -78,11 +78,17 @@ class Measured(Struct, frozen=True):
     count: int
 
 
-def measure(url: str, domain: str, seconds: int) -> Measured:
-    command = ["wrk", "-t1", f"-c{CONNECTIONS}", f"-d{seconds}s", "--latency", "-H", f"Host: {domain}", url]
-    report = subprocess.run(command, capture_output=True, text=True, check=True).stdout
+def run_wrk(url: str, domain: str, connections: int, seconds: int, *options: str) -> str:
+    """Return wrk's report. Raises RuntimeError if a request failed."""
+    command = ["wrk", "-t1", f"-c{connections}", f"-d{seconds}s", *options, "-H", f"Host: {domain}", url]
+    report = subprocess.check_output(command, text=True)
     if "Non-2xx" in report or "Socket errors" in report:
         raise RuntimeError(report)
+    return report
+
+
+def measure(url: str, domain: str, seconds: int) -> Measured:
+    report = run_wrk(url, domain, CONNECTIONS, seconds, "--latency")
     number, unit = re.findall(r"99%\s+([\d.]+)(us|ms|s)", report)[0]
     rate = float(re.findall(r"Requests/sec:\s+([\d.]+)", report)[0])
     count = int(re.findall(r"(\d+) requests in", report)[0])

@@ -10,14 +10,13 @@ its latency is the unit for that of 16.
 from __future__ import annotations
 
 import argparse
-import subprocess
 import tempfile
 from collections import defaultdict
 from pathlib import Path
 from statistics import median
 from typing import NamedTuple
 
-from scripts.bench.domains import measure
+from scripts.bench.domains import measure, run_wrk
 from scripts.bench.requirements import require_lab, require_programs
 from tests.e2e.copied_databases import Site
 from tests.e2e.file_site import DURABLE, PLAIN, open_file_site, read_replication
@@ -46,10 +45,7 @@ def write(url: str, domain: str, method: str, writers: int, seconds: int) -> Wri
     with tempfile.NamedTemporaryFile("w", suffix=".lua") as script:
         script.write(f'local METHOD, FILES = "{method}", {WRITERS}\n{_WRITER}')
         script.flush()
-        command = ["wrk", "-t1", f"-c{writers}", f"-d{seconds}s", "-s", script.name, "-H", f"Host: {domain}", url]
-        report = subprocess.check_output(command, text=True)
-    if "Non-2xx" in report or "Socket errors" in report:
-        raise RuntimeError(report)
+        report = run_wrk(url, domain, writers, seconds, "-s", script.name)
     return Writes(*map(float, report.split()[-3:]))
 
 
