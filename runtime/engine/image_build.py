@@ -26,7 +26,7 @@ class BuildOptions(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
         platforms: instead of `platform`. The image is built for the one of these that most nodes have.
         ulimits: of the steps, by name. A number is both the soft and the hard limit; -1 is unlimited.
         no_cache_filter: the stages whose RUN steps run again.
-        contexts: the names of further contexts. Their archives follow that of the context, in this order.
+        contexts: the names of further contexts. Their archives follow the main context, in this order.
         has_credentials: whether the body begins with a line of JSON, which has the fields of BuildCredentials.
     """
 

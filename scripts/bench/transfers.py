@@ -8,7 +8,7 @@ and calls the second; "via" rows go on to the third. All data is random, so that
 Each operation runs with almost no data, and then with `--mebibytes`. `whole` is the plain stream's time divided by that
 of the whole operation. `transfer` leaves out what the operation takes with almost no data, such as the start of the
 command and the steps of a build. A volume's round counts from its first bytes until the copy has all of them.
-`CPU s` is that of all hosts, with the row's preparation. If it is near the seconds, this machine is the limit.
+`CPU s` covers all hosts, and the row's preparation. If it is near the seconds, this machine is the limit.
 """
 
 from __future__ import annotations

@@ -186,8 +186,8 @@ class EngineImages:
     async def load(self, archive: AsyncIterator[bytes], image_id: str, name: str) -> None:
         """Load the result of another engine's `export` for `image_id`, under a name with a tag. Raises EngineError.
 
-        The ID may change: in Docker's classic image store it is the digest of the configuration, and in the containerd
-        store that of the manifest or index.
+        The ID may change: it is the digest of the configuration in Docker's classic image store, and of the manifest
+        or index in the containerd store.
         """
         repo, _, tag = name.rpartition(":")
         with translated({404: ImageNotFound}):

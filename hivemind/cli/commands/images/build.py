@@ -46,7 +46,7 @@ def _add_docker_flags(command: Callable[..., None]) -> Callable[..., None]:
 )
 @click.option("--target", default="", help="Stage to build (default: the last).")
 @click.option(
-    "--platform", "platforms", multiple=True, help="One platform, such as linux/arm64 (default: that of most nodes)."
+    "--platform", "platforms", multiple=True, help="One platform, such as linux/arm64 (default: what most nodes run)."
 )
 @click.option("--no-cache", is_flag=True, help="Run all steps again.")
 @click.option("--pull", is_flag=True, help="Ask the registries for newer base images.")

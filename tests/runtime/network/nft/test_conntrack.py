@@ -1,4 +1,4 @@
-"""The connection tracking entries of backends that are gone or about to stop, in a network namespace with real rules."""
+"""Connection tracking entries of backends that are gone or about to stop, in a network namespace with real rules."""
 
 from __future__ import annotations
 
