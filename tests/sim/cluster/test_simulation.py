@@ -43,6 +43,20 @@ def test_no_timeout_passes_while_a_thread_works():
         assert time.monotonic() == pytest.approx(0.0005, abs=1e-6)
 
 
+def test_a_stalled_thread_moves_the_clock_no_faster_than_real_time(monkeypatch):
+    """The next deadline may be the test's own timeout, as while a daemon starts."""
+    monkeypatch.setattr("tests.support.simulated.loop._BLOCKED_WORK_S", 0.01)
+
+    async def work():
+        with trio.fail_after(3600):
+            await trio.to_thread.run_sync(threading.Event().wait, 0.1)
+
+    with open_loop(()) as loop:
+        began_s = time.perf_counter()
+        loop.run(work)
+        assert time.monotonic() <= time.perf_counter() - began_s
+
+
 def test_an_error_of_a_task_fails_the_test():
     async def fail():
         raise KeyError("a program of a container")

@@ -30,7 +30,8 @@ from tests.support.simulated import wall_clock
 T = TypeVar("T")
 
 _BLOCKED_WORK_S = 2.0
-"""Work that has taken this much real time may be waiting for a task that sleeps, so the clock takes one step."""
+"""Work that has taken this much real time may be waiting for a task that sleeps, so the clock takes one step. The step
+is no longer than this, because the machine may only have stalled, and the next deadline may be the test's timeout."""
 _LATE_S = 1e-9
 """Timers end a little late, as real ones do. Code that sleeps until `now > deadline` would otherwise spin for good."""
 
@@ -43,8 +44,7 @@ class SimulatedLoop:
 
     def __init__(self) -> None:
         self._clock = MockClock()
-        jump = self._clock.jump
-        self._clock.jump = lambda seconds: jump(seconds + _LATE_S)  # type: ignore[method-assign]
+        self._clock.jump = self._jump  # type: ignore[method-assign]
         self._test_waits = False
         self._working = 0
 
@@ -105,6 +105,9 @@ class SimulatedLoop:
 
         self.run(begin)
         return partial(self.call, holder.end)
+
+    def _jump(self, seconds: float) -> None:
+        MockClock.jump(self._clock, (min(seconds, _BLOCKED_WORK_S) if self._working else seconds) + _LATE_S)
 
     def _adjust_clock(self) -> None:
         busy_s = _BLOCKED_WORK_S if self._working else 0.0
