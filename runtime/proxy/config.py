@@ -738,7 +738,7 @@ def _backend(target: RouteTarget, access: Access | None, checks: Sequence[str]) 
     if route.cors is not None and not route.cors.anonymous_preflight:
         yield headers.write_preflight_rule(route.cors)
     if route.redirects or route.rewrites:
-        yield from rewrites.write_normalisation()
+        yield from rewrites.write_normalisation(route.path)
     if route.redirects:
         yield from rewrites.write_redirects(route.redirects)
     redirect = route.redirection

@@ -7,7 +7,9 @@ request is refused if its path climbs or if the pattern cannot be evaluated.
 from __future__ import annotations
 
 import re
+import string
 from collections.abc import Iterator, Sequence
+from urllib.parse import quote, unquote
 
 from consensus.model.route_patterns import GROUP_REFERENCE, PATTERN_TOKEN, PathRewrite, PatternRedirect
 from runtime.proxy.encoding import quoted
@@ -23,12 +25,26 @@ _NOT_AFTER_MATCH = r"(?:(?!\A)|^)"
 _REFUSE_CLIMBING = f"http-request deny deny_status 400 if {{ path -m reg {quoted(CLIMBS)} }} || !{{ path -m beg / }}"
 
 
-def write_normalisation() -> Iterator[str]:
+def write_normalisation(route_path: str) -> Iterator[str]:
     """Yield the rules that must precede the others: they decode unreserved characters and merge slashes."""
     yield f"http-request return status 414 if {{ path -m len gt {_LONGEST} }}"
     yield _REFUSE_CLIMBING
     yield _set("subject", f"path,{_DECODE_UNRESERVED},regsub(/+,/,g)")
     yield "http-request set-path %[var(txn.subject)]"
+    if prefix := route_path.rstrip("/"):
+        # The route `/a` also gets `/a%2Fx`, which a pattern for `/a/` would miss, and a server may read as `/a/x`.
+        yield f"http-request deny deny_status 400 unless {{ path -m reg {quoted(_match_prefix(prefix))} }}"
+
+
+def _match_prefix(prefix: str) -> str:
+    """Return a pattern for the normalised paths that begin with the segments of `prefix`."""
+
+    def normalise(escape: re.Match[str]) -> str:
+        character = unquote(escape[0])
+        return re.escape(character) if quote(character, safe="") == character else f"(?i:{escape[0]})"
+
+    escaped = re.escape(quote(prefix, safe=string.punctuation))
+    return f"^{re.sub('%[0-9A-Fa-f]{2}', normalise, escaped)}(/|$)"
 
 
 def write_redirects(redirects: Sequence[PatternRedirect]) -> Iterator[str]:
