@@ -9,7 +9,7 @@ import pytest
 
 from api.formats.compose.model import ComposeProject
 from api.formats.compose.project import translate_project
-from tests.api.traefik_files import CASES, EVERYDAY, A, describe, translate, with_middleware
+from tests.api.traefik_files import CASES, EVERYDAY, A, compose, describe, translate, with_middleware
 
 ROUTERS, MIDDLEWARES = "traefik.http.routers.", "traefik.http.middlewares."
 OFFICE = {"traefik.enable": "true", f"{MIDDLEWARES}office.ipallowlist.sourcerange": "192.0.2.0/24"}
@@ -104,6 +104,13 @@ def test_known_files(name):
     """The soak in test_stack_traefik_compared.py gives the same files to the real Traefik."""
     services, routes = CASES[name]
     assert describe(translate(services)) == routes
+
+
+@pytest.mark.parametrize(("service", "count"), [("one-s", 1), ("api@internal", 0), ("", 0)])
+def test_a_router_of_traefik_itself_to_another_container_gets_a_warning(service, count):
+    labels = {f"{ROUTERS}r.rule": "Host(`a.test`)", **({f"{ROUTERS}r.service": service} if service else {})}
+    notes = translate(compose({"traefik.enable": "true"}, proxy=labels)).notes
+    assert sum("is not in the labels of proxy" in note.message for note in notes) == count
 
 
 @pytest.mark.parametrize("name", EVERYDAY)

@@ -108,7 +108,9 @@ def add_routes(
             continue
         claims += labelled.claims
         if name in proxies:
-            continue  # Its own labels are about its dashboard, or about all domains.
+            # Its other labels are about its dashboard, or about all domains.
+            notes += traefik.list_foreign_routers(name, labelled)
+            continue
         notes += [note for note in labelled.notes if note.message != traefik.ONLY_REDIRECTS or not labelled.routes]
         routers = {claim.where: claim for claim in labelled.claims}
         for key, route in labelled.routes.items():

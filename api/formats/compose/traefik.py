@@ -155,6 +155,13 @@ def translate_labels(
     return result
 
 
+def list_foreign_routers(proxy: str, labelled: Labelled) -> Iterator[Note]:
+    """Yield a note for each router in the labels of Traefik itself that leads to the service of another container."""
+    for where, service in {claim.where: claim.service for claim in labelled.claims}.items():
+        if service and service != proxy and "@" not in service:
+            yield _note_no_route(where, NotCarried(f"service {service!r} is not in the labels of {proxy}"))
+
+
 def _note_no_route(where: str, error: NotCarried) -> Note:
     return Note(where, f"no route: {error}; `x-hivemind: {{routes: …}}` sets one")
 
