@@ -7,7 +7,6 @@ request is refused if its path climbs or if the pattern cannot be evaluated.
 from __future__ import annotations
 
 import re
-import string
 from collections.abc import Iterator, Sequence
 from urllib.parse import quote, unquote
 
@@ -43,8 +42,7 @@ def _match_prefix(prefix: str) -> str:
         character = unquote(escape[0])
         return re.escape(character) if quote(character, safe="") == character else f"(?i:{escape[0]})"
 
-    escaped = re.escape(quote(prefix, safe=string.punctuation))
-    return f"^{re.sub('%[0-9A-Fa-f]{2}', normalise, escaped)}(/|$)"
+    return f"^{re.sub('%[0-9A-Fa-f]{2}', normalise, re.escape(prefix))}(/|$)"
 
 
 def write_redirects(redirects: Sequence[PatternRedirect]) -> Iterator[str]:
