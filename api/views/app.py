@@ -55,6 +55,7 @@ from consensus.queries.endings import find_failed_dependency
 from consensus.queries.first_start import choose_watch_s
 from consensus.queries.followed_apps import awaits_restart
 from consensus.queries.namespaces import map_namespaces
+from consensus.queries.new_versions import find_new_versions
 from consensus.queries.restores import is_held
 from consensus.queries.stranded import list_stranded_volumes
 from consensus.store.anonymous_volumes import describe_loss
@@ -214,7 +215,7 @@ class AppDetail(AppItem, frozen=True, kw_only=True, omit_defaults=True):
     Attributes:
         deployment_id: the deployment in progress.
         deployment_message: the progress of that deployment, and what delays it.
-        outdated_replicas: how many replicas have yet to be replaced, as after a restart of the app.
+        outdated_replicas: how many replicas have yet to be updated, as after a restart or a new version of a secret.
         failed_dependency: the app whose replica has ended, so that replicas of this one wait in vain.
         deploy_watch_s: how long new replicas must keep running until a deploy has succeeded.
         warnings: which data the loss of a node would lose, and where replicas run unguarded.
@@ -399,11 +400,12 @@ def app_detail(state: State, app: App, now_s: float, deploy_watch_s: float) -> A
         "depends_on": [_same(DependencyView, dependency) for dependency in spec.depends_on],
         "autoscale": _autoscale_view(app),
     }
+    awaits_update = awaits_restart(state, app) or find_new_versions(state, app) is not None
     loss = describe_loss(state, app.name, spec) if app.name in state.app_volumes else None
     return AppDetail(
         **{**settings, **same_fields(AppItem, item), **views},
         containers=[_container(state, task) for task in tasks],
-        outdated_replicas=len(wanted) if awaits_restart(state, app) else sum(map(state.is_outdated, wanted)),
+        outdated_replicas=len(wanted) if awaits_update else sum(map(state.is_outdated, wanted)),
         failed_dependency=_name_failed_dependency(state, app),
         deployment_id=app.rollout or None,
         deployment_message=None if deployment is None else deployment_message(state, app, deployment, now_s),

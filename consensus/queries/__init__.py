@@ -30,6 +30,7 @@ machine_order.py    builds the command that creates a cloud machine
 machine_progress.py  what a new cloud machine reports about its installation
 migrations.py       migrations whose node is lost or drained
 namespaces.py       the namespaces of rows
+new_versions.py     the versions of secrets and configs that an app has yet to get
 node_addresses.py   which addresses lead to a node of the cluster or to its link
 authors.py          the permissions with which a version of a secret or config file was written
 destinations.py     the settings that decide where an owned object sends data, and whose code it runs

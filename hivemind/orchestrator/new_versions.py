@@ -2,8 +2,7 @@
 
 An app takes the newest versions of all its secrets and configs at once, in one deployment by its update strategy. It
 waits `SETTLE_S` for further ones, and for the end of another deployment. If only files of running containers change,
-the deployment replaces no replicas. A rollback lasts: only versions that are newer than those of the latest deployment
-count (`App.data_versions`).
+the deployment replaces no replicas.
 """
 
 from __future__ import annotations
@@ -11,13 +10,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from msgspec import Struct
-
 from consensus.commands import CreateDeployment
-from consensus.model.app import App
 from consensus.model.deployment import Change
-from consensus.model.namespace import short
-from consensus.queries import data_uses
+from consensus.queries.data_uses import FIELDS
+from consensus.queries.new_versions import NewVersions, find_new_versions
 from consensus.store import lookups
 from consensus.store.persistent_map import EMPTY, Map
 from consensus.store.state import State
@@ -25,15 +21,7 @@ from runtime.supervision.containment import collect
 
 SETTLE_S = 2.0
 """The pause after a new version. People change a user name and a password one after the other."""
-_NOUNS = {"secrets": "secret", "config_files": "config"}
 _INF = float("inf")
-
-
-class News(Struct, frozen=True):
-    """What is new for an app, such as ``secret db-password has version 3``, and since when in Unix seconds."""
-
-    texts: list[str]
-    since_s: float
 
 
 class DataWatch:
@@ -45,19 +33,19 @@ class DataWatch:
 
     def __init__(self) -> None:
         self.due_at_s = _INF
-        self._seen: dict[str, Map[str, Any]] = dict.fromkeys(_NOUNS, EMPTY)
+        self._seen: dict[str, Map[str, Any]] = dict.fromkeys(FIELDS, EMPTY)
         self._waiting: set[str] = set()
         """The apps that had news when they were looked at last."""
 
     def plan(self, state: State, changed: Iterable[str], wall_s: float) -> list[CreateDeployment]:
         """`changed` are the apps that were written since the last call."""
         names, seen = set(changed), self._seen
-        self._seen = {table: getattr(state, table) for table in _NOUNS}
+        self._seen = {table: getattr(state, table) for table in FIELDS}
         written = [(table, key) for table, rows in self._seen.items() for key in rows.diff(seen[table])]
         if written or wall_s >= self.due_at_s:
             self.due_at_s = _INF
             names.update(self._waiting, state.find(lookups.APPS_BY_DATA, *written))
-        waiting = dict(collect("app", names, lambda name: [(name, news)] if (news := news_for(state, name)) else []))
+        waiting = dict(collect("app", names, lambda name: [(name, news)] if (news := _find_due(state, name)) else []))
         self._waiting = (self._waiting - names) | waiting.keys()
         later = [news.since_s + SETTLE_S for news in waiting.values() if news.since_s + SETTLE_S > wall_s]
         self.due_at_s = min(self.due_at_s, *later, _INF)
@@ -68,22 +56,7 @@ class DataWatch:
         ]
 
 
-def news_for(state: State, name: str) -> News | None:
+def _find_due(state: State, name: str) -> NewVersions | None:
     """None if the app has all that it should have, or is being deployed."""
     app = state.apps.get(name)
-    return None if app is None or app.rollout else _news(state, app)
-
-
-def _news(state: State, app: App) -> News | None:
-    texts: dict[str, None] = {}
-    since_s = 0.0
-    for table, noun in _NOUNS.items():
-        rows = getattr(state, table)
-        for mount in data_uses.list_data_mounts(app.spec, table):
-            row = rows.get(mount.name)
-            if row is None or mount.version is not None or mount.on_change == "none":
-                continue
-            if row.version > app.data_versions.get(f"{table}/{mount.name}", mount.pinned):
-                texts[f"{noun} {short(mount.name)} has version {row.version}"] = None
-                since_s = max(since_s, row.updated_at_s)
-    return News(list(texts), since_s) if texts else None
+    return None if app is None or app.rollout else find_new_versions(state, app)
