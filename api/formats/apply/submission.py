@@ -26,6 +26,7 @@ from api.http.errors import Conflict, InvalidRequest, NotFound, PermissionDenied
 from consensus.apply.stack_rollouts import Blockers, find_blockers
 from consensus.commands import AdvanceStackDeploy, AnyCommand
 from consensus.log.features import STACK_DEPLOYS
+from consensus.model.app_spec import STACK_LABEL
 from consensus.model.stack_checkpoint import StackCheckpoint
 from consensus.model.stack_deploy import DeployMode, DeploySource, StackDeploy, StackDeployStatus
 from consensus.outcomes import refuse_level
@@ -37,6 +38,7 @@ from consensus.queries.stack_deploys import (
     list_deploys,
 )
 from consensus.store.state import State
+from consensus.store.tables import list_labelled
 
 T = TypeVar("T")
 Timeout = Annotated[float, Meta(ge=0, le=10**9)]
@@ -77,17 +79,23 @@ UNRECORDED, CHART = Submission(is_recorded=False), Submission(is_chart=True)
 
 
 async def replanning(call: Call, stack: str, attempt: Callable[[], Awaitable[T]]) -> T:
-    """Return the result of `attempt`. Repeat it if it is refused after another deploy of the stack has moved on."""
+    """Return the result of `attempt`. Repeat it if it is refused after a deploy or a rollout has moved on."""
     for _ in range(MOST_PLANS - 1):
-        seen, warnings = find_newest_deploy(call.state, stack), list(call.image_warnings)
+        seen, warnings = _observe_changes(call.state, stack), list(call.image_warnings)
         try:
             return await attempt()
         except Exception as error:
             failure = translate(error)
-            if not isinstance(failure, Conflict | NotFound) or find_newest_deploy(call.state, stack) is seen:
+            if not isinstance(failure, Conflict | NotFound) or _observe_changes(call.state, stack) == seen:
                 raise failure from error
         call.image_warnings[:] = warnings
     return await attempt()
+
+
+def _observe_changes(state: State, stack: str) -> tuple[StackDeploy | None, list[str]]:
+    """Return the stack's newest deploy and its rollouts, which the leader also begins itself, as for a new secret."""
+    apps = list_labelled(state, "apps", stack, STACK_LABEL, stack)
+    return find_newest_deploy(state, stack), [app.rollout for app in apps if app.rollout]
 
 
 def find_own_deploy(call: Call, stack: str, submission: Submission) -> Deployed | None:

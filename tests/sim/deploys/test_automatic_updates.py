@@ -1,0 +1,53 @@
+"""Deploys and waits while the leader gives a new version of a secret to the apps that use it."""
+
+from __future__ import annotations
+
+import pytest
+import trio
+
+from api.formats.apply import deploying
+from hivemind.orchestrator.new_versions import SETTLE_S
+from tests.sim.deploys.world import STACK, service
+
+EXTERNAL = {"secrets": {"key": {"external": True}}}
+PLANNING_S = 1.0
+
+
+def project(version):
+    return {"db": service(version, "slow-5", secrets=[{"source": "key"}]), "web": service(version)}
+
+
+async def deploy_and_update_secret(world):
+    secret = {"name": "key", "value": "old"}
+    assert (await world.admin.send("POST", f"/security/secrets/create?namespace={STACK}", secret))[0] == 201
+    assert (await world.deploy(project(1), compose=EXTERNAL))["status"] == "succeeded"
+    assert (await world.admin.send("PUT", f"/security/secrets/key?namespace={STACK}", {"value": "new"}))[0] == 200
+
+
+@pytest.mark.parametrize("version", [1, 2])
+@pytest.mark.parametrize("after_s", [0.0, SETTLE_S - PLANNING_S / 2, SETTLE_S + 1, 30.0])
+async def test_a_deploy_succeeds_at_any_time_after_a_secret_update(clock, world, monkeypatch, after_s, version):
+    async def prepare_slowly(*arguments, prepare=deploying.prepare, **options):
+        plan = await prepare(*arguments, **options)
+        await trio.sleep(PLANNING_S)
+        return plan
+
+    await deploy_and_update_secret(world)
+    monkeypatch.setattr(deploying, "prepare", prepare_slowly)
+    await trio.sleep(after_s)
+    assert (await world.deploy(project(version), compose=EXTERNAL))["status"] == "succeeded"
+    assert world.serving() == {"db": {str(version)}, "web": {str(version)}}
+    assert world.app("db").spec.secrets[0].pinned == 2
+
+
+async def test_an_app_is_reported_as_up_to_date_only_once_it_has_the_new_version(clock, world):
+    async def is_changing(name):
+        app = await world.admin.get(f"/apps/{name}?namespace={STACK}")
+        return app.get("outdated_replicas") or app.get("deployment_id")
+
+    await deploy_and_update_secret(world)
+    assert not await is_changing("web")
+    with trio.fail_after(60):
+        while await is_changing("db"):
+            await trio.sleep(0.5)
+    assert world.app("db").spec.secrets[0].pinned == 2
