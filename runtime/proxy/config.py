@@ -737,8 +737,10 @@ def _backend(target: RouteTarget, access: Access | None, checks: Sequence[str]) 
         yield from forward_auth.write_rules(target, route.forward_auth)
     if route.cors is not None and not route.cors.anonymous_preflight:
         yield headers.write_preflight_rule(route.cors)
+    stripped = route.stripped
     if route.redirects or route.rewrites:
         yield from rewrites.write_normalisation(route.path)
+        stripped = rewrites.normalise(stripped)
     if route.redirects:
         yield from rewrites.write_redirects(route.redirects)
     redirect = route.redirection
@@ -765,11 +767,11 @@ def _backend(target: RouteTarget, access: Access | None, checks: Sequence[str]) 
     if route.compress:
         yield from ("filter compression", "compression algo gzip", f"compression type {_COMPRESSED}")
         yield from cut_responses.if_needed(cut_responses.BEFORE_COMPRESSION)
-    if route.stripped:
+    if stripped:
         yield f"http-request set-header X-Forwarded-Prefix {literal(route.stripped)}"
         # Other spellings of the same path have another length.
-        yield f"http-request deny deny_status 400 unless {{ path -m beg {quoted(route.stripped)} }}"
-        yield f"http-request set-path /%[path,bytes({len(route.stripped)}),ltrim(/)]"
+        yield f"http-request deny deny_status 400 unless {{ path -m beg {quoted(stripped)} }}"
+        yield f"http-request set-path /%[path,bytes({len(stripped)}),ltrim(/)]"
     if route.rewrites:
         yield from rewrites.write_rewrites(route.rewrites)
     if route.headers is not None:

@@ -19,6 +19,7 @@ _LONGEST = 8192
 _MAX_STEPS = 2_000_000
 """Of PCRE's backtracking for one pattern. They take a few milliseconds."""
 _DECODE_UNRESERVED = 'regsub("%(?!2[de]|3[0-9]|[46][1-9a-f]|[57][0-9a]|5f|7e)",%25,gi),url_dec'
+_ESCAPE = re.compile("%[0-9A-Fa-f]{2}")
 _NOT_AFTER_MATCH = r"(?:(?!\A)|^)"
 """Excludes an empty match right after another match, as Go does. `(.*)` would otherwise be replaced twice."""
 _REFUSE_CLIMBING = f"http-request deny deny_status 400 if {{ path -m reg {quoted(CLIMBS)} }} || !{{ path -m beg / }}"
@@ -35,14 +36,19 @@ def write_normalisation(route_path: str) -> Iterator[str]:
         yield f"http-request deny deny_status 400 unless {{ path -m reg {quoted(_match_prefix(prefix))} }}"
 
 
+def normalise(path: str) -> str:
+    """Return `path` as the rules of `write_normalisation` leave it."""
+
+    def decode(escape: re.Match[str]) -> str:
+        character = unquote(escape[0])
+        return character if quote(character, safe="") == character else escape[0]
+
+    return re.sub("/+", "/", _ESCAPE.sub(decode, path))
+
+
 def _match_prefix(prefix: str) -> str:
     """Return a pattern for the normalised paths that begin with the segments of `prefix`."""
-
-    def normalise(escape: re.Match[str]) -> str:
-        character = unquote(escape[0])
-        return re.escape(character) if quote(character, safe="") == character else f"(?i:{escape[0]})"
-
-    return f"^{re.sub('%[0-9A-Fa-f]{2}', normalise, re.escape(prefix))}(/|$)"
+    return "^" + _ESCAPE.sub(r"(?i:\g<0>)", re.escape(normalise(prefix))) + "(/|$)"
 
 
 def write_redirects(redirects: Sequence[PatternRedirect]) -> Iterator[str]:
