@@ -49,5 +49,5 @@ async def test_an_app_is_reported_as_up_to_date_only_once_it_has_the_new_version
     assert not await is_changing("web")
     with trio.fail_after(60):
         while await is_changing("db"):
-            await trio.sleep(0.5)
+            await world.fsm.watch.wait_past(world.fsm.watch.index)
     assert world.app("db").spec.secrets[0].pinned == 2
