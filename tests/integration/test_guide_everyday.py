@@ -167,7 +167,13 @@ def test_looking_inside(guide: Guide) -> None:
 
 
 def test_configuring(guide: Guide) -> None:
-    guide.follow(*pages(["configuring"]), {"": ""})
+    read = "hivemind exec -n shop db cat /run/secrets/db-password"
+    steps = {
+        "": "",
+        "Updating a secret": f"{read} > old-password",
+        "PostgreSQL's image reads": f'{read} > new-password; test "$(cat new-password)" != "$(cat old-password)"',
+    }
+    guide.follow(*pages(["configuring"]), steps)
 
 
 def _runs(version: str) -> str:
