@@ -43,7 +43,7 @@ class BalanceWatch:
         if state.moves is not self._moves:
             # The last search stopped at the first move, so it may not have checked all apps.
             self._touched |= self._looked_at
-        self._looked_at = frozenset(self._touched)
+        self._looked_at = frozenset(name for name in self._touched if name in state.apps)
         self._touched.clear()
         self._basis, self._moves = _basis(state), state.moves
         self._next_look_s, self._looked_wall_s = now_s + LOOK_S, wall_s
