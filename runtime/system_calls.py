@@ -21,17 +21,20 @@ def open_pidfd(pid: int) -> int:
     Raises:
         ProcessLookupError: there is no such process.
     """
-    return _check(_load_libc().syscall(ctypes.c_long(_SYS_PIDFD_OPEN), ctypes.c_long(pid), ctypes.c_long(0)))
+    return _check(load_libc().syscall(ctypes.c_long(_SYS_PIDFD_OPEN), ctypes.c_long(pid), ctypes.c_long(0)))
 
 
 def create_memory_file(name: str) -> int:
     """Return the descriptor of a new, empty file in memory, by memfd_create(2). The caller closes it."""
-    return _check(_load_libc().memfd_create(os.fsencode(name), _MFD_CLOEXEC))
+    return _check(load_libc().memfd_create(os.fsencode(name), _MFD_CLOEXEC))
 
 
 @cache
-def _load_libc() -> ctypes.CDLL:
-    """Not at the import: the command line imports this module on Windows, too."""
+def load_libc() -> ctypes.CDLL:
+    """Return the C library. It is loaded once, because each load leaves a reference cycle.
+
+    Not at the import: the command line imports this module on Windows, too.
+    """
     return ctypes.CDLL(None, use_errno=True)
 
 

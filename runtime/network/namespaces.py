@@ -9,6 +9,8 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
+from runtime.system_calls import load_libc
+
 T = TypeVar("T")
 _CLONE_NEWNET = 0x40000000
 
@@ -24,8 +26,7 @@ def in_network_of(pid: int, work: Callable[[], T]) -> T:
     def enter() -> None:
         try:
             with open(f"/proc/{pid}/ns/net") as namespace:
-                libc = ctypes.CDLL(None, use_errno=True)
-                if libc.setns(namespace.fileno(), _CLONE_NEWNET) != 0:
+                if load_libc().setns(namespace.fileno(), _CLONE_NEWNET) != 0:
                     raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
             results.append(work())
         except OSError as error:
@@ -44,7 +45,7 @@ def in_new_network(work: Callable[[], T]) -> T:
     """Do as `in_network_of` in a new namespace, which lasts as long as the sockets that `work` opens."""
 
     def enter() -> T:
-        if ctypes.CDLL(None, use_errno=True).unshare(_CLONE_NEWNET) != 0:
+        if load_libc().unshare(_CLONE_NEWNET) != 0:
             raise OSError(ctypes.get_errno(), f"no new network namespace: {os.strerror(ctypes.get_errno())}")
         return work()
 

@@ -1,0 +1,13 @@
+"""The question whether the clock is synchronised, which a daemon repeats for as long as it runs."""
+
+from __future__ import annotations
+
+import ctypes
+
+from runtime.node.time_service import is_synchronised
+
+
+def test_the_c_library_is_loaded_only_once(monkeypatch):
+    first, loads, load = is_synchronised(), [], ctypes.CDLL
+    monkeypatch.setattr(ctypes, "CDLL", lambda name, **options: loads.append(name) or load(name, **options))
+    assert (is_synchronised(), loads) == (first, [])
