@@ -117,6 +117,9 @@ def _children(value: Any, holder: str) -> Iterator[tuple[str, object]]:
         named = {id(child) for child in variables.values()}
         if kind is FunctionType:
             named.add(id(value.__globals__))
+        elif variables and kind in _FRAMES:
+            # Reading the locals has made this copy of them. It would add those of all tasks to one holder.
+            named.add(id(getattr(value, _FRAMES[kind]).f_locals))
         elif variables and not issubclass(kind, type):
             named.add(id(_attributes(value)))
         for child in gc.get_referents(value):
