@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from tests.support.census import count_references
 
 
-def test_a_variable_counts_only_by_its_name():
-    def work(items):
-        yield
+def test_a_variable_counts_only_by_its_name() -> None:
+    def work(items: list[int]) -> Iterator[object]:
+        yield None
         late = items
         yield late
 
-    items = []
+    items: list[int] = []
     running = work(items)
     next(running)
     before = count_references([running])
