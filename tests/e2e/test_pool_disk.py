@@ -17,7 +17,8 @@ from tests.support.waiting import wait_until
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(900)]
 USES = {
     "mkfs.ext4 -q /dev/disk0": "has a signature of ext4",
-    "mount /dev/disk0 /mnt": "is mounted",
+    # Read-only, because the kernel initializes the inode tables of a writable ext4 within seconds of the mount.
+    "mount -o ro /dev/disk0 /mnt": "is mounted",
     "umount /mnt && wipefs -qa /dev/disk0 && mkswap -q /dev/disk0": "has a signature of swap",
     "wipefs -qa /dev/disk0 && head -c 4096 /dev/urandom >/dev/disk0": "has data in its first MiB",
 }
