@@ -26,7 +26,6 @@ from api.http.errors import Conflict, InvalidRequest, NotFound, PermissionDenied
 from consensus.apply.stack_rollouts import Blockers, find_blockers
 from consensus.commands import AdvanceStackDeploy, AnyCommand
 from consensus.log.features import STACK_DEPLOYS
-from consensus.model.app_spec import STACK_LABEL
 from consensus.model.stack_checkpoint import StackCheckpoint
 from consensus.model.stack_deploy import DeployMode, DeploySource, StackDeploy, StackDeployStatus
 from consensus.outcomes import refuse_level
@@ -38,7 +37,7 @@ from consensus.queries.stack_deploys import (
     list_deploys,
 )
 from consensus.store.state import State
-from consensus.store.tables import list_labelled
+from consensus.store.tables import list_keys
 
 T = TypeVar("T")
 Timeout = Annotated[float, Meta(ge=0, le=10**9)]
@@ -93,8 +92,8 @@ async def replanning(call: Call, stack: str, attempt: Callable[[], Awaitable[T]]
 
 
 def _observe_changes(state: State, stack: str) -> tuple[StackDeploy | None, list[str]]:
-    """Return the stack's newest deploy and its rollouts, which the leader also begins itself, as for a new secret."""
-    apps = list_labelled(state, "apps", stack, STACK_LABEL, stack)
+    """Return the newest deploy and the namespace's rollouts, which the leader also begins, as for a new secret."""
+    apps = (state.apps[name] for name in list_keys(state, "apps", stack))
     return find_newest_deploy(state, stack), [app.rollout for app in apps if app.rollout]
 
 
