@@ -28,8 +28,8 @@ class UsageSum(Struct, frozen=True, kw_only=True):
         network_tx: bytes sent per second.
         connections: TCP connections accepted per second, also those of health checks.
         requests: HTTP requests per second to the domains of apps.
-        errors: those among them that were answered with status 5xx.
-        response_time: seconds from a request to its answer, on average.
+        errors: those among them that got a 5xx response.
+        response_time: the average time from a request to its response, in seconds.
     """
 
     name: str

@@ -61,7 +61,7 @@ class InstanceType(Struct, frozen=True, kw_only=True):
 
     Attributes:
         architecture: ``amd64`` or ``arm64``.
-        hourly_price: in `currency`, of a machine with Linux on demand; None if the provider does not tell it.
+        hourly_price: in `currency`, of an on-demand Linux machine; None if the provider does not report it.
     """
 
     name: str

@@ -46,7 +46,7 @@ class AddressCreated(Struct, frozen=True, kw_only=True):
 
 
 async def create_address(call: Call) -> Response:
-    """Create a floating address. The nodes first ask their LAN whether a machine has it."""
+    """Create a floating IP address. The nodes first check that no machine in their LAN uses it."""
     body = await call.decode_body(NewAddressBody)
     try:
         row = FloatingAddress(**{**asdict(body), "address": parse_address(body.address)})
@@ -64,7 +64,7 @@ async def create_address(call: Call) -> Response:
 
 
 async def delete_address(call: Call) -> Response:
-    """Delete a floating address. Its holder gives it up; a cloud provider keeps it in the account."""
+    """Delete a floating IP address. Its node releases it; an address of a cloud provider stays in the account."""
     address = call.path["address"]
     await call.propose(DeleteAddress(address))
     return Response(Message(name=address, message="Address deleted successfully"))

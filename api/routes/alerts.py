@@ -75,7 +75,7 @@ ALERT = Noun(
 
 
 async def acknowledge(call: Call) -> Response:
-    """Acknowledge an alert. The alert itself ends when its cause does; `disk-reverted` ends now."""
+    """Acknowledge an alert. It is resolved only when its cause ends, except `disk-reverted`, which is resolved now."""
     alert_id = call.path["id"]
     await call.propose(AcknowledgeAlert(alert_id, call.identity.username))
     return Response(Message(id=alert_id, message="Alert acknowledged successfully"))

@@ -109,7 +109,7 @@ APP = Noun(
 
 
 async def deploy(call: Call) -> Response:
-    """Deploy a new app, or with `update` also one that exists."""
+    """Deploy a new app or, with `update`, update an existing one."""
     spec = await call.place_new_row(await call.decode_body(AppSpec))
     await call.refuse(spec.problems())
     updates = call.query.boolean(_UPDATE.name)
@@ -206,7 +206,7 @@ async def _resize(call: Call, command: ScaleApp | StopApp | StartApp, message: s
 
 
 async def restart(call: Call) -> Response:
-    """Replace the replicas of an app one after the other.
+    """Restart an app by replacing its replicas one at a time.
 
     With `pull_policy: always`, they get the newest image of their tag, unless the app is a service of a compose file.
     """

@@ -58,8 +58,8 @@ class LoginAnswer(Struct, frozen=True, kw_only=True):
     """The token of a login.
 
     Attributes:
-        servers: the URLs of up to 10 nodes, at which a client with the cluster's CA can go on if this one fails.
-        must_enrol: whether the token allows only to set up a second factor, which the cluster requires.
+        servers: the URLs of up to 10 nodes, to which a client with the cluster's CA can fail over.
+        must_enrol: whether the token only permits setting up two-factor authentication, which the cluster requires.
     """
 
     token: str
@@ -78,8 +78,8 @@ class IdentityAnswer(Struct, frozen=True, kw_only=True):
         role: the user's. An API key may have less.
         api_key: the name of the request's API key; null for a login or a password.
         expires_at: when the token or the key ends; null for never.
-        totp: whether the user has a second factor; `recovery_codes_left` counts its unused recovery codes.
-        must_enrol: whether these credentials allow only to set up a second factor, which the cluster requires.
+        totp: whether two-factor authentication is enabled; `recovery_codes_left` counts the unused recovery codes.
+        must_enrol: whether these credentials only permit setting up the required two-factor authentication.
     """
 
     user_id: str
@@ -150,7 +150,7 @@ API_KEY = Noun(
 
 
 async def login(call: Call) -> Response:
-    """Log in with a username, a password and, if the user has a second factor, a code."""
+    """Log in with a username, a password and, if two-factor authentication is enabled, a code."""
     body = await call.decode_body(LoginBody)
     user = await call.services.authenticator.check_password(body.username, body.password, call.address)
     return Response(start_session(call, user, await check_login_code(call, user, body.code)))
@@ -195,7 +195,7 @@ def _list_servers(state: State) -> list[str]:
 
 
 async def get_identity(call: Call) -> Response:
-    """Get the user of this request."""
+    """Get the authenticated user."""
     identity = call.identity
     factor = find_second_factor(call.state, identity.user_id)
     return Response(
@@ -364,7 +364,7 @@ async def replace_token_key(call: Call, *, previous_until_s: float) -> None:
 
 
 async def rotate_keys(call: Call) -> Response:
-    """Sign tokens with a new key from now on."""
+    """Rotate the key that signs tokens."""
     await replace_token_key(call, previous_until_s=call.now_s + call.deps.settings.token_lifetime_s)
     return Response(
         Message(message="New tokens are signed with a new key; existing tokens stay valid until they expire")

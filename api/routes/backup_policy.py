@@ -170,7 +170,7 @@ async def update_backup_policy(call: Call) -> Response:
 
 
 async def delete_backup_policy(call: Call) -> Response:
-    """Stop all backups, and forget the repository. Its contents are kept."""
+    """Stop all backups, and disconnect the repository. Its contents are kept."""
     place = describe_target(_require_policy(call).access.target)
     await call.propose(DeleteBackupPolicy())
     return Response(Message(name=place, message="Backups are disabled; the repository is kept"))

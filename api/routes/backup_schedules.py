@@ -169,7 +169,7 @@ BACKUP_SCHEDULE = Noun(
 
 
 async def create(call: Call) -> Response:
-    """Create a backup schedule of a volume."""
+    """Create a backup schedule for a volume."""
     body = await call.decode_body(ScheduleBody)
     namespace, volume = split(body.name)[0], body.volume
     if namespace is not None and "/" not in volume:
@@ -185,7 +185,7 @@ async def create(call: Call) -> Response:
 
 
 async def update(call: Call) -> Response:
-    """Replace the spec of a backup schedule. Secrets that are left out stay as they are."""
+    """Replace the spec of a backup schedule. Omitted secrets are unchanged."""
     known, body = _schedule(call), await call.decode_body(ScheduleBody)
     if short(body.name) != short(known.name):
         raise InvalidRequest(f"name: expected {short(known.name)!r}, as in the path, got {body.name!r}")
@@ -235,7 +235,7 @@ async def run(call: Call) -> Response:
 
 
 async def verify_backup(call: Call) -> Response:
-    """Have the volume's node read the newest backup back whole. The schedule's `last_verification` gets the result."""
+    """Verify the newest backup by reading all of it on the volume's node. The result is in `last_verification`."""
     name = call.path["name"]
     outcome = await call.propose(BeginVerification(name))
     if not isinstance(outcome, BackupStarted):
@@ -257,7 +257,7 @@ async def list_backups(call: Call) -> Response:
 
 
 async def download(call: Call) -> Stream:
-    """Read a stored backup of a schedule: a compressed tar archive or dump. An encrypted one is decrypted."""
+    """Download a backup of a schedule, as a compressed tar archive or dump. An encrypted backup is decrypted."""
     spec, name = _schedule(call).spec, parse_name(call.path["backup"])
     if name is None:
         raise InvalidRequest(f"backup: expected the name of a stored backup, got {call.path['backup'][:200]!r}")

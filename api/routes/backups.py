@@ -40,7 +40,7 @@ class BackupRunBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class RequestedBackups(Struct, frozen=True):
-    """Backups that will begin as soon as possible.
+    """Backups that will start as soon as possible.
 
     Attributes:
         numbers: by stack. Its backup has ended when `last.number` has reached this number.
@@ -151,7 +151,7 @@ async def list_recovery_points(call: Call) -> Response:
 
 
 async def delete_recovery_point(call: Call) -> Response:
-    """Delete a recovery point for good."""
+    """Permanently delete a recovery point."""
     stack, wanted = _read_name(call, call.path["stack_name"]), call.path["point_id"]
     if reason := stack_backups.explain_suspension(call.state):
         raise Conflict(reason)

@@ -30,7 +30,7 @@ class BatchAnswer(Struct, frozen=True):
 
 
 async def batch(call: Call) -> Response:
-    """Perform several operations. With `atomic`, which allows only changes, all of them succeed or none is done."""
+    """Run several operations. With `atomic`, which allows only writes, either all or none are applied."""
     body = await call.decode_body(BatchBody)
     limits = call.services.limits
     reads = sum(each.method == "GET" for each in body.operations)

@@ -39,7 +39,7 @@ _REFRESH = Parameter("refresh", Kind.BOOLEAN, "check the registries now; by defa
 
 
 async def search_templates(call: Call) -> Response:
-    """Find templates. The first request fetches the public collections."""
+    """Search for templates. The first request fetches the public collections."""
     from api.formats.catalog import sources, templates
 
     catalog, only, category = call.services.get_shared(sources.Catalog), _read_source(call), call.query.text("category")
@@ -55,7 +55,7 @@ async def search_templates(call: Call) -> Response:
 
 
 async def get_template(call: Call) -> Response:
-    """Get a template with its variables, its images and what it wants of the machines."""
+    """Get a template with its variables, its images and the host access that it requires."""
     from api.formats.catalog import installing, sources
 
     reference = "/".join(filter(None, (_read_source(call), call.path["template_name"])))
@@ -87,7 +87,7 @@ async def list_template_stacks(call: Call) -> Response:
 
 
 async def upgrade_template_stack(call: Call) -> Response:
-    """Upgrade a stack from a template to the newest images of its tags. Its settings stay as they are."""
+    """Upgrade a stack from a template to the newest images of its tags. Its settings are unchanged."""
     from api.formats.catalog import upgrading
 
     return Response(await upgrading.upgrade(call, await call.decode_body(TemplateUpgradeBody)))
@@ -101,7 +101,7 @@ async def list_catalog_sources(call: Call) -> Response:
 
 
 async def set_catalog_source(call: Call) -> Response:
-    """Add a source of templates, or update it to the newest commit. No stack changes."""
+    """Add a template source, or update it to the newest commit. Installed stacks are unchanged."""
     from api.formats.catalog import sources
 
     body, name = await call.decode_body(CatalogSourceBody), call.path["source_name"]
@@ -118,7 +118,7 @@ async def set_catalog_source(call: Call) -> Response:
 
 
 async def remove_catalog_source(call: Call) -> Response:
-    """Remove a source of templates, also a public one. The stacks from its templates stay."""
+    """Remove a template source, including a public one. Stacks installed from it are kept."""
     from api.formats.catalog import sources
 
     name = call.path["source_name"]

@@ -87,7 +87,7 @@ async def _read(call: Call, body: CertificateContents) -> tuple[IssuedCertificat
 
 
 async def update(call: Call) -> Response:
-    """Replace an uploaded certificate, as before it expires. Its routes serve the new one at once."""
+    """Replace an uploaded certificate, for example before it expires. Its routes serve the new one immediately."""
     row = call.require_row(call.state.certificates, "certificate_name", "certificate")
     _guard_api_domain(call, row.name)
     issued, data_key = await _read(call, await call.decode_body(CertificateContents, answer=CertificateDetail))
@@ -96,7 +96,7 @@ async def update(call: Call) -> Response:
 
 
 async def renew(call: Call) -> Response:
-    """Let the cluster obtain a new certificate now, also after a failure."""
+    """Renew a certificate now, even if the last attempt failed."""
     key = call.path["certificate_name"]
     _guard_api_domain(call, key)
     await call.propose(RenewCertificate(key))
@@ -104,7 +104,7 @@ async def renew(call: Call) -> Response:
 
 
 async def delete(call: Call) -> Response:
-    """Delete a certificate that no route names."""
+    """Delete a certificate that no route refers to."""
     key = call.path["certificate_name"]
     _guard_api_domain(call, key)
     await call.propose(DeleteCertificate(key))

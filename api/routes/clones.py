@@ -76,7 +76,7 @@ class RequestedRestoreTests(Struct, frozen=True):
 
 
 async def roll_back_stack_data(call: Call) -> Response:
-    """Undo a deploy together with its migration. Later writes are discarded, and kept for an undo."""
+    """Roll back a deploy together with its data migration. Later writes are removed, but kept for an undo."""
     require_visible_apps(call)
     stack = read_stack(call)
     authorise_restore(call, stack)

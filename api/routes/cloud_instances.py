@@ -64,7 +64,7 @@ class CloudInstanceBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields
 async def list_cloud_instances(call: Call) -> Response:
     """List the machines at all cloud providers, or at one of them.
 
-    If a provider does not answer, `problems` says why, and only the cluster's own machines there are listed.
+    If a provider does not respond, `problems` gives the reason, and only the cluster's own machines there are listed.
     """
     chosen, state = call.query.text("provider") or "", call.state
     if chosen and chosen not in state.cloud_providers:

@@ -40,9 +40,9 @@ def _provider(call: Call) -> str:
 
 
 async def list_instance_types(call: Call) -> Response:
-    """List the types of machines that a provider has in its region, the cheapest first.
+    """List the instance types in a provider's region, cheapest first.
 
-    If the provider should have told its prices, and did not, `problems` says why.
+    If the provider's prices could not be fetched, `problems` gives the reason.
     """
     provider = _provider(call)
     offered = await call.deps.cloud.types(provider)
@@ -59,7 +59,7 @@ def _cheapest_first(kind: InstanceType) -> tuple[float, float, int, str]:
 
 
 async def list_ssh_keys(call: Call) -> Response:
-    """List the SSH keys that a provider knows."""
+    """List the SSH keys that are registered with a provider."""
     return await call.paginate(await call.deps.cloud.ssh_keys(_provider(call)), lambda item: item)
 
 

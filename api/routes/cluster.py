@@ -16,7 +16,7 @@ from consensus.store.state import State
 
 
 class ClusterAnswer(Struct, frozen=True, kw_only=True):
-    """The cluster as the answering node sees it.
+    """The cluster as seen by the responding node.
 
     Attributes:
         public_key_pin: the hash of the key in the node's certificate, for curl's ``--pinnedpubkey``; null without TLS.
@@ -61,12 +61,12 @@ def cluster_answer(state: State, deps: Deps) -> ClusterAnswer:
 
 
 async def get_cluster(call: Call) -> Response:
-    """Get the cluster as the answering node sees it."""
+    """Get the status of the cluster, as seen by the responding node."""
     return Response(cluster_answer(call.state, call.deps))
 
 
 async def get_metrics(call: Call) -> Raw:
-    """Get the metrics of the answering node in Prometheus' text format."""
+    """Get the metrics of the responding node in the Prometheus text format."""
     return Raw(call.deps.render_metrics(), "text/plain; version=0.0.4; charset=utf-8")
 
 

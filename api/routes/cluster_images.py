@@ -43,7 +43,7 @@ class ClusterImageItem(Struct, frozen=True, kw_only=True):
     Attributes:
         size: in bytes, compressed.
         nodes: those that hold it. The others get it from them.
-        status: ``available``; ``unavailable`` while all of `nodes` are away; ``lost`` if no node of the cluster has it,
+        status: ``available``; ``unavailable`` while all of `nodes` are offline; ``lost`` if no cluster node has it,
             as after a restore. Then build or push it again.
         made_from: a fingerprint of the files that it was built from; "" if it was pushed.
         older: how many earlier images of this name revisions of apps still use.
@@ -100,7 +100,7 @@ class RemoveImageBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
 
 
 async def remove(call: Call) -> Response:
-    """Remove the name of an image. The image itself stays while revisions of apps use it."""
+    """Untag an image. The image itself is kept while revisions of apps use it."""
     body = await call.decode_body(RemoveImageBody)
     await call.propose(RemoveImageName(namespace=body.namespace, image=body.image))
     return Response(Message(name=tagged(body.image), message="Image removed successfully"))
@@ -109,7 +109,8 @@ async def remove(call: Call) -> Response:
 async def build(call: Call) -> Stream:
     """Build an image from a tar archive with a Dockerfile, and store it in the cluster.
 
-    Each line of the answer is a JSON document: `log`, a line of the build's output, or at the end `digest` or `error`.
+    Each line of the response is a JSON document: `log`, a line of the build's output, or at the end `digest` or
+    `error`.
 
     With the option `has_credentials`, a line of JSON precedes the archive: `secrets` has a value for each ID, and
     `ssh_keys` a list of private keys, all in base64. For each name in the option `contexts`, another archive follows.

@@ -23,7 +23,7 @@ class KeyItem(Struct, frozen=True, kw_only=True):
 
     Attributes:
         fingerprint: identifies the key, which is never shown.
-        unanswered: members that did not answer.
+        unanswered: members that did not respond.
     """
 
     fingerprint: str
@@ -111,19 +111,19 @@ async def remove_key(call: Call) -> Response:
 
 
 async def rotate_keys(call: Call) -> Response:
-    """Replace all gossip keys by a new one."""
+    """Replace all gossip keys with a new one."""
     return _done(call, await call.deps.gossip_keys.rotate(), "All members use only the new key")
 
 
 async def rotate_secrets_key(call: Call) -> Response:
-    """Replace the key that encrypts secrets in the cluster's state and in its backups."""
+    """Rotate the key that encrypts secrets in the cluster's state and in its backups."""
     fingerprint = await call.deps.rotate_member_key()
     call.note(f"key of secrets {fingerprint}")
     return Response(KeyAnswer(fingerprint=fingerprint, message="Secrets are encrypted with the new key"))
 
 
 async def rotate_ca(call: Call) -> Response:
-    """Replace the cluster's CA without downtime. All nodes must be up. Join tokens from before no longer work."""
+    """Rotate the cluster's CA without downtime. All nodes must be up. Existing join tokens become invalid."""
     fingerprint = await call.deps.rotate_ca()
     call.note(f"CA {fingerprint}")
     return Response(KeyAnswer(fingerprint=fingerprint, message="All nodes accept only the new CA"))

@@ -66,12 +66,12 @@ SETTING = Noun(
 
 
 async def get_setting(call: Call) -> Response:
-    """Get a setting of the cluster."""
+    """Get a cluster setting."""
     return Response(setting_item(call.state, _kind(call)))
 
 
 async def set_setting(call: Call) -> Response:
-    """Set a setting of the cluster."""
+    """Change a cluster setting."""
     kind = _kind(call)
     body = await call.decode_body(SettingBody)
     try:
@@ -87,7 +87,7 @@ async def set_setting(call: Call) -> Response:
 
 
 async def unset_setting(call: Call) -> Response:
-    """Restore the default of a setting."""
+    """Reset a cluster setting to its default."""
     key = call.path["key"]
     _require_level(call, key)
     await call.propose(UnsetSetting(key))

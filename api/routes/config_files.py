@@ -136,9 +136,9 @@ async def create(call: Call) -> Response:
 
 
 async def update(call: Call) -> Response:
-    """Give a config file new contents, which become its next version, or another description.
+    """Update the description of a config file, or its contents, which creates a new version.
 
-    Apps and jobs that did not choose a version get the new one. Contents that the file has already change nothing.
+    Apps and jobs that do not pin a version get the new one. Identical contents change nothing.
     """
     key = call.path["config_file_name"]
     body = await call.decode_body(ConfigFileChange, answer=ConfigFileDetail)

@@ -19,7 +19,7 @@ _TAR = "application/x-tar"
 
 
 async def read(call: Call) -> Stream:
-    """Read a file or directory of a container as a tar archive."""
+    """Download a file or directory of a container as a tar archive."""
     task, path = _find(call), _path(call)
     container = choose_container(call.state.resolve_spec(task), call.query.text("container"))
     pieces = call.deps.containers.read_files(task, path, container=container)
@@ -28,7 +28,7 @@ async def read(call: Call) -> Stream:
 
 
 async def write(call: Call) -> Response:
-    """Unpack a tar archive into an existing directory of a container."""
+    """Extract a tar archive into an existing directory of a container."""
     task, path = _find(call), _path(call)
     container = choose_container(call.state.resolve_spec(task), call.query.text("container"))
     await call.deps.containers.write_files(task, path, call.pieces, container=container)

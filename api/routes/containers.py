@@ -293,7 +293,7 @@ async def get_logs(call: Call) -> Response | Raw | Stream:
 
 
 async def get_app_logs(call: Call) -> Response | Raw | Stream:
-    """Get the logs of all replicas of an app, or of the kept runs of a stack's scheduled service."""
+    """Get the logs of all replicas of an app, or of the retained runs of a stack's scheduled service."""
     name = call.path["app_name"]
     app = call.state.apps.get(name)
     if app is not None:

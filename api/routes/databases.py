@@ -56,7 +56,7 @@ class RestoreRangeView(Struct, frozen=True, kw_only=True):
     Attributes:
         is_present: whether they belong to the data that the database has now. Others are from before a restore or an
             upgrade, or from another cluster.
-        history: the id of one unbroken past of the data. Each restore, upgrade and new database begins another one.
+        history: the id of one continuous history of the data. Each restore, upgrade and new database starts a new one.
         is_latest: whether a restore to ``latest`` takes this range. None has it if the history must be named.
         cluster_id, node_id: where the server ran at the history's last base backup; null if that is not known.
         size_bytes: of its databases at that time.
@@ -141,7 +141,7 @@ class DatabaseUpgradeBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class DatabaseUpgradeAnswer(Struct, frozen=True, kw_only=True):
-    """An upgrade that has begun. `upgrade` of the database shows its progress and its result."""
+    """An upgrade that has started. `upgrade` of the database shows its progress and its result."""
 
     name: str
     namespace: str
@@ -183,7 +183,7 @@ def _choose_reader(call: Call, database: Database, data: DataFacts, requested: s
 
 
 async def list_restore_ranges(call: Call) -> Response:
-    """List the times to which a database can be restored."""
+    """List the time ranges available for point-in-time recovery of a database."""
     database, data = _find_database(call)
     ranges, problems = [], []
     if list_readable_archives(call.state, data):
@@ -211,7 +211,7 @@ async def restore_database(call: Call) -> Response:
     """Restore a database to a point in time, from a base backup and the archived WAL.
 
     By default the result is a new app without a network, in which `exec` can read the data. With `replace`, the live
-    database restarts with it, and its present data is kept for an undo. The answer comes when the data is ready.
+    database restarts with it, and its current data is kept for an undo. The request returns when the data is ready.
     """
     body = await call.decode_body(DatabaseRestoreBody)
     database, data = _find_database(call)
@@ -367,10 +367,10 @@ async def _replace_data(
 
 
 async def upgrade_database(call: Call) -> Response:
-    """Convert a database for a later major version, and give its app that image. The answer comes at once.
+    """Start the upgrade of a database to a later major version and image. The request returns immediately.
 
-    A check comes first. The app is then stopped during the conversion. If the new version does not start, the upgrade
-    is rolled back. Otherwise the data from before is kept for an undo.
+    After a check, the app is stopped while its data is converted. If the new version does not start, the upgrade is
+    rolled back. Otherwise the previous data is kept for an undo.
     """
     body = await call.decode_body(DatabaseUpgradeBody)
     database, data = _find_database(call)
@@ -396,7 +396,7 @@ async def upgrade_database(call: Call) -> Response:
 
 
 async def cancel_database_upgrade(call: Call) -> Response:
-    """End a major upgrade that goes on. The app starts again with the data and the image from before."""
+    """Cancel a major upgrade in progress. The app restarts with its previous data and image."""
     database, _ = _find_database(call)
     if database.upgrade is None or not database.upgrade.is_active:
         raise Conflict(f"database {short(database.app)!r} is not being upgraded")

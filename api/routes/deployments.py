@@ -110,7 +110,7 @@ class DeploymentAnswer(Struct, frozen=True, omit_defaults=True):
 
 
 class UpdateAnswer(Struct, frozen=True, omit_defaults=True):
-    """The deployment that carries out an update.
+    """The deployment that performs an update.
 
     Attributes:
         warnings: what the update cannot do as requested.
@@ -145,7 +145,7 @@ DEPLOYMENT = Noun(
 
 
 async def create(call: Call) -> Response:
-    """Create a deployment of an app without starting it. Fields that are left out stay as the app has them."""
+    """Create a deployment of an app without starting it. Omitted fields keep the app's current values."""
     body = await call.decode_body(DeploymentBody)
     refuse_problems(body.problems())
     name = call.resolve_key("apps", body.app_name)
@@ -198,7 +198,7 @@ async def rollback(call: Call) -> Response:
 
 
 async def dismiss(call: Call) -> Response:
-    """Dismiss the failure of a deployment. Its app stays as it is, and the alert `rollout-failed` ends."""
+    """Dismiss the failure of a deployment, which resolves the alert `rollout-failed`. The app is unchanged."""
     return await _act(call, DismissDeployment(_deployment(call).id), "Deployment dismissed")
 
 

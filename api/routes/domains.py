@@ -44,7 +44,7 @@ DOMAIN = Noun(
 
 
 async def list_domains(call: Call) -> Response:
-    """List the domains of the apps that you may see. With `namespace`, other apps of these domains are left out."""
+    """List the domains of the apps that you can view. With `namespace`, other apps of these domains are omitted."""
     context, namespace = call.read_context, call.query.text(NAMESPACE.name)
     state = context.state
 
@@ -62,7 +62,7 @@ def _explain_missing(domain: str) -> NotFound:
 
 
 async def get_domain(call: Call) -> Response:
-    """Get a domain with its routes, its certificate, and the nodes that answer it."""
+    """Get a domain with its routes, its certificate, and the nodes that serve it."""
     context, domain = call.read_context, ascii_domain(call.path["domain"])
     if domain not in context.domains:
         raise _explain_missing(domain)
@@ -82,7 +82,7 @@ class PageBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 
 async def update_domain(call: Call) -> Response:
-    """Begin or end the maintenance of a domain, or set its page, for all of its apps that you may see."""
+    """Turn a domain's maintenance mode on or off, or set its page, for all of its apps that you can view."""
     domain, body = ascii_domain(call.path["domain"]), await call.decode_body(PageBody)
     routed = call.read_context.domains.get(domain, ())
     apps = {app.name: app for app, _ in routed}

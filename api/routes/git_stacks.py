@@ -56,7 +56,7 @@ class StackRunAnswer(Struct, frozen=True, kw_only=True):
 
 
 async def follow_repository(call: Call) -> Response:
-    """Deploy a stack from a git repository, now and after each push, with your rights. It replaces earlier settings."""
+    """Deploy a stack from a git repository now and on each push, with your permissions. Replaces earlier settings."""
     body = await call.decode_body(StackSourceBody, answer=PipelineDetail)
     name = parse_stack_name(call.path["stack_name"])
     call.identity.authorise_in(_DEPLOY, name)
@@ -77,7 +77,7 @@ async def follow_repository(call: Call) -> Response:
 
 
 async def detach_stack(call: Call) -> Response:
-    """Stop following the repository. The apps keep running; the stack's pipeline is deleted with its runs."""
+    """Disconnect a stack from its repository. The apps keep running; the stack's pipeline is deleted with its runs."""
     name = _require_pipeline(call).namespace
     operations = plan_detachment(call.state, name)
     await run_atomically(call, list(operations.values()), titles=list(operations))
@@ -85,7 +85,7 @@ async def detach_stack(call: Call) -> Response:
 
 
 async def roll_back_stack(call: Call) -> Response:
-    """Deploy an earlier commit again, with the present variables. It stays until the next push."""
+    """Redeploy an earlier commit with the current variables. It stays deployed until the next push."""
     body = await call.decode_body(StackRollbackBody) if await call.has_body() else StackRollbackBody()
     pipeline = _require_pipeline(call)
     call.identity.authorise_in(_DEPLOY, pipeline.namespace)

@@ -221,7 +221,7 @@ async def get_health(call: Call) -> Response:
 async def get_readiness(call: Call) -> Response:
     """Check whether this node is ready for requests.
 
-    The status is 503 while the node has no leader, cannot catch up with it, or shuts down.
+    The status is 503 while the node has no leader, cannot catch up with it, or is shutting down.
     """
     cluster, catch_up = call.deps.cluster, call.services.catch_up
     await catch_up.prepare_read()

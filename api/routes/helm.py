@@ -365,7 +365,7 @@ def _list_reused(present: Revision, values: dict[str, Any]) -> list[DecryptedVal
 
 
 async def rollback(call: Call) -> Response:
-    """Install the objects of an earlier revision again, as a new revision."""
+    """Roll a release back to an earlier revision, which creates a new revision."""
     body = await call.decode_body(HelmRollbackBody) if await call.has_body() else HelmRollbackBody()
     secret = _require_release(call)
     number = body.revision or find_earlier_number(secret)

@@ -54,7 +54,7 @@ class HelmChartItem(Struct, frozen=True, kw_only=True):
 
     Attributes:
         name: with its repository: ``bitnami/nginx``.
-        app_version: of the program in the chart.
+        app_version: of the application in the chart.
     """
 
     name: str
@@ -91,7 +91,7 @@ def _items(repository: ChartRepository, versions: Sequence[ChartVersion]) -> lis
 
 
 async def search_charts(call: Call) -> Response:
-    """Find charts in the repositories that were added."""
+    """Search for charts in the configured repositories."""
     search = ChartSearch(
         keyword=call.query.text("keyword") or "",
         version=call.query.text("version") or "",
@@ -124,7 +124,7 @@ async def search_charts(call: Call) -> Response:
 
 
 async def fetch_chart(call: Call) -> Response:
-    """Get a Helm chart itself."""
+    """Download a Helm chart."""
     body = await call.decode_body(HelmChartBody)
     namespace = body.namespace or call.query.text(NAMESPACE.name) or DEFAULT
     call.identity.authorise_in(SEE_ENV, namespace)

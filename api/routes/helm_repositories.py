@@ -65,7 +65,7 @@ HELM_REPOSITORY = Noun(
 
 
 async def add_repository(call: Call) -> Response:
-    """Add a Helm repository, or change its login. The login is stored as a secret in namespace `default`."""
+    """Add a Helm repository, or change its credentials, which are stored as a secret in namespace `default`."""
     body = await call.decode_body(HelmRepositoryBody)
     url = check_url(f"oci://{body.url}" if body.is_oci and "://" not in body.url else body.url, "url")
     repository = ChartRepository(name=body.name, url=url, username=body.username, password=body.password)

@@ -37,7 +37,7 @@ class History(Struct, frozen=True, kw_only=True):
         start: when the first interval begins.
         step_s: the length of an interval in seconds.
         series: a row for each node, app or container.
-        problems: nodes that did not answer. Their figures are missing.
+        problems: nodes that did not respond. Their figures are missing.
     """
 
     start: str
@@ -47,7 +47,7 @@ class History(Struct, frozen=True, kw_only=True):
 
 
 async def get_history(call: Call) -> Response:
-    """Get the usage of CPU, memory and network in the last hours."""
+    """Get the CPU, memory and network usage of the last hours."""
     query, node_id = _query(call), call.query.text("node")
     if query.by == "node":
         call.identity.authorise(_NODES)

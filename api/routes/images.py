@@ -35,7 +35,7 @@ class ImageItem(Struct, frozen=True, kw_only=True):
         containers: the number of containers that use it, also those of other programs.
         pulled: whether Hivemind pulled it. Other images are removed only if `images.prune_foreign` is on.
         last_used: when it was pulled or last used.
-        unanswered: nodes that did not answer, so that their images are missing in the list.
+        unanswered: nodes that did not respond, so their images are missing from the list.
     """
 
     node_id: str
@@ -51,11 +51,11 @@ class ImageItem(Struct, frozen=True, kw_only=True):
 
 
 class PullItem(Struct, frozen=True, kw_only=True):
-    """A pull that has begun, in bytes.
+    """The progress of a pull, in bytes.
 
     Attributes:
         total: grows while the registry names more layers.
-        unanswered: nodes that did not answer.
+        unanswered: nodes that did not respond.
     """
 
     node_id: str
@@ -181,7 +181,7 @@ async def list_images(call: Call) -> Response:
 
 
 async def list_pulls(call: Call) -> Response:
-    """List the pulls of images that have begun, with their progress."""
+    """List the image pulls that have started, with their progress."""
     found, unanswered = await _everywhere(call.state, call.deps.nodes, _chosen(call), PROGRESS)
 
     def item(source: tuple[str, PullUnderWay]) -> PullItem:
@@ -199,7 +199,7 @@ async def list_pulls(call: Call) -> Response:
 
 
 async def pull(call: Call) -> Response:
-    """Pull an image on one node or on all. The answer comes when they have ended."""
+    """Pull an image on one node or on all. The request returns when the pulls have finished."""
     body = await call.decode_body(ImagePullBody)
     # Whoever may run containers in the namespace may use its logins.
     call.identity.authorise_in(Need(Access.OPERATE, "apps:create"), body.namespace)
@@ -216,14 +216,14 @@ async def pull(call: Call) -> Response:
 
 
 async def check_login(call: Call) -> Response:
-    """Check a login to an image registry, without storing it."""
+    """Check the credentials for an image registry, without storing them."""
     body = await call.decode_body(RegistryLoginBody)
     await call.deps.check_login(body.host, body.username, body.password)
     return Response(Message(name=body.host, message="Login succeeded"))
 
 
 async def prune_images(call: Call) -> Response:
-    """Remove the images that nothing needs from one node or from all."""
+    """Remove unused images from one node or from all."""
     body = await call.decode_body(ImagePruneBody)
     found, problems = await call_nodes(
         call.state, call.deps.nodes, body.node, PRUNE, PruneRequest(body.all, body.dry_run)

@@ -90,7 +90,7 @@ RUN = Noun(
 
 
 async def create(call: Call) -> Response:
-    """Create a job. Without a schedule it runs once, now."""
+    """Create a job. Without a schedule, it runs once, immediately."""
     spec = await call.place_new_row(await call.decode_body(JobSpec))
     refuse_problems(spec.problems())
     authorise_data_access(call, spec)
@@ -102,7 +102,7 @@ async def create(call: Call) -> Response:
 
 
 async def update(call: Call) -> Response:
-    """Replace the spec of a job for the runs that start from now on.
+    """Replace the spec of a job for future runs.
 
     Without `image_digest`, the tag is resolved to its current digest in the registry.
     """

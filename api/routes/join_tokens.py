@@ -107,7 +107,7 @@ JOIN_TOKEN = Noun(
 
 
 async def get_token(call: Call) -> Response:
-    """Get the token with which a new node joins."""
+    """Get the join token for new nodes."""
     delegation.require_lasting(call, "the cluster's join token")
     token = await call.deps.join_token()
     call.note()
@@ -115,7 +115,7 @@ async def get_token(call: Call) -> Response:
 
 
 async def rotate_join_token(call: Call) -> Response:
-    """Replace the cluster's join token. From now on, nothing joins with the old one or with `cluster_secret`."""
+    """Rotate the cluster's join token. Nodes can no longer join with the old one or with `cluster_secret`."""
     delegation.require_lasting(call, "the cluster's join token")
     await call.propose(plan_rotation(call))
     return Response(RotatedJoinToken(await call.deps.join_token(), "Join token replaced"))
@@ -128,7 +128,7 @@ def plan_rotation(call: Call) -> RotateJoinSecret:
 
 
 async def create_join_token(call: Call) -> Response:
-    """Create a join token that expires, or is for a few nodes. Only this response contains it."""
+    """Create a join token with an expiry or a limit on its uses. Only this response contains it."""
     body = await call.decode_body(JoinTokenBody)
     try:
         lifetime_s = None if body.expires_in is None else duration_s(body.expires_in)

@@ -133,7 +133,7 @@ async def list_kept_files(call: Call) -> Response:
 
 
 async def fetch_kept_files(call: Call) -> Stream:
-    """Read the missing and modified files of a kept copy as a gzipped tar archive."""
+    """Download the missing and modified files of a kept copy as a gzipped tar archive."""
     copy, selection = _select(call, filter(None, [call.query.text("under")]))
     pieces = call.deps.volumes.pack_kept(copy.node_id, selection)
     call.note()
@@ -153,7 +153,7 @@ async def recover_kept_files(call: Call) -> Response:
 
 
 async def backup(call: Call) -> Stream:
-    """Read a kept copy as a compressed tar archive."""
+    """Download a kept copy as a compressed tar archive."""
     compression, copy = read_compression(call), _find_reachable(call)
     pieces = call.deps.volumes.backup(copy.node_id, copy.volume, compression, kept=copy.engine_name)
     call.note()
@@ -161,7 +161,7 @@ async def backup(call: Call) -> Stream:
 
 
 async def restore(call: Call) -> Response:
-    """Make a kept copy the data of a volume, on the copy's node. The volume's present data becomes a kept copy."""
+    """Restore a volume from a kept copy, on the copy's node. The volume's current data becomes a kept copy."""
     copy = _find(call)
     body = await call.decode_body(RestoreCopyBody) if await call.has_body() else RestoreCopyBody()
     name, before = body.volume or short(copy.volume), call.state.kept_copies
@@ -174,7 +174,7 @@ async def restore(call: Call) -> Response:
 
 
 async def delete(call: Call) -> Response:
-    """Delete a kept copy. If its node is away, the data is removed when the node returns."""
+    """Delete a kept copy. If its node is offline, the data is removed when the node returns."""
     copy = _find(call)
     await call.propose(DeleteKeptCopy(copy.id))
     return Response(Message(name=copy.id, message="Kept copy deleted successfully"))

@@ -51,7 +51,7 @@ class ManifestsAnswer(Struct, frozen=True, kw_only=True):
 
     Attributes:
         warnings: what the objects do otherwise than on Kubernetes.
-        deferred, checkpoint, deploy: as in the answer to the deploy of a stack.
+        deferred, checkpoint, deploy: as in the response to a stack deploy.
     """
 
     namespace: str

@@ -113,7 +113,7 @@ def _taint_problems(path: str, taints: Iterable[Taint | TaintName], *, any_effec
 
 
 async def change_labels(call: Call) -> Response:
-    """Change single labels and taints of a node."""
+    """Change individual labels and taints of a node."""
     node = find(call)
     body = await call.decode_body(LabelChangesBody)
     refuse_problems(_taint_problems("add_taints", body.add_taints))
@@ -129,7 +129,7 @@ async def change_labels(call: Call) -> Response:
 
 
 async def remove_node(call: Call) -> Response:
-    """Remove a node from the cluster. With `force`, it may still have containers, or write volumes with copies."""
+    """Remove a node from the cluster. With `force`, even if it has containers or writes replicated volumes."""
     node_id = call.path["node_id"]
     await call.propose(RemoveNode(node_id=node_id, force=call.query.boolean("force")))
     message = (
@@ -140,7 +140,7 @@ async def remove_node(call: Call) -> Response:
 
 
 async def lock_out_node(call: Call) -> Response:
-    """Remove a node if it is still a member, and replace the join token and the keys that it knows. All logins end."""
+    """Remove a node if it is still a member, and rotate the join token and the keys it knows. All sessions end."""
     node_id = call.path["node_id"]
     body = await call.decode_body(LockOutBody) if await call.has_body() else LockOutBody()
     call.identity.authorise(_ROTATE)
@@ -158,7 +158,7 @@ async def lock_out_node(call: Call) -> Response:
 
 
 async def leave(call: Call) -> Response:
-    """Make a node leave the cluster. Its containers and volumes with copies move, and its daemon stops."""
+    """Make a node leave the cluster. Its containers and replicated volumes move, and its daemon stops."""
     node = find(call)
     await call.deps.upkeep.request_leave(node.id)
     call.note()

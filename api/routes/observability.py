@@ -43,7 +43,7 @@ class MetricsBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True)
 
 
 class MetricsExport(Struct, frozen=True, kw_only=True):
-    """`port`: 0 if the metrics have no port of their own."""
+    """`port`: 0 if the metrics have no separate port."""
 
     port: int
     path: str
@@ -141,7 +141,7 @@ class NodeExport(Struct, frozen=True, kw_only=True):
 
 
 class ObservabilityAnswer(Struct, frozen=True, kw_only=True):
-    """The exports and their state on each node. `problems`: nodes that did not answer."""
+    """The exports and their state on each node. `problems`: nodes that did not respond."""
 
     metrics: MetricsExport
     tracing: TracingExport
@@ -151,7 +151,7 @@ class ObservabilityAnswer(Struct, frozen=True, kw_only=True):
 
 
 async def exports(call: Call) -> Response:
-    """Show the exports of metrics, traces and logs, and how they do on each node."""
+    """Get the exports of metrics, traces and logs, with their status on each node."""
     answers, problems = await ask_nodes(call.state, None, call.deps.exports.status)
     nodes = [
         NodeExport(node_id=node_id, **structs.asdict(status)) for node_id, found in answers.items() for status in found
@@ -169,7 +169,7 @@ async def exports(call: Call) -> Response:
 
 
 async def configure_metrics(call: Call) -> Response:
-    """Serve the metrics of every node at a port of their own, without a login."""
+    """Serve the metrics of every node on a separate port, without authentication."""
     body = await call.decode_body(MetricsBody, answer=MetricsAnswer)
     changes = _given(body)
     if "collectors" in changes:
@@ -182,12 +182,12 @@ async def configure_metrics(call: Call) -> Response:
 
 
 async def end_metrics(call: Call) -> Response:
-    """Close the port of the metrics, and forget its settings. `GET /metrics` stays."""
+    """Close the metrics port, and delete its settings. `GET /metrics` remains available."""
     return await _end(call, "metrics")
 
 
 async def configure_tracing(call: Call) -> Response:
-    """Send traces of requests to another system, with the containers that they start."""
+    """Export the traces of requests, including the containers that they start."""
     body = await call.decode_body(TracingBody, answer=TracingAnswer)
     if not (body.endpoint or _tracing(call.state).endpoint):
         raise InvalidRequest("endpoint: expected a URL, such as http://jaeger:14268/api/traces")
@@ -198,19 +198,19 @@ async def configure_tracing(call: Call) -> Response:
 
 
 async def test_tracing(call: Call) -> Response:
-    """Send a span to the system that gets the traces."""
+    """Send a test span to the tracing backend."""
     if not _tracing(call.state).endpoint:
         raise Conflict("traces are sent nowhere: POST /observability/tracing/configure")
     return await _test(call, "tracing")
 
 
 async def end_tracing(call: Call) -> Response:
-    """Send no more traces, and forget the settings of their export."""
+    """Stop exporting traces, and delete the export's settings."""
     return await _end(call, "tracing")
 
 
 async def configure_logging(call: Call) -> Response:
-    """Send the logs of all containers and nodes to another system."""
+    """Export the logs of all containers and nodes."""
     body = await call.decode_body(LoggingBody, answer=LoggingAnswer)
     if not (body.endpoint or _logging(call.state).endpoint):
         raise InvalidRequest("endpoint: expected a URL, such as http://elasticsearch:9200")
@@ -224,14 +224,14 @@ async def configure_logging(call: Call) -> Response:
 
 
 async def test_logging(call: Call) -> Response:
-    """Send a line to the system that gets the logs."""
+    """Send a test line to the logging backend."""
     if not _logging(call.state).endpoint:
         raise Conflict("logs are sent nowhere: POST /observability/logging/configure")
     return await _test(call, "logging")
 
 
 async def end_logging(call: Call) -> Response:
-    """Send no more logs, and forget the settings of their export."""
+    """Stop exporting logs, and delete the export's settings."""
     return await _end(call, "logging")
 
 

@@ -24,12 +24,12 @@ class OverlayBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 async def get_overlay(call: Call) -> Response:
-    """Get the network between the containers of all nodes."""
+    """Get the overlay network, which connects the containers of all nodes."""
     return Response(overlay_view(call.state, call.deps.cluster.members()))
 
 
 async def add_range(call: Call) -> Response:
-    """Add a range of addresses for the containers of more nodes."""
+    """Add an address range to the overlay network, to make room for more nodes."""
     body = await call.decode_body(RangeBody)
     _refuse_node_addresses(call.state, body.range)
     await call.propose(ExtendOverlay(range=body.range, ipv6=":" in body.range))
@@ -52,7 +52,7 @@ def _refuse_node_addresses(state: State, text: str) -> None:
 
 
 async def encrypt(call: Call) -> Response:
-    """Turn the encryption of packets between nodes on (`wireguard`) or `off`."""
+    """Set the encryption of traffic between nodes to `wireguard` or `off`."""
     body = await call.decode_body(OverlayBody)
     await call.propose(EncryptOverlay(encryption=body.encryption))
     return Response(Message(name=body.encryption.value, message="Overlay updated successfully"))

@@ -57,16 +57,16 @@ class OwnerBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=T
 
 
 class OwnerAnswer(OwnedItem, frozen=True, kw_only=True):
-    """The object with its new owner. `warnings`: if it has power over nodes, who else can change what it runs."""
+    """The object with its new owner. `warnings`: if it has node access, who else can change what it runs."""
 
     message: str
     warnings: list[str]
 
 
 async def list_owned(call: Call) -> Response:
-    """List what acts without a request, with its owners: pipelines, schedules, image updates, receivers and exports.
+    """List the automations with their owners: pipelines, schedules, image updates, alert receivers and exports.
 
-    The filter `owner` also finds the objects for which that user has chosen a destination, or granted power over nodes.
+    The filter `owner` also finds the objects for which that user has chosen a destination or granted node access.
     """
     state, now_s = call.state, call.now_s
     reaches = {kind: call.identity.reach(need) for kind, need in _READ_NEEDS.items()}
@@ -203,37 +203,37 @@ def _list_influences(state: State, delegate: Delegate) -> Iterator[str]:
 
 
 async def set_pipeline_owner(call: Call) -> Response:
-    """Give a pipeline or a stack from git an owner, or power over nodes."""
+    """Set the owner of a pipeline or a stack from git, or grant it node access."""
     return await _set_owner(call, "pipeline", call.path["id"])
 
 
 async def set_job_owner(call: Call) -> Response:
-    """Give a job with a schedule an owner."""
+    """Set the owner of a scheduled job."""
     return await _set_owner(call, "job", call.path["name"])
 
 
 async def set_backup_schedule_owner(call: Call) -> Response:
-    """Give a backup schedule an owner."""
+    """Set the owner of a backup schedule."""
     return await _set_owner(call, "backup-schedule", call.path["name"])
 
 
 async def set_image_updates_owner(call: Call) -> Response:
-    """Give the image updates of an app an owner."""
+    """Set the owner of an app's automatic image updates."""
     return await _set_owner(call, "image-updates", call.path["app_name"])
 
 
 async def set_alert_receiver_owner(call: Call) -> Response:
-    """Give a receiver of alerts an owner."""
+    """Set the owner of an alert receiver."""
     return await _set_owner(call, "alert-receiver", call.path["receiver_name"])
 
 
 async def set_logging_owner(call: Call) -> Response:
-    """Give the export of logs an owner."""
+    """Set the owner of the log export."""
     return await _set_owner(call, "export", "logging")
 
 
 async def set_tracing_owner(call: Call) -> Response:
-    """Give the export of traces an owner."""
+    """Set the owner of the trace export."""
     return await _set_owner(call, "export", "tracing")
 
 

@@ -118,7 +118,7 @@ class WebhookAnswer(Struct, frozen=True):
     Attributes:
         path: of its URL at any node.
         secret: for the settings of the git server. It is not shown again.
-        signing_token: the same secret, as GitLab wants its signing token.
+        signing_token: the same secret, in the format of a GitLab signing token.
     """
 
     path: str
@@ -139,9 +139,9 @@ class PipelineLogAnswer(Struct, frozen=True):
 
     Attributes:
         next_offset: the value of `offset` for the lines that follow.
-        ended: whether the run has ended, so that no further lines come after an answer without lines.
+        ended: whether the run has ended, so that a response without lines is the last one.
         message: why the run failed, or what it waits for.
-        attempt: counts the nodes that the run was given to. Each begins a new log.
+        attempt: counts the nodes that the run was assigned to. Each starts a new log.
     """
 
     lines: list[str]
@@ -280,7 +280,7 @@ async def trigger(call: Call) -> Response:
 
 
 async def rerun(call: Call) -> Response:
-    """Start a run with the commit of an earlier one, and the present settings of the pipeline."""
+    """Start a run with the commit of an earlier one, and the current settings of the pipeline."""
     run = _run(call)
     return _started(run.pipeline, await call.propose(RerunPipeline(run.id)))
 
@@ -304,7 +304,7 @@ async def get_pipeline_run(call: Call) -> Response:
 
 
 async def cancel_pipeline_run(call: Call) -> Response:
-    """Cancel a run. A deployment that has begun goes on."""
+    """Cancel a run. A deployment that has already started continues."""
     run = _run(call)
     await call.propose(CancelPipelineRun(run.id))
     return Response(Message(id=run.id, message="Run canceled successfully"))
@@ -333,7 +333,7 @@ def _secret(call: Call, hook: str) -> str:
 
 
 async def renew_webhook(call: Call) -> Response:
-    """Give a pipeline a webhook with a new URL and secret, for pushes to its repository. An earlier one ends."""
+    """Create a push webhook for a pipeline, with a new URL and secret. The previous webhook stops working."""
     delegation.require_lasting(call, "a webhook")
     hook = RANDOM.randbytes(16).hex()
     await call.propose(SetPipelineHook(name=call.path["id"], hook=hook))
@@ -344,7 +344,7 @@ async def renew_webhook(call: Call) -> Response:
 
 
 async def receive_push(call: Call) -> Response:
-    """Take the webhook of a git server, for a new commit of the pipeline's branch, or for a pull request."""
+    """Receive a webhook from a git server, for a new commit on the pipeline's branch or for a pull request."""
     pipeline = hooked(call.state, call.path["hook_id"])
     # An unknown webhook is refused like a wrong signature, so that nobody learns which ones exist. Its body, which may
     # be large, is not read.

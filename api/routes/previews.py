@@ -49,7 +49,7 @@ async def list_previews(call: Call) -> Response:
 
 
 async def end_preview(call: Call) -> Response:
-    """End a preview, and delete its objects with their data. The request's next commit starts it again."""
+    """End a preview, and delete its objects with their data. The pull request's next commit starts it again."""
     stack, number = call.path["stack_name"], call.path["number"]
     row = next((row for row in _list_visible(call) if str(row.request.number) == number), None)
     call.identity.authorise_in(Need(Access.OPERATE, "apps:delete"), stack)

@@ -28,7 +28,7 @@ def _choose_nodes(call: Call, body: RebootBody) -> list[str]:
 
 
 async def reboot_nodes(call: Call) -> Response:
-    """Begin to drain, reboot and activate nodes, one at a time. A refusal lists all reasons."""
+    """Start a rolling reboot, which drains, reboots and activates one node at a time. A refusal lists all reasons."""
     body = await call.decode_body(RebootBody)
     refuse_problems(body.problems())
     if call.state.feature_level < (level := get_first_level(BeginReboot)):
@@ -54,14 +54,15 @@ async def reboot_nodes(call: Call) -> Response:
 
 
 async def get_reboot_status(call: Call) -> Response:
-    """Get the progress of the present or the last reboot."""
+    """Get the progress of the current or the last reboot."""
     return Response(make_reboot_state(call.state, call.identity.reach(SEE_CONTAINERS)))
 
 
 async def cancel_reboot(call: Call) -> Response:
-    """End the reboot and its drain. A machine that has its order is awaited, unless the request is repeated.
+    """Cancel the rolling reboot and its drain.
 
-    After a reboot that has failed, this resolves its alert.
+    The cluster still waits for a machine that was already told to reboot, unless the request is repeated. After a
+    failed reboot, this resolves its alert.
     """
     await call.propose(CancelReboot())
     return await get_reboot_status(call)

@@ -80,7 +80,7 @@ class RestoreStarted(RestoreDetail, frozen=True, kw_only=True):
 async def restore_stack(call: Call) -> Response:
     """Restore the specs, secrets and data of a stack or namespace from a recovery point. It need not exist.
 
-    The stack keeps serving while the data is fetched. Then it stops, all of it is replaced at once, and it starts.
+    The stack keeps serving while the data is fetched. It is then stopped, replaced atomically, and started.
     """
     stack = _read_visible_stack(call)
     body = await call.decode_body(StackRestoreBody) if await call.has_body() else StackRestoreBody()

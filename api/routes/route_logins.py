@@ -29,7 +29,7 @@ class RouteLoginBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class AppLoginAnswer(Struct, frozen=True, kw_only=True):
-    """The way back to the app.
+    """The redirect back to the app.
 
     Attributes:
         url: the address that the browser asked for, with a code that only this browser can use, within a minute.

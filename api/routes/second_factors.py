@@ -69,7 +69,7 @@ class RecoveryCodes(Struct, frozen=True, kw_only=True):
 
 
 async def begin_totp(call: Call) -> Response:
-    """Create the secret of your second factor. It counts only after its confirmation."""
+    """Create your TOTP secret for two-factor authentication. It takes effect once you confirm it."""
     body, user_id = await call.decode_body(TotpBody), call.identity.user_id
     if call.state.feature_level < (level := get_first_level(BeginSecondFactor)):
         raise translate_refusal(refuse_level(call.state.feature_level, level))
@@ -90,7 +90,7 @@ async def begin_totp(call: Call) -> Response:
 
 
 async def confirm_totp(call: Call) -> Response:
-    """Turn your second factor on with its first code. Your other logins end; your API keys stay."""
+    """Enable two-factor authentication with a first code. Your other sessions end; your API keys stay valid."""
     body, identity = await call.decode_body(TotpCodeBody), call.identity
     factor = call.state.second_factors.get(identity.user_id)
     if factor is None or (factor.is_confirmed and not call.is_repeated):
@@ -112,14 +112,14 @@ async def replace_recovery_codes(call: Call) -> Response:
 
 
 async def disable_totp(call: Call) -> Response:
-    """Turn your second factor off. All your logins end."""
+    """Disable two-factor authentication. All your sessions end."""
     proof, user_id = await _prove_both_factors(call), call.identity.user_id
     raise_refusal(call, user_id, await call.submit(RemoveSecondFactor(user_id, proof)))
     return Response(Message(id=user_id, message="Two-factor authentication is off; log in again"))
 
 
 async def reset_totp(call: Call) -> Response:
-    """Remove the second factor of another user, who has lost the device. That user's logins end."""
+    """Reset two-factor authentication for another user, who has lost the device. That user's sessions end."""
     user = call.require_row(call.state.users, "user_id", "user")
     if user.id == call.identity.user_id:
         raise Conflict("turning off your own 2FA needs your password and a code: `hivemind totp disable`")

@@ -166,9 +166,9 @@ async def _sealed(call: Call, value: bytes, namespace: str, name: str, version: 
 
 
 async def update(call: Call) -> Response:
-    """Give a secret a new value, which becomes its next version, or another description.
+    """Update the description of a secret, or its value, which creates a new version.
 
-    Apps and jobs that did not choose a version get the new one. A value that the secret has already changes nothing.
+    Apps and jobs that do not pin a version get the new one. An identical value changes nothing.
     """
     row = call.require_row(call.state.secrets, "secret_name", "secret")
     body = await call.decode_body(SecretChange, answer=SecretDetail)

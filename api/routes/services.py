@@ -55,7 +55,7 @@ async def create_service(call: Call) -> Response:
 
 
 async def update_service(call: Call) -> Response:
-    """Change a service. Fields that are left out stay as they are."""
+    """Update a service. Omitted fields are unchanged."""
     name = call.path["service_name"]
     body = await call.decode_body(ServiceChange)
     if not body.given():

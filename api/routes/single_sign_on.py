@@ -31,7 +31,7 @@ class SignOnChoice(Struct, frozen=True, kw_only=True):
     """A provider as the login page shows it.
 
     Attributes:
-        redirect_url: the dashboard's page to which the provider sends browsers back. Without a code, it begins a login.
+        redirect_url: the dashboard page to which the provider redirects browsers. Without a code, it starts a login.
     """
 
     name: str
@@ -84,7 +84,7 @@ class SignOnFinishBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 async def list_sign_on_choices(call: Call) -> Response:
-    """List the providers at which people can log in."""
+    """List the single sign-on providers."""
     choices = [
         SignOnChoice(name=name, display_name=provider.display_name or name, redirect_url=provider.redirect_url)
         for name, provider in sorted(call.state.login_providers.items())
@@ -93,7 +93,7 @@ async def list_sign_on_choices(call: Call) -> Response:
 
 
 async def start_sign_on(call: Call) -> Response:
-    """Begin a login at a provider."""
+    """Start a single sign-on login."""
     body = await call.decode_body(SignOnStartBody)
     provider = _find_provider(call, body.provider)
     metadata = await call.services.get_shared(Providers).discover(provider)
@@ -103,7 +103,7 @@ async def start_sign_on(call: Call) -> Response:
 
 
 async def finish_sign_on(call: Call) -> Response:
-    """Finish a login at a provider, which creates the user or updates their groups and tenants."""
+    """Finish a single sign-on login, which creates the user or updates their groups and tenants."""
     body = await call.decode_body(SignOnFinishBody)
     provider = _find_provider(call, body.provider)
     name, login = f"@{provider.name}", f"provider:{provider.name}"

@@ -42,7 +42,7 @@ async def get_stack_deploy(call: Call) -> Response:
 
 
 async def cancel_stack_deploy(call: Call) -> Response:
-    """Cancel an open deploy, which rolls the stack back. A running migration is awaited."""
+    """Cancel a deploy in progress, which rolls the stack back. A running migration finishes first."""
     stack = _require_deploy(call).stack
     call.identity.authorise_in(Need(Access.OPERATE, "apps:update"), stack)
     await replanning(call, stack, lambda: _cancel(call))

@@ -173,7 +173,7 @@ async def get_stack_file(call: Call) -> Response:
 async def delete_stack(call: Call) -> Response:
     """Delete the apps and jobs of a stack, and its stored compose file. Its volumes, secrets and config files stay.
 
-    A stack from a repository stops following it, and loses its network policies and Helm release, too.
+    A stack from git is disconnected from its repository, and its network policies and Helm release are deleted, too.
     """
     name, apps = call.path["stack_name"], require_visible_apps(call)
     names = [f"apps/{short(app.name)}" for app in apps]

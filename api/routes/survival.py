@@ -45,13 +45,13 @@ async def _judge(
 
 
 async def get_stack_survival(call: Call) -> Response:
-    """Get what becomes of a stack if a machine with its replicas or its data dies, for each such machine."""
+    """Get the impact on a stack of the failure of each machine that has its replicas or its data."""
     apps = require_visible_apps(call)
     return Response(await _judge(call, list_holders(call.state, apps), apps))
 
 
 async def get_node_survival(call: Call) -> Response:
-    """Get what becomes of the apps and volumes that you may see if this node's machine dies."""
+    """Get the impact of this node's failure on the apps and volumes that you can view."""
     state, node = call.state, call.require_row(call.state.nodes, "node_id", "node")
     sees_apps = call.identity.reach(get_read_need("apps"))
     apps = (state.apps.get(name) for name in sorted({task.app for task in state.list_node_tasks(node.id)}))

@@ -178,7 +178,7 @@ _SAME = ("name", "isolation_level", "resource_quotas", "defaults", "namespaces",
 
 
 async def update_tenant(call: Call) -> Response:
-    """Change a tenant. Fields that are left out stay as they are."""
+    """Update a tenant. Omitted fields are unchanged."""
     body = await call.decode_body(TenantUpdate, answer=TenantDetail)
     refuse_problems(body.problems())
     tenant_id = call.path["tenant_id"]
@@ -241,7 +241,7 @@ async def add_namespace(call: Call) -> Response:
 
 
 async def remove_namespace(call: Call) -> Response:
-    """Remove a namespace from a tenant. What is in it stays."""
+    """Remove a namespace from a tenant. Its contents are kept."""
     tenant_id, namespace = call.path["tenant_id"], call.path["namespace"]
     await call.propose(AssignNamespace(tenant_id=tenant_id, namespace=namespace, assigned=False))
     answer = TenantNamespaceAnswer(tenant_id=tenant_id, namespace=namespace, message="Namespace removed successfully")
@@ -249,7 +249,7 @@ async def remove_namespace(call: Call) -> Response:
 
 
 async def update_quotas(call: Call) -> Response:
-    """Change quotas of a tenant. Those that are left out stay, and null lifts one. What runs goes on."""
+    """Update the quotas of a tenant. Omitted ones are unchanged, and null removes one. Running containers stay."""
     body = await call.decode_body(QuotasBody)
     refuse_problems(body.problems())
     tenant_id = call.path["tenant_id"]
@@ -258,7 +258,7 @@ async def update_quotas(call: Call) -> Response:
 
 
 async def get_usage(call: Call) -> Response:
-    """Get what a tenant uses: the numbers that its quotas are compared with."""
+    """Get the resource usage that counts against a tenant's quotas."""
     tenant = _seen(call)
     return Response(tenant_usage(call.state, tenant, call.now_s))
 
@@ -296,7 +296,7 @@ async def set_member(call: Call) -> Response:
 
 
 async def remove_member(call: Call) -> Response:
-    """Remove a member from a tenant. A user who was created for the tenant, and has no other rights, is deleted."""
+    """Remove a member from a tenant. A user who was created for the tenant and has no other permissions is deleted."""
     tenant, user_id = _managed(call), call.path["user_id"]
     if user_id not in tenant.members:
         raise NotFound(f"tenant {tenant.id!r} has no member {user_id!r}")

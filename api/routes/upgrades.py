@@ -34,7 +34,7 @@ def _check_source(call: Call, source: str | None) -> None:
 
 
 async def start_upgrade(call: Call) -> Response:
-    """Back up the cluster's state, and begin to upgrade its nodes to the program of one of them.
+    """Back up the cluster's state, and start a rolling upgrade to the Hivemind version of one of its nodes.
 
     Nodes are upgraded one at a time, the leader last. The upgrade stops at the first node that does not come back.
     """
@@ -50,7 +50,7 @@ async def start_upgrade(call: Call) -> Response:
 
 
 async def get_upgrade(call: Call) -> Response:
-    """Get the upgrade that runs, or else the last one."""
+    """Get the current or the last upgrade."""
     source = call.query.text("source")
     _check_source(call, source)
     found, problems = await list_upgrades(call.state, call.deps.nodes, source)
@@ -63,7 +63,7 @@ async def get_upgrade(call: Call) -> Response:
 
 
 async def cancel_upgrade(call: Call) -> Response:
-    """Stop the upgrade that runs, after the node whose turn it is. Upgraded nodes keep the new program."""
+    """Cancel the upgrade in progress after the current node. Upgraded nodes keep the new version."""
     running = await find_running_upgrade(call.state, call.deps.nodes)
     if running is None:
         raise Conflict("no upgrade runs")

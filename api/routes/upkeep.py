@@ -29,7 +29,7 @@ class LeaderAnswer(Struct, frozen=True):
 
 
 async def transfer_leader(call: Call) -> Response:
-    """Make another node the leader, by default the voter whose log is most complete."""
+    """Transfer leadership to another node, by default the voter whose log is most complete."""
     body = await call.decode_body(TransferBody)
     if body.node is not None and body.node not in call.state.nodes:
         raise NotFound(f"there is no node {body.node!r}")
@@ -40,7 +40,7 @@ async def transfer_leader(call: Call) -> Response:
 
 
 async def back_up(call: Call) -> Stream:
-    """Read a backup of the replicated state."""
+    """Download a backup of the replicated state."""
     call.note()
     return Stream(ByteBody(call.deps.upkeep.backup(), bytes), BACKUP_TYPE)
 

@@ -64,7 +64,7 @@ class UserItem(Struct, frozen=True, kw_only=True):
     Attributes:
         issuer: of the login provider at which the user logs in; null for a user with a password.
         lapse: why the API keys and stacks from git of a provider's user do not work now; null if they do.
-        totp: whether the user has a second factor.
+        totp: whether the user has enabled two-factor authentication.
     """
 
     id: str
@@ -146,8 +146,8 @@ async def create_user(call: Call) -> Response:
 async def delete_user(call: Call) -> Response:
     """Delete a user.
 
-    Of what acts for the user, all that takes code from outside, sends data out or has power over nodes stops, with an
-    alert. The rest becomes yours. `warnings` names each object.
+    The user's automations stop with an alert if they run external code, send data out or have node access. You become
+    the owner of the others. `warnings` names each object.
     """
     user_id, heir = call.path["user_id"], call.query.text("hand_to") or ""
     if user_id in call.state.users:

@@ -90,11 +90,11 @@ class PromotionBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class PromotionAnswer(Struct, frozen=True, kw_only=True):
-    """An order to promote a copy. `replication` of the volume shows its progress and its result.
+    """A request to promote a replica. `replication` of the volume shows its progress and its result.
 
     Attributes:
         former_node_id: the writer that is replaced.
-        copies: as they were before the order.
+        copies: as they were before the request.
         loss: what the promotion loses, in words.
         warnings: what must be checked first.
     """
@@ -124,9 +124,9 @@ def read_policy(body: PolicyFields, volume: Volume, base: VolumePolicy) -> Volum
 
 
 async def update_volume(call: Call) -> Response:
-    """Change the copies, the failover or the size of a local volume.
+    """Change the number of copies, the failover policy or the size of a local volume.
 
-    Data that is not in the storage pool yet moves there when it gets copies, which restarts its apps once.
+    Data that is not in the storage pool yet moves there when replication is enabled, which restarts its apps once.
     """
     body = await call.decode_body(VolumeChangeBody)
     volume = call.require_row(call.state.volumes, "volume_name", "volume")
@@ -175,9 +175,9 @@ def authorise_companions(call: Call, volume: Volume) -> None:
 
 
 async def promote_volume(call: Call) -> Response:
-    """Go on with a copy, because the volume's node is lost or has lost the data. Later writes are missing in it.
+    """Promote a replica, because the volume's node is lost or has lost the data. Unreplicated writes are missing.
 
-    The volumes that are copied with it are promoted, too. The answer comes when the order is recorded.
+    The volumes that are replicated with it are promoted, too. The request returns once the promotion is recorded.
     """
     body = await call.decode_body(PromotionBody) if await call.has_body() else PromotionBody()
     context = call.read_context

@@ -210,7 +210,7 @@ def read_compression(call: Call) -> Compression:
 
 
 async def backup(call: Call) -> Stream:
-    """Read the data of a volume as a compressed tar archive."""
+    """Download the data of a volume as a compressed tar archive."""
     volume = find_local(call)
     compression = read_compression(call)
     pieces = call.deps.volumes.backup(require_node_id(volume), volume.name, compression)
@@ -219,7 +219,7 @@ async def backup(call: Call) -> Stream:
 
 
 async def restore(call: Call) -> Response:
-    """Replace the data of a volume by an archive."""
+    """Replace the data of a volume with an archive."""
     volume = find_local(call)
     node_id = choose_data_node(call, volume, call.query.text("node"))
     _refuse_users(call, volume, node_id)
@@ -248,9 +248,9 @@ async def sync(call: Call) -> Response:
 
 
 async def restore_stored(call: Call) -> Response:
-    """Replace the data of a volume by a scheduled backup, by default the newest.
+    """Restore a volume from a scheduled backup, by default the newest.
 
-    An archive needs a volume that no container mounts. A dump is loaded by a command in the app, which must run.
+    An archive needs a volume that no container mounts. A dump is loaded by a command in the app, which must be running.
     """
     volume, body = find_local(call), await call.decode_body(RestoreBody)
     schedule = find_schedule(call, body.schedule)
@@ -306,7 +306,7 @@ async def _restored(
 
 
 async def reset_volume(call: Call) -> Response:
-    """Go on with an empty volume, because its data is missing or its node is away. No data is deleted."""
+    """Continue with an empty volume, because its data is missing or its node is offline. No data is deleted."""
     volume = find_local(call)
     message = _join("Volume starts empty.", describe_absent(call.state, volume), mention_archive(call.state, volume))
     await call.propose(ResetVolume(volume.name))
@@ -413,10 +413,10 @@ async def roll_back(call: Call) -> Response:
 
 
 async def move(call: Call) -> Response:
-    """Move a volume to another node. The answer comes when it is there.
+    """Move a volume to another node. The request returns when the move is complete.
 
-    A volume in the storage pool moves while its apps run, with the volumes that are mounted together with it, and its
-    move outlasts the request. No container may mount another volume.
+    A volume in the storage pool moves while its apps run, together with the volumes that are mounted with it, and the
+    move continues if the request ends. Any other volume must not be mounted by a container.
     """
     volume, body = find_local(call), await call.decode_body(MoveBody)
     source = require_node_id(volume)

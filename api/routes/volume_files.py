@@ -84,7 +84,7 @@ async def list_volume_files(call: Call) -> Response:
 
 
 async def download_volume_file(call: Call) -> Stream:
-    """Read a file of a volume or a snapshot."""
+    """Download a file from a volume or a snapshot."""
     volume, path = find_local(call), _read_path(call)
     pieces = call.deps.volumes.read_file(require_node_id(volume), volume.name, path)
     call.note(f"read {path}")
@@ -92,7 +92,7 @@ async def download_volume_file(call: Call) -> Stream:
 
 
 async def upload_volume_file(call: Call) -> Response:
-    """Create or replace a file of a volume, which containers may use. The body is the file's contents."""
+    """Create or replace a file in a volume, which may be in use. The body is the file's contents."""
     volume, path = find_local(call), _read_path(call)
     if volume.snapshot:
         raise Conflict(f"volume {volume.name!r} is a snapshot, whose files do not change")

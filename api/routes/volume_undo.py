@@ -42,12 +42,12 @@ class UndoBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class ReplacementAnswer(Struct, frozen=True, kw_only=True):
-    """What an order would do to the data of a volume.
+    """What an operation would do to the data of a volume.
 
     Attributes:
-        source: the name of the backup or the snapshot, or the id of the kept copy, that the order takes.
+        source: the name of the backup or the snapshot, or the id of the kept copy, that the operation uses.
         data_at: the time of the data in `source`.
-        loses_data: whether the volume has data, which the order replaces.
+        loses_data: whether the volume has data, which the operation replaces.
         is_kept: whether that data is kept.
         message: all of this in sentences.
     """
@@ -76,7 +76,7 @@ class _Source(Struct, frozen=True):
 
 
 async def preview_replacement(call: Call) -> Response:
-    """Say what a restore, a rollback, a reset or an undo would lose, and whether that is kept. It changes nothing."""
+    """Preview which data a restore, rollback, reset or undo would replace, and whether that data is kept."""
     volume, order = find_local(call), call.query.text("by") or "restore"
     if order not in _ORDERS:
         raise InvalidRequest(f"parameter 'by': expected one of {', '.join(_ORDERS)}, got {order[:20]!r}")
@@ -165,9 +165,9 @@ def _list_apps(call: Call, volume: Volume) -> str:
 
 
 async def undo_volume(call: Call) -> Response:
-    """Give a volume the data back that the last restore, rollback, reset or deploy of a folder has replaced.
+    """Undo the last restore, rollback, reset or folder deploy of a volume.
 
-    Its apps restart with that data. The present data is kept in turn, so a second undo returns to it.
+    Its apps restart with the previous data. The current data is kept in turn, so a second undo returns to it.
     """
     volume = find_local(call)
     body = await call.decode_body(UndoBody) if await call.has_body() else UndoBody()

@@ -127,7 +127,7 @@ def _seal_passwords(call: Call, volume: Volume) -> Volume:
 
 
 async def delete(call: Call) -> Response:
-    """Delete a volume. With `force`, containers may still use it."""
+    """Delete a volume. With `force`, even if containers still use it."""
     body = await call.decode_body(DeleteBody)
     return await _delete(call, call.resolve_key("volumes", body.name), force=body.force)
 

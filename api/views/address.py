@@ -65,13 +65,13 @@ class AddressCandidate(Struct, frozen=True, kw_only=True):
 
 
 class FloatingAddressItem(Struct, frozen=True, kw_only=True):
-    """An address at which domains, published ports and the API answer, whichever node holds it.
+    """A floating IP address, at which domains, published ports and the API are served, whichever node holds it.
 
     Attributes:
-        status: `held` by one node, `contested` by several, or `unheld`; `unknown` if only a node that does not answer
+        status: `held` by one node, `contested` by several, or `unheld`; `unknown` if only a node that does not respond
             can have it; `suspended` after the restore of a backup, until it is created again.
         holders: the nodes that say now that they have the address. In a cloud, the node at which the provider was
-            last seen to have it, if that node answers.
+            last seen to have it, if that node responds.
         message: what is wrong, or why the address would not survive its holder.
         node_selector: the labels that a holder needs.
         interface: null for the interface whose subnet contains the address.

@@ -83,7 +83,7 @@ class BackupScheduleItem(Struct, frozen=True, kw_only=True):
         contents: ``files``, or the kind of its dumps: ``postgres``, ``mysql``, ``redis`` or ``custom``.
         status: that of the last backup: ``running``, ``succeeded``, ``failed``, or ``waiting`` before the first.
         failures: the number of failed backups since the last one that succeeded.
-        skipped: the last backup that was left out, and why.
+        skipped: the last backup that was skipped, and why.
         verification: the status of the last one, as `status`; null before the first.
         verified_at: when the last verification has ended.
         owner: the user for whom it acts; null if there is none.

@@ -68,8 +68,8 @@ class DatabaseItem(Struct, frozen=True, kw_only=True):
         node_id: the node of that volume.
         protection: `synchronous` if the node `confirmed_by` has every acknowledged commit. With `alone`, commits are
             acknowledged without a copy, and with `waiting` not at all. `none`: the volume is to have no copy.
-            Otherwise it is `stopped`, or `unknown` if the server does not run or its node did not answer.
-        confirmed_by: the only node that takes over by itself.
+            Otherwise it is `stopped`, or `unknown` if the server is not running or its node did not respond.
+        confirmed_by: the synchronous standby, which is the only node that takes over automatically.
         lag_bytes: the WAL that this node lacks, none of which belongs to acknowledged commits.
         message: why the protection is not `synchronous`.
     """

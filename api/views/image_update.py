@@ -24,7 +24,7 @@ class NewImageView(Struct, frozen=True, kw_only=True):
 
 
 class ImageCheckView(Struct, frozen=True, kw_only=True):
-    """The last look at the tags of an app with `image_updates`.
+    """The last check of the tags of an app with `image_updates`.
 
     Attributes:
         problem: why a tag was not looked up, or why its image was not rolled out.

@@ -25,7 +25,7 @@ class JobItem(Struct, frozen=True, kw_only=True):
 
     Attributes:
         next_run_at: the next time of the schedule; null if there is none.
-        skipped: the last run that was left out, and why.
+        skipped: the last run that was skipped, and why.
         owner: the user for whom its schedule acts; null if there is none.
         message: what the job's new version waits for before it runs; "" if nothing.
     """

@@ -121,7 +121,7 @@ class HostPortView(Struct, frozen=True):
 
 
 class ConditionView(Struct, frozen=True):
-    """A problem of a node that answers.
+    """A problem of a node that is reachable.
 
     Attributes:
         type: ``engine_unavailable``, ``disk_full``, ``port_closed``, ``domains_closed``, ``no_isolation`` or
@@ -192,7 +192,7 @@ class DrainRemaining(Struct, frozen=True):
         app: empty for a volume or an address.
         volume: the volume with copies that it is, or whose move it waits for; else empty.
         message: what it waits for.
-        blocked: whether it will not move by itself.
+        blocked: whether it will not move automatically.
         pinned: whether it is blocked by a volume on the node, so that waiting does not help.
     """
 

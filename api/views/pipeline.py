@@ -56,8 +56,8 @@ class PipelineDetail(PipelineItem, frozen=True, kw_only=True):
         status_config: how the git server shows the status of commits; null if it does not.
         repository_secret: the name of the secret with the login for the repository.
         host_key_fingerprints: of the keys that the SSH server may have; empty before the first connection.
-        poll_interval: how often the cluster looks for a new commit or tag; null for never.
-        trigger_config: what begins a run.
+        poll_interval: how often the cluster polls for a new commit or tag; null for never.
+        trigger_config: what triggers a run.
         cache_config: directories that stay between runs.
         run_config: how long a run may take, and how many are kept.
         steps: commands in containers; empty if `build_command` and `test_command` say them.

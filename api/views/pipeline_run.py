@@ -14,7 +14,7 @@ from consensus.store.state import State
 
 
 class RunStepItem(Struct, frozen=True):
-    """A step of a run. `duration_seconds` is null while it goes on."""
+    """A step of a run. `duration_seconds` is null while it is in progress."""
 
     name: str
     start_time: str
@@ -26,7 +26,7 @@ class PipelineRunItem(Struct, frozen=True, kw_only=True):
 
     Attributes:
         number: counts the runs of the pipeline.
-        reason: why it began: manual, push, schedule, rerun or rollback.
+        reason: why it started: manual, push, schedule, rerun or rollback.
         commit_hash, commit_message, author: null until the repository has been read.
         tag: the tag that it builds; null for the commit of a branch.
         status: pending, running, success, failed or canceled.

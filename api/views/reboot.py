@@ -62,7 +62,7 @@ class RebootPlan(Struct, frozen=True, kw_only=True):
 
 
 class RebootProgress(Struct, frozen=True, kw_only=True):
-    """One order to reboot machines.
+    """A rolling reboot of machines.
 
     Attributes:
         nodes: in the order of their reboots.
@@ -89,7 +89,7 @@ class RebootProgress(Struct, frozen=True, kw_only=True):
 
 
 class RebootState(Struct, frozen=True):
-    """The present or the last reboot. `reboot` is null if the cluster has had none."""
+    """The current or the last reboot. `reboot` is null if the cluster has had none."""
 
     reboot: RebootProgress | None
 

@@ -36,8 +36,8 @@ class VolumeCopyView(Struct, frozen=True, kw_only=True):
         role: `writer` or `copy`.
         state: the writer is `writing`, its data is `missing`, or without a leader it is `unknown` whether it is fenced.
             A copy is `ready`, `late` if its lag is above `max_loss`,
-            `syncing` until it has all data of the present writer, or `unknown` if its node did not answer.
-            Both are `unreachable` while their node is away.
+            `syncing` until it has all data of the current writer, or `unknown` if its node did not respond.
+            Both are `unreachable` while their node is offline.
         lag_s: how old the copy's data is at most; null for the writer, and if the node has not said so or
             cannot tell.
         data_at: up to which time the copy has the data; null if the node has not said so.
@@ -66,7 +66,7 @@ class OngoingMoveView(Struct, frozen=True, kw_only=True):
 
 
 class FailedMoveView(Struct, frozen=True, kw_only=True):
-    """The last move of a volume, which was given up. `to` is empty if no node was found."""
+    """The last move of a volume, which was abandoned. `to` is empty if no node was found."""
 
     to: str
     reason: str
@@ -75,10 +75,10 @@ class FailedMoveView(Struct, frozen=True, kw_only=True):
 
 
 class PendingFailoverView(Struct, frozen=True, kw_only=True):
-    """A failover that has begun, because the writer is lost.
+    """A failover that has started, because the writer is lost.
 
     Attributes:
-        ordered: whether a user's order to promote a copy is being carried out.
+        ordered: whether a user has requested this promotion.
         to: the node that the user chose; null for the newest copy.
         problem: why no copy is promoted; empty while the cluster works on it.
     """
@@ -95,7 +95,7 @@ class LastFailoverView(Struct, frozen=True, kw_only=True):
     Attributes:
         data_at: up to which time the copy had the data.
         lag_s: the seconds of writes that were lost if the former writer's machine died.
-        most_lost_s: the same if that machine was only cut off, and went on serving.
+        most_lost_s: the same if that machine was only partitioned, and continued to serve.
         lossless_databases: the databases that lost no acknowledged commit. The figures apply only to other files.
         kept_responses: whether all writes survived that routes with `durable_responses` had acknowledged.
     """
@@ -120,7 +120,7 @@ class ReplicationView(Struct, frozen=True, kw_only=True):
         copied_with: the other volumes that are copied at the same instant, and that move with this one.
         max_loss: in seconds, the least that one of the volumes allows.
         fenced: whether the writer's containers stop serving when their node is cut off.
-        auto_failover: whether a copy takes over by itself, as far as that can be told now.
+        auto_failover: whether a replica takes over automatically, as far as is known now.
         manual_because: why none does.
     """
 

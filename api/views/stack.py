@@ -50,7 +50,7 @@ class StackItem(Struct, frozen=True, kw_only=True):
         message: why its domains fail; "" if they do not.
         protection: what all its data has against the loss of a machine: ``none``, ``backups``, ``copies`` or
             ``copies_and_backups``; ``stateless`` if it has no data on nodes.
-        deployed_at: when the last deploy began that changed its files, or created or updated an app.
+        deployed_at: the start of the last deploy that changed its files, or created or updated an app.
         last_deploy: the newest deploy; null if the stack has none on record.
         clone_of: the stack of which it is an isolated clone; null for other stacks.
     """
@@ -74,7 +74,7 @@ class StackDetail(StackItem, frozen=True, kw_only=True):
     """A stack with its apps, by name.
 
     Attributes:
-        can_revert: whether its last deploy can be taken back.
+        can_revert: whether its last deploy can be rolled back.
         deployment_ids: the newest deployment of each app since the files of the stack were last changed.
         watched_apps: the apps that the last deploy created, until they have run long enough to count as working.
         jobs: its jobs, such as the services with a schedule.

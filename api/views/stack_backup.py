@@ -73,7 +73,7 @@ class StackBackupItem(Struct, frozen=True, kw_only=True):
     Attributes:
         status: ``unprotected`` without a policy, ``waiting`` before the first backup, and ``off`` without a schedule.
         message: what a backup waits for, or the error or warning of the last one.
-        last_success_at: when the last good backup began.
+        last_success_at: when the last successful backup started.
         last_good_point: the recovery point of that backup.
         consistency: the weakest method of that backup; null without volumes.
         done_bytes: how much of `total_bytes` the running backup has read.

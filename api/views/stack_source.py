@@ -55,10 +55,10 @@ class StackSource(Struct, frozen=True, kw_only=True):
 
     Attributes:
         path: the folder in the repository; empty for its root.
-        owner: the user whose rights the deploys have; null if that user was deleted.
+        owner: the user whose permissions the deploys have; null if that user was deleted.
         commit_hash, commit_message, deployed_at: of the last deploy that has succeeded; null before the first one.
         rolled_back: whether a user has gone back to that commit, which then stays until the next push.
-        drifted: whether the stack differs from what that deploy has left; null before it, and while a run goes on.
+        drifted: whether the stack differs from the result of that deploy; null before it, and during a run.
         drift: the objects that differ.
         last_run: the newest run; null before the first one.
         seen_at: when a poll or a deploy has last read the repository, to some minutes; null if none has.

@@ -50,11 +50,11 @@ class VolumeItem(Struct, frozen=True, kw_only=True):
         used_by: the containers that mount it, without the finished ones of jobs.
         mount_options: with ``<hidden>`` in place of a password.
         status: of a local volume's data: `empty` before it has any, `present`, `missing` if its node does not find it,
-            `unreachable` while its node is away, or `unknown` if its node has not reported it. Null for other types.
-        message: how to go on if the data is missing, or what happens to it if its node is away.
+            `unreachable` while its node is offline, or `unknown` if its node has not reported it. Null for other types.
+        message: what to do if the data is missing, or what happens to it if its node is offline.
         copies: how many nodes are to have the data, with the writer, by the volume's own settings.
         pooled: whether the data belongs in the storage pool although it has no further copies.
-        max_loss: in seconds, the greatest lag at which a copy takes over by itself.
+        max_loss: in seconds, the greatest lag at which a replica takes over automatically.
         failover: `auto`, or `manual` if a copy takes over only when a user promotes it.
         in_pool: whether the data is in the storage pool of its node.
         replication: the copies as they are; null if the volume is to have none, and is not being moved.
@@ -199,12 +199,12 @@ class KeptCopyItem(Struct, frozen=True, kw_only=True):
 
     Attributes:
         volume: the volume that had the data. It may no longer exist.
-        status: `present`, or `unreachable` while the node is away or has not reported the copy.
+        status: `present`, or `unreachable` while the node is offline or has not reported the copy.
         reason: why the copy is not in use.
         bytes: the size of its files; null until the node has measured it.
         changed_at: the time of the newest change in it.
         expires_at: when the copy is deleted at the latest; null unless it is for an undo, or was fully replicated.
-        is_undo: whether `POST /volumes/{volume_name}/undo` goes back to this copy.
+        is_undo: whether `POST /volumes/{volume_name}/undo` restores this copy.
         unreplicated: null unless the copy is from a failover, and its node has compared it.
     """
 

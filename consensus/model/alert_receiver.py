@@ -181,7 +181,7 @@ class AlertReceiver(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     """Gets the cluster's alerts, and their ends. Exactly one of the fields from `webhook` on is set.
 
     Attributes:
-        min_severity: less severe alerts are left out.
+        min_severity: less severe alerts are not sent.
         namespaces: only alerts about apps and other objects in these namespaces. Empty: all alerts.
     """
 

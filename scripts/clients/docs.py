@@ -60,8 +60,8 @@ def go_comment(kind: ClientType, fields: Mapping[str, str]) -> str:
 
 def _place(use: Use) -> str:
     if use.part_of is not None:
-        return f"is part of what {use.operation} {'takes' if use.body else 'answers'}"
-    return f"is the body of {use.operation}" if use.body else f"is answered by {use.operation}"
+        return f"is part of what {use.operation} {'takes' if use.body else 'returns'}"
+    return f"is the body of {use.operation}" if use.body else f"is returned by {use.operation}"
 
 
 def _in_go(text: str, fields: Mapping[str, str]) -> str:

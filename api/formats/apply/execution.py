@@ -17,8 +17,8 @@ class DeployedObject(Struct, frozen=True, kw_only=True):
     """An object, and what the deploy does with it: create, update, start, restart, run, delete or none.
 
     Attributes:
-        deployment_id: the deployment that carries out the update of an app; also one that runs already.
-        fields: in the answer to a dry run, what an update changes, compared with what runs.
+        deployment_id: the deployment that updates the app, which may have been running already.
+        fields: in the response to a dry run, what an update changes, compared with what runs.
     """
 
     kind: str

@@ -15,7 +15,7 @@ class AsyncAppMethods(AsyncOperations):
     """The operations of apps."""
 
     async def deploy(self, app: Spec) -> models.Deployed:
-        """Deploy a new app, or with `update` also one that exists."""
+        """Deploy a new app or, with `update`, update an existing one."""
         return typed(await self.post("/deploy", app), models.Deployed)
 
     async def apps(self, **query: Scalar) -> Page[models.App]:
@@ -43,7 +43,7 @@ class AsyncAppMethods(AsyncOperations):
         return typed(await self.post(f"/apps/{path_part(name)}/start"), models.Scaled)
 
     async def restart(self, name: str) -> models.Done:
-        """Replace the replicas of an app one after the other.
+        """Restart an app by replacing its replicas one at a time.
 
         With `pull_policy: always`, they get the newest image of their tag, unless the app is a service of a compose
         file.

@@ -54,7 +54,7 @@ class AsyncBackupPolicyMethods(AsyncOperations):
         return typed(await self.patch("/backups/policy", body), models.BackupPolicyDetail)
 
     async def delete_backup_policy(self) -> models.Done:
-        """Stop all backups, and forget the repository. Its contents are kept."""
+        """Stop all backups, and disconnect the repository. Its contents are kept."""
         return typed(await self.delete("/backups/policy"), models.Done)
 
     async def change_backup_passphrase(self, passphrase: str) -> models.Done:

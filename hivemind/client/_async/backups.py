@@ -21,7 +21,7 @@ class AsyncBackupMethods(AsyncOperations):
         return await self.list_of("/backup-schedules", "backup_schedules", models.BackupSchedule, query)
 
     async def create_backup_schedule(self, schedule: Spec) -> models.Done:
-        """Create a backup schedule of a volume."""
+        """Create a backup schedule for a volume."""
         return typed(await self.post("/backup-schedules", schedule), models.Done)
 
     async def backup_schedule(self, name: str) -> models.BackupScheduleDetail:
@@ -29,7 +29,7 @@ class AsyncBackupMethods(AsyncOperations):
         return typed(await self.get(f"/backup-schedules/{path_part(name)}"), models.BackupScheduleDetail)
 
     async def update_backup_schedule(self, schedule: Spec) -> models.Done:
-        """Replace the spec of a backup schedule. Secrets that are left out stay as they are."""
+        """Replace the spec of a backup schedule. Omitted secrets are unchanged."""
         return typed(await self.put(f"/backup-schedules/{path_part(name_of(schedule))}", schedule), models.Done)
 
     async def delete_backup_schedule(self, name: str) -> models.Done:
@@ -41,9 +41,7 @@ class AsyncBackupMethods(AsyncOperations):
         return typed(await self.post(f"/backup-schedules/{path_part(name)}/run"), models.BackupStarted)
 
     async def verify_backup(self, name: str) -> models.BackupStarted:
-        """Have the volume's node read the newest backup back whole. The schedule's `last_verification` gets the
-        result.
-        """
+        """Verify the newest backup by reading all of it on the volume's node. The result is in `last_verification`."""
         return typed(await self.post(f"/backup-schedules/{path_part(name)}/verify"), models.BackupStarted)
 
     async def stored_backups(self, name: str, **query: Scalar) -> Page[models.StoredBackup]:
@@ -80,5 +78,5 @@ class AsyncBackupMethods(AsyncOperations):
         return await self.list_of("/backups/points", "points", models.RecoveryPoint, query)
 
     async def delete_recovery_point(self, name: str, point_id: str) -> models.Done:
-        """Delete a recovery point for good."""
+        """Permanently delete a recovery point."""
         return typed(await self.delete(f"/backups/stacks/{path_part(name)}/points/{path_part(point_id)}"), models.Done)

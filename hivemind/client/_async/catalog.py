@@ -18,13 +18,13 @@ class AsyncCatalogMethods(AsyncOperations):
     async def search_templates(
         self, *, keyword: str | None = None, category: str | None = None, source: str | None = None
     ) -> models.Templates:
-        """Find templates. The first request fetches the public collections."""
+        """Search for templates. The first request fetches the public collections."""
         return typed(
             await self.get("/catalog/templates", keyword=keyword, category=category, source=source), models.Templates
         )
 
     async def template(self, name: str, *, source: str | None = None) -> models.TemplateDetail:
-        """Get a template with its variables, its images and what it wants of the machines."""
+        """Get a template with its variables, its images and the host access that it requires."""
         return typed(await self.get(f"/catalog/templates/{path_part(name)}", source=source), models.TemplateDetail)
 
     async def install_template(
@@ -80,7 +80,7 @@ class AsyncCatalogMethods(AsyncOperations):
         atomic: bool | None = None,
         timeout: float | None = None,
     ) -> models.TemplateUpgrade:
-        """Upgrade a stack from a template to the newest images of its tags. Its settings stay as they are."""
+        """Upgrade a stack from a template to the newest images of its tags. Its settings are unchanged."""
         body = given(
             {
                 "name": name,
@@ -106,12 +106,12 @@ class AsyncCatalogMethods(AsyncOperations):
         repository_secret: str | None = None,
         template_files: Mapping[str, str] | None = None,
     ) -> models.CatalogSource:
-        """Add a source of templates, or update it to the newest commit. No stack changes."""
+        """Add a template source, or update it to the newest commit. Installed stacks are unchanged."""
         body = given(
             {"url": url, "branch": branch, "repository_secret": repository_secret, "template_files": template_files}
         )
         return typed(await self.put(f"/catalog/sources/{path_part(name)}", body), models.CatalogSource)
 
     async def remove_catalog_source(self, name: str) -> models.Done:
-        """Remove a source of templates, also a public one. The stacks from its templates stay."""
+        """Remove a template source, including a public one. Stacks installed from it are kept."""
         return typed(await self.delete(f"/catalog/sources/{path_part(name)}"), models.Done)

@@ -29,14 +29,14 @@ class AsyncCertificateMethods(AsyncOperations):
         return typed(await self.get(f"/certificates/{path_part(name)}"), models.CertificateDetail)
 
     async def update_certificate(self, name: str, certificate: str, *, key: str | None = None) -> models.Done:
-        """Replace an uploaded certificate, as before it expires. Its routes serve the new one at once."""
+        """Replace an uploaded certificate, for example before it expires. Its routes serve the new one immediately."""
         body = given({"certificate": certificate, "key": key})
         return typed(await self.put(f"/certificates/{path_part(name)}", body), models.Done)
 
     async def delete_certificate(self, name: str) -> models.Done:
-        """Delete a certificate that no route names."""
+        """Delete a certificate that no route refers to."""
         return typed(await self.delete(f"/certificates/{path_part(name)}"), models.Done)
 
     async def renew_certificate(self, name: str) -> models.Done:
-        """Let the cluster obtain a new certificate now, also after a failure."""
+        """Renew a certificate now, even if the last attempt failed."""
         return typed(await self.post(f"/certificates/{path_part(name)}/renew"), models.Done)

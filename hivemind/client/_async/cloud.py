@@ -37,14 +37,14 @@ class AsyncCloudMethods(AsyncOperations):
         return typed(await self.delete(f"/cloud/providers/{path_part(name)}"), models.Done)
 
     async def instance_types(self, name: str, **query: Scalar) -> Page[models.InstanceType]:
-        """List the types of machines that a provider has in its region, the cheapest first.
+        """List the instance types in a provider's region, cheapest first.
 
-        If the provider should have told its prices, and did not, `problems` says why.
+        If the provider's prices could not be fetched, `problems` gives the reason.
         """
         return await self.list_of(f"/cloud/providers/{path_part(name)}/types", "types", models.InstanceType, query)
 
     async def ssh_keys(self, name: str, **query: Scalar) -> Page[models.SshKey]:
-        """List the SSH keys that a provider knows."""
+        """List the SSH keys that are registered with a provider."""
         return await self.list_of(f"/cloud/providers/{path_part(name)}/ssh-keys", "ssh_keys", models.SshKey, query)
 
     async def cloud_networks(self, name: str, **query: Scalar) -> Page[models.CloudNetwork]:
@@ -56,7 +56,8 @@ class AsyncCloudMethods(AsyncOperations):
     async def cloud_instances(self, **query: Scalar) -> Page[models.CloudInstance]:
         """List the machines at all cloud providers, or at one of them.
 
-        If a provider does not answer, `problems` says why, and only the cluster's own machines there are listed.
+        If a provider does not respond, `problems` gives the reason, and only the cluster's own machines there are
+        listed.
         """
         return await self.list_of("/cloud/instances", "instances", models.CloudInstance, query)
 

@@ -22,7 +22,9 @@ class AsyncClusterMethods(AsyncOperations):
         return typed(await self.get(f"/alerts/{path_part(alert_id)}"), models.Alert)
 
     async def acknowledge_alert(self, alert_id: str) -> models.Done:
-        """Acknowledge an alert. The alert itself ends when its cause does; `disk-reverted` ends now."""
+        """Acknowledge an alert. It is resolved only when its cause ends, except `disk-reverted`, which is resolved
+        now.
+        """
         return typed(await self.post(f"/alerts/{path_part(alert_id)}/acknowledge"), models.Done)
 
     async def health(self) -> models.Health:
@@ -36,7 +38,7 @@ class AsyncClusterMethods(AsyncOperations):
     async def readiness(self) -> models.Readiness:
         """Check whether this node is ready for requests.
 
-        The status is 503 while the node has no leader, cannot catch up with it, or shuts down.
+        The status is 503 while the node has no leader, cannot catch up with it, or is shutting down.
         """
         return typed(await self.get("/health/ready"), models.Readiness)
 
@@ -54,15 +56,15 @@ class AsyncClusterMethods(AsyncOperations):
         return typed(await self.get(f"/health/node/{path_part(node_id)}"), models.NodeHealthReport)
 
     async def cluster(self) -> models.Cluster:
-        """Get the cluster as the answering node sees it."""
+        """Get the status of the cluster, as seen by the responding node."""
         return typed(await self.get("/cluster"), models.Cluster)
 
     async def transfer_leader(self, node: str | None = None) -> models.LeaderChanged:
-        """Make another node the leader, by default the voter whose log is most complete."""
+        """Transfer leadership to another node, by default the voter whose log is most complete."""
         return typed(await self.post("/cluster/transfer-leader", given({"node": node})), models.LeaderChanged)
 
     async def start_upgrade(self, *, source: str | None = None, dry_run: bool | None = None) -> models.Upgrade:
-        """Back up the cluster's state, and begin to upgrade its nodes to the program of one of them.
+        """Back up the cluster's state, and start a rolling upgrade to the Hivemind version of one of its nodes.
 
         Nodes are upgraded one at a time, the leader last. The upgrade stops at the first node that does not come
         back.
@@ -71,11 +73,11 @@ class AsyncClusterMethods(AsyncOperations):
         return typed(await self.post("/cluster/upgrade", body), models.Upgrade)
 
     async def upgrade(self, *, source: str | None = None) -> models.Upgrade:
-        """Get the upgrade that runs, or else the last one."""
+        """Get the current or the last upgrade."""
         return typed(await self.get("/cluster/upgrade", source=source), models.Upgrade)
 
     async def cancel_upgrade(self) -> models.Upgrade:
-        """Stop the upgrade that runs, after the node whose turn it is. Upgraded nodes keep the new program."""
+        """Cancel the upgrade in progress after the current node. Upgraded nodes keep the new version."""
         return typed(await self.post("/cluster/upgrade/cancel"), models.Upgrade)
 
     async def settings(self, **query: Scalar) -> Page[models.Setting]:
@@ -83,15 +85,15 @@ class AsyncClusterMethods(AsyncOperations):
         return await self.list_of("/config", "settings", models.Setting, query)
 
     async def setting(self, key: str) -> models.Setting:
-        """Get a setting of the cluster."""
+        """Get a cluster setting."""
         return typed(await self.get(f"/config/{path_part(key)}"), models.Setting)
 
     async def set_setting(self, key: str, value: bool | int | float | str) -> models.Done:
-        """Set a setting of the cluster."""
+        """Change a cluster setting."""
         return typed(await self.put(f"/config/{path_part(key)}", {"value": value}), models.Done)
 
     async def unset_setting(self, key: str) -> models.Done:
-        """Restore the default of a setting."""
+        """Reset a cluster setting to its default."""
         return typed(await self.delete(f"/config/{path_part(key)}"), models.Done)
 
     async def cluster_keys(self, **query: Scalar) -> Page[models.GossipKey]:
@@ -111,13 +113,13 @@ class AsyncClusterMethods(AsyncOperations):
         return typed(await self.delete(f"/cluster/keys/{path_part(fingerprint)}"), models.GossipKeyChanged)
 
     async def rotate_cluster_keys(self) -> models.GossipKeyChanged:
-        """Replace all gossip keys by a new one."""
+        """Replace all gossip keys with a new one."""
         return typed(await self.post("/cluster/rotate-keys"), models.GossipKeyChanged)
 
     async def rotate_ca(self) -> models.GossipKeyChanged:
-        """Replace the cluster's CA without downtime. All nodes must be up. Join tokens from before no longer work."""
+        """Rotate the cluster's CA without downtime. All nodes must be up. Existing join tokens become invalid."""
         return typed(await self.post("/cluster/rotate-ca"), models.GossipKeyChanged)
 
     async def rotate_secrets_key(self) -> models.GossipKeyChanged:
-        """Replace the key that encrypts secrets in the cluster's state and in its backups."""
+        """Rotate the key that encrypts secrets in the cluster's state and in its backups."""
         return typed(await self.post("/cluster/rotate-secrets-key"), models.GossipKeyChanged)

@@ -17,6 +17,6 @@ class AsyncClusterImageMethods(AsyncOperations):
         return await self.list_of("/images/held", "images", models.ClusterImage, query)
 
     async def remove_cluster_image(self, image: str, *, namespace: str | None = None) -> models.Done:
-        """Remove the name of an image. The image itself stays while revisions of apps use it."""
+        """Untag an image. The image itself is kept while revisions of apps use it."""
         body = given({"image": image, "namespace": namespace})
         return typed(await self.post("/images/remove", body), models.Done)

@@ -59,10 +59,9 @@ class AsyncConfigFileMethods(AsyncOperations):
         allow_empty: bool | None = None,
         approve: int | None = None,
     ) -> models.NewestVersion:
-        """Give a config file new contents, which become its next version, or another description.
+        """Update the description of a config file, or its contents, which creates a new version.
 
-        Apps and jobs that did not choose a version get the new one. Contents that the file has already change
-        nothing.
+        Apps and jobs that do not pin a version get the new one. Identical contents change nothing.
         """
         body = given(
             {

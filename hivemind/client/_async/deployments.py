@@ -34,7 +34,7 @@ class AsyncDeploymentMethods(AsyncOperations):
         image_digest: str | None = None,
         image_architectures: Sequence[str] | None = None,
     ) -> models.DeploymentCreated:
-        """Create a deployment of an app without starting it. Fields that are left out stay as the app has them."""
+        """Create a deployment of an app without starting it. Omitted fields keep the app's current values."""
         body = given(
             {
                 "app_name": app_name,
@@ -67,7 +67,7 @@ class AsyncDeploymentMethods(AsyncOperations):
         return typed(await self.post(f"/deployments/{path_part(deployment_id)}/rollback"), models.Done)
 
     async def dismiss_deployment(self, deployment_id: str) -> models.Done:
-        """Dismiss the failure of a deployment. Its app stays as it is, and the alert `rollout-failed` ends."""
+        """Dismiss the failure of a deployment, which resolves the alert `rollout-failed`. The app is unchanged."""
         return typed(await self.post(f"/deployments/{path_part(deployment_id)}/dismiss"), models.Done)
 
     async def promote_deployment(self, deployment_id: str, *, variant: str | None = None) -> models.Done:

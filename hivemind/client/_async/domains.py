@@ -14,16 +14,16 @@ class AsyncDomainMethods(AsyncOperations):
     """The operations of domains."""
 
     async def domains(self, **query: Scalar) -> Page[models.Domain]:
-        """List the domains of the apps that you may see. With `namespace`, other apps of these domains are left out."""
+        """List the domains of the apps that you can view. With `namespace`, other apps of these domains are omitted."""
         return await self.list_of("/domains", "domains", models.Domain, query)
 
     async def domain(self, domain: str) -> models.DomainDetail:
-        """Get a domain with its routes, its certificate, and the nodes that answer it."""
+        """Get a domain with its routes, its certificate, and the nodes that serve it."""
         return typed(await self.get(f"/domains/{path_part(domain)}"), models.DomainDetail)
 
     async def update_domain(
         self, domain: str, *, maintenance: bool | None = None, page: str | None = None
     ) -> models.DomainDetail:
-        """Begin or end the maintenance of a domain, or set its page, for all of its apps that you may see."""
+        """Turn a domain's maintenance mode on or off, or set its page, for all of its apps that you can view."""
         body = given({"maintenance": maintenance, "page": page})
         return typed(await self.patch(f"/domains/{path_part(domain)}", body), models.DomainDetail)

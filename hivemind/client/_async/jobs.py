@@ -19,7 +19,7 @@ class AsyncJobMethods(AsyncOperations):
         return await self.list_of("/jobs", "jobs", models.Job, query)
 
     async def create_job(self, job: Spec) -> models.JobAnswer:
-        """Create a job. Without a schedule it runs once, now."""
+        """Create a job. Without a schedule, it runs once, immediately."""
         return typed(await self.post("/jobs", job), models.JobAnswer)
 
     async def job(self, name: str) -> models.JobDetail:
@@ -27,7 +27,7 @@ class AsyncJobMethods(AsyncOperations):
         return typed(await self.get(f"/jobs/{path_part(name)}"), models.JobDetail)
 
     async def update_job(self, job: Spec) -> models.JobAnswer:
-        """Replace the spec of a job for the runs that start from now on.
+        """Replace the spec of a job for future runs.
 
         Without `image_digest`, the tag is resolved to its current digest in the registry.
         """

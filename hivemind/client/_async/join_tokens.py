@@ -14,7 +14,7 @@ class AsyncJoinTokenMethods(AsyncOperations):
     """The operations of join tokens."""
 
     async def rotate_join_token(self) -> models.RotatedJoinToken:
-        """Replace the cluster's join token. From now on, nothing joins with the old one or with `cluster_secret`."""
+        """Rotate the cluster's join token. Nodes can no longer join with the old one or with `cluster_secret`."""
         return typed(await self.post("/cluster/token/rotate"), models.RotatedJoinToken)
 
     async def join_tokens(self, **query: Scalar) -> Page[models.JoinToken]:
@@ -24,7 +24,7 @@ class AsyncJoinTokenMethods(AsyncOperations):
     async def create_join_token(
         self, *, expires_in: str | int | float | None = None, uses: int | None = None, description: str | None = None
     ) -> models.CreatedJoinToken:
-        """Create a join token that expires, or is for a few nodes. Only this response contains it."""
+        """Create a join token with an expiry or a limit on its uses. Only this response contains it."""
         body = given({"expires_in": expires_in, "uses": uses, "description": description})
         return typed(await self.post("/cluster/join-tokens", body), models.CreatedJoinToken)
 

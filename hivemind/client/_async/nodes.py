@@ -25,13 +25,11 @@ class AsyncNodeMethods(AsyncOperations):
         return typed(await self.get(f"/nodes/{path_part(node_id)}"), models.NodeDetail)
 
     async def remove_node(self, node_id: str, *, force: bool = False) -> models.Done:
-        """Remove a node from the cluster. With `force`, it may still have containers, or write volumes with copies."""
+        """Remove a node from the cluster. With `force`, even if it has containers or writes replicated volumes."""
         return typed(await self.delete(f"/nodes/{path_part(node_id)}", force=force), models.Done)
 
     async def lock_out_node(self, node_id: str, *, force: bool | None = None) -> models.Done:
-        """Remove a node if it is still a member, and replace the join token and the keys that it knows. All logins
-        end.
-        """
+        """Remove a node if it is still a member, and rotate the join token and the keys it knows. All sessions end."""
         body = given({"force": force})
         return typed(await self.post(f"/nodes/{path_part(node_id)}/lock-out", body), models.Done)
 
@@ -55,24 +53,24 @@ class AsyncNodeMethods(AsyncOperations):
         add_taints: Sequence[models.Taint] = (),
         remove_taints: Sequence[Mapping[str, Any]] = (),
     ) -> models.Done:
-        """Change single labels and taints of a node."""
+        """Change individual labels and taints of a node."""
         body = given({"labels": labels, "add_taints": add_taints, "remove_taints": remove_taints})
         return typed(await self.patch(f"/nodes/{path_part(node_id)}/labels", body), models.Done)
 
     async def leave(self, node_id: str) -> models.Done:
-        """Make a node leave the cluster. Its containers and volumes with copies move, and its daemon stops."""
+        """Make a node leave the cluster. Its containers and replicated volumes move, and its daemon stops."""
         return typed(await self.post(f"/nodes/{path_part(node_id)}/leave"), models.Done)
 
     async def overlay(self) -> models.Overlay:
-        """Get the network between the containers of all nodes."""
+        """Get the overlay network, which connects the containers of all nodes."""
         return typed(await self.get("/overlay"), models.Overlay)
 
     async def encrypt_overlay(self, encryption: str) -> models.Done:
-        """Turn the encryption of packets between nodes on (`wireguard`) or `off`."""
+        """Set the encryption of traffic between nodes to `wireguard` or `off`."""
         return typed(await self.put("/overlay", {"encryption": encryption}), models.Done)
 
     async def extend_overlay(self, cidr: str) -> models.Done:
-        """Add a range of addresses for the containers of more nodes."""
+        """Add an address range to the overlay network, to make room for more nodes."""
         return typed(await self.post("/overlay/ranges", {"range": cidr}), models.Done)
 
     async def reboot_nodes(
@@ -84,17 +82,20 @@ class AsyncNodeMethods(AsyncOperations):
         dry_run: bool | None = None,
         timeout: str | int | float | None = None,
     ) -> models.RebootPlan:
-        """Begin to drain, reboot and activate nodes, one at a time. A refusal lists all reasons."""
+        """Start a rolling reboot, which drains, reboots and activates one node at a time. A refusal lists all
+        reasons.
+        """
         body = given({"nodes": nodes, "all": all, "accept_gap": accept_gap, "dry_run": dry_run, "timeout": timeout})
         return typed(await self.post("/cluster/reboot", body), models.RebootPlan)
 
     async def reboot_status(self) -> models.RebootState:
-        """Get the progress of the present or the last reboot."""
+        """Get the progress of the current or the last reboot."""
         return typed(await self.get("/cluster/reboot"), models.RebootState)
 
     async def cancel_reboot(self) -> models.RebootState:
-        """End the reboot and its drain. A machine that has its order is awaited, unless the request is repeated.
+        """Cancel the rolling reboot and its drain.
 
-        After a reboot that has failed, this resolves its alert.
+        The cluster still waits for a machine that was already told to reboot, unless the request is repeated. After
+        a failed reboot, this resolves its alert.
         """
         return typed(await self.post("/cluster/reboot/cancel"), models.RebootState)

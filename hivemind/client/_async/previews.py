@@ -18,5 +18,5 @@ class AsyncPreviewMethods(AsyncOperations):
         return await self.list_of(f"/stacks/{path_part(name)}/previews", "previews", models.Preview, query)
 
     async def end_preview(self, name: str, number: str) -> models.Done:
-        """End a preview, and delete its objects with their data. The request's next commit starts it again."""
+        """End a preview, and delete its objects with their data. The pull request's next commit starts it again."""
         return typed(await self.delete(f"/stacks/{path_part(name)}/previews/{path_part(number)}"), models.Done)

@@ -34,8 +34,7 @@ class AsyncRestoreMethods(AsyncOperations):
     ) -> models.RestoreStarted:
         """Restore the specs, secrets and data of a stack or namespace from a recovery point. It need not exist.
 
-        The stack keeps serving while the data is fetched. Then it stops, all of it is replaced at once, and it
-        starts.
+        The stack keeps serving while the data is fetched. It is then stopped, replaced atomically, and started.
         """
         body = given({"point": point, "repository": repository, "dry_run": dry_run})
         return typed(await self.post(f"/stacks/{path_part(name)}/restores", body), models.RestoreStarted)

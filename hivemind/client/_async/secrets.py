@@ -69,10 +69,9 @@ class AsyncSecretMethods(AsyncOperations):
         username: str | None = None,
         approve: int | None = None,
     ) -> models.NewestVersion:
-        """Give a secret a new value, which becomes its next version, or another description.
+        """Update the description of a secret, or its value, which creates a new version.
 
-        Apps and jobs that did not choose a version get the new one. A value that the secret has already changes
-        nothing.
+        Apps and jobs that do not pin a version get the new one. An identical value changes nothing.
         """
         body = given(
             {

@@ -22,7 +22,7 @@ class AsyncStackDeployMethods(AsyncOperations):
         return typed(await self.get(f"/stacks/{path_part(name)}/deploys/{path_part(number)}"), models.StackDeployDetail)
 
     async def cancel_stack_deploy(self, name: str, number: str) -> models.StackDeployDetail:
-        """Cancel an open deploy, which rolls the stack back. A running migration is awaited."""
+        """Cancel a deploy in progress, which rolls the stack back. A running migration finishes first."""
         return typed(
             await self.post(f"/stacks/{path_part(name)}/deploys/{path_part(number)}/cancel"), models.StackDeployDetail
         )

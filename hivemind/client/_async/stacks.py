@@ -113,6 +113,7 @@ class AsyncStackMethods(AsyncOperations):
         """Delete the apps and jobs of a stack, and its stored compose file. Its volumes, secrets and config files
         stay.
 
-        A stack from a repository stops following it, and loses its network policies and Helm release, too.
+        A stack from git is disconnected from its repository, and its network policies and Helm release are deleted,
+        too.
         """
         return typed(await self.delete(f"/stacks/{path_part(name)}", volumes=volumes), models.Done)

@@ -65,7 +65,7 @@ class AsyncTenantMethods(AsyncOperations):
         description: str | None = None,
         labels: Mapping[str, str] | None = None,
     ) -> models.Tenant:
-        """Change a tenant. Fields that are left out stay as they are."""
+        """Update a tenant. Omitted fields are unchanged."""
         body = given(
             {
                 "name": name,
@@ -93,7 +93,7 @@ class AsyncTenantMethods(AsyncOperations):
         return typed(await self.post(f"/tenants/{path_part(tenant_id)}/namespaces", body), models.TenantNamespace)
 
     async def remove_namespace(self, tenant_id: str, namespace: str) -> models.TenantNamespace:
-        """Remove a namespace from a tenant. What is in it stays."""
+        """Remove a namespace from a tenant. Its contents are kept."""
         return typed(
             await self.delete(f"/tenants/{path_part(tenant_id)}/namespaces/{path_part(namespace)}"),
             models.TenantNamespace,
@@ -109,7 +109,7 @@ class AsyncTenantMethods(AsyncOperations):
         max_containers: int | None = None,
         max_services: int | None = None,
     ) -> models.TenantMessage:
-        """Change quotas of a tenant. Those that are left out stay, and null lifts one. What runs goes on."""
+        """Update the quotas of a tenant. Omitted ones are unchanged, and null removes one. Running containers stay."""
         body = given(
             {
                 "cpu_limit": cpu_limit,
@@ -122,7 +122,7 @@ class AsyncTenantMethods(AsyncOperations):
         return typed(await self.put(f"/tenants/{path_part(tenant_id)}/quotas", body), models.TenantMessage)
 
     async def usage(self, tenant_id: str) -> models.TenantUsage:
-        """Get what a tenant uses: the numbers that its quotas are compared with."""
+        """Get the resource usage that counts against a tenant's quotas."""
         return typed(await self.get(f"/tenants/{path_part(tenant_id)}/usage"), models.TenantUsage)
 
     async def suspend_tenant(self, tenant_id: str) -> models.TenantMessage:
@@ -141,7 +141,9 @@ class AsyncTenantMethods(AsyncOperations):
         return typed(await self.post(f"/tenants/{path_part(tenant_id)}/members", body), models.TenantMessage)
 
     async def remove_member(self, tenant_id: str, user_id: str) -> models.TenantMessage:
-        """Remove a member from a tenant. A user who was created for the tenant, and has no other rights, is deleted."""
+        """Remove a member from a tenant. A user who was created for the tenant and has no other permissions is
+        deleted.
+        """
         return typed(
             await self.delete(f"/tenants/{path_part(tenant_id)}/members/{path_part(user_id)}"), models.TenantMessage
         )

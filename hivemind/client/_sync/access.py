@@ -17,7 +17,7 @@ class SyncAccessMethods(SyncOperations):
     """The operations of access."""
 
     def identity(self) -> models.Identity:
-        """Get the user of this request."""
+        """Get the authenticated user."""
         return typed(self.get("/auth/me"), models.Identity)
 
     def logout(self) -> models.Done:
@@ -45,7 +45,7 @@ class SyncAccessMethods(SyncOperations):
         return typed(self.delete(f"/auth/api-keys/{path_part(key_id)}"), models.Done)
 
     def rotate_keys(self) -> models.Done:
-        """Sign tokens with a new key from now on."""
+        """Rotate the key that signs tokens."""
         return typed(self.post("/auth/rotate-keys"), models.Done)
 
     def create_route_login(self, ticket: str) -> models.AppLogin:
@@ -68,8 +68,8 @@ class SyncAccessMethods(SyncOperations):
     def delete_user(self, user_id: str, *, hand_to: str | None = None) -> models.Done:
         """Delete a user.
 
-        Of what acts for the user, all that takes code from outside, sends data out or has power over nodes stops,
-        with an alert. The rest becomes yours. `warnings` names each object.
+        The user's automations stop with an alert if they run external code, send data out or have node access. You
+        become the owner of the others. `warnings` names each object.
         """
         return typed(self.delete(f"/users/{path_part(user_id)}", hand_to=hand_to), models.Done)
 
@@ -85,63 +85,62 @@ class SyncAccessMethods(SyncOperations):
         return typed(self.put(f"/users/{path_part(user_id)}/role", {"role": role}), models.Done)
 
     def owned(self, **query: Scalar) -> Page[models.Owned]:
-        """List what acts without a request, with its owners: pipelines, schedules, image updates, receivers and
-        exports.
+        """List the automations with their owners: pipelines, schedules, image updates, alert receivers and exports.
 
-        The filter `owner` also finds the objects for which that user has chosen a destination, or granted power over
-        nodes.
+        The filter `owner` also finds the objects for which that user has chosen a destination or granted node
+        access.
         """
         return self.list_of("/owners", "objects", models.Owned, query)
 
     def set_pipeline_owner(
         self, owner_id: str, *, owner: str | None = None, node_power: bool | None = None
     ) -> models.Owner:
-        """Give a pipeline or a stack from git an owner, or power over nodes."""
+        """Set the owner of a pipeline or a stack from git, or grant it node access."""
         body = given({"owner": owner, "node_power": node_power})
         return typed(self.put(f"/cicd/pipelines/{path_part(owner_id)}/owner", body), models.Owner)
 
     def set_job_owner(self, name: str, *, owner: str | None = None, node_power: bool | None = None) -> models.Owner:
-        """Give a job with a schedule an owner."""
+        """Set the owner of a scheduled job."""
         body = given({"owner": owner, "node_power": node_power})
         return typed(self.put(f"/jobs/{path_part(name)}/owner", body), models.Owner)
 
     def set_backup_schedule_owner(
         self, name: str, *, owner: str | None = None, node_power: bool | None = None
     ) -> models.Owner:
-        """Give a backup schedule an owner."""
+        """Set the owner of a backup schedule."""
         body = given({"owner": owner, "node_power": node_power})
         return typed(self.put(f"/backup-schedules/{path_part(name)}/owner", body), models.Owner)
 
     def set_image_updates_owner(
         self, name: str, *, owner: str | None = None, node_power: bool | None = None
     ) -> models.Owner:
-        """Give the image updates of an app an owner."""
+        """Set the owner of an app's automatic image updates."""
         body = given({"owner": owner, "node_power": node_power})
         return typed(self.put(f"/apps/{path_part(name)}/image-updates/owner", body), models.Owner)
 
     def set_alert_receiver_owner(
         self, name: str, *, owner: str | None = None, node_power: bool | None = None
     ) -> models.Owner:
-        """Give a receiver of alerts an owner."""
+        """Set the owner of an alert receiver."""
         body = given({"owner": owner, "node_power": node_power})
         return typed(self.put(f"/alert-receivers/{path_part(name)}/owner", body), models.Owner)
 
     def set_logging_owner(self, *, owner: str | None = None, node_power: bool | None = None) -> models.Owner:
-        """Give the export of logs an owner."""
+        """Set the owner of the log export."""
         body = given({"owner": owner, "node_power": node_power})
         return typed(self.put("/observability/logging/owner", body), models.Owner)
 
     def set_tracing_owner(self, *, owner: str | None = None, node_power: bool | None = None) -> models.Owner:
-        """Give the export of traces an owner."""
+        """Set the owner of the trace export."""
         body = given({"owner": owner, "node_power": node_power})
         return typed(self.put("/observability/tracing/owner", body), models.Owner)
 
     def begin_totp(self, password: str) -> models.TotpSecret:
-        """Create the secret of your second factor. It counts only after its confirmation."""
+        """Create your TOTP secret for two-factor authentication. It takes effect once you confirm it."""
         return typed(self.post("/auth/totp", {"password": password}), models.TotpSecret)
 
     def confirm_totp(self, code: str) -> models.RecoveryCodes:
-        """Turn your second factor on with its first code. Your other logins end; your API keys stay."""
+        """Enable two-factor authentication with a first code. Your other sessions end; your API keys stay valid."""
         return typed(self.post("/auth/totp/confirm", {"code": code}), models.RecoveryCodes)
 
     def replace_recovery_codes(self, password: str, code: str) -> models.RecoveryCodes:
@@ -150,11 +149,11 @@ class SyncAccessMethods(SyncOperations):
         return typed(self.post("/auth/totp/recovery-codes", body), models.RecoveryCodes)
 
     def disable_totp(self, password: str, code: str) -> models.Done:
-        """Turn your second factor off. All your logins end."""
+        """Disable two-factor authentication. All your sessions end."""
         return typed(self.post("/auth/totp/disable", {"password": password, "code": code}), models.Done)
 
     def reset_totp(self, user_id: str) -> models.Done:
-        """Remove the second factor of another user, who has lost the device. That user's logins end."""
+        """Reset two-factor authentication for another user, who has lost the device. That user's sessions end."""
         return typed(self.delete(f"/users/{path_part(user_id)}/totp"), models.Done)
 
     def groups(self, **query: Scalar) -> Page[models.Group]:
@@ -221,18 +220,18 @@ class SyncAccessMethods(SyncOperations):
         return typed(self.delete(f"/login-providers/{path_part(name)}"), models.Done)
 
     def sign_on_choices(self) -> models.SignOnChoices:
-        """List the providers at which people can log in."""
+        """List the single sign-on providers."""
         return typed(self.get("/auth/sso"), models.SignOnChoices)
 
     def start_sign_on(self, provider: str, *, terminal_port: int | None = None) -> models.SignOnFlow:
-        """Begin a login at a provider."""
+        """Start a single sign-on login."""
         body = given({"provider": provider, "terminal_port": terminal_port})
         return typed(self.post("/auth/sso/start", body), models.SignOnFlow)
 
     def finish_sign_on(
         self, provider: str, flow: str, code: str, state: str, *, iss: str | None = None
     ) -> models.Login:
-        """Finish a login at a provider, which creates the user or updates their groups and tenants."""
+        """Finish a single sign-on login, which creates the user or updates their groups and tenants."""
         body = given({"provider": provider, "flow": flow, "code": code, "state": state, "iss": iss})
         return typed(self.post("/auth/sso/finish", body), models.Login)
 

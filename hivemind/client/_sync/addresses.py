@@ -28,7 +28,7 @@ class SyncAddressMethods(SyncOperations):
         provider: str | None = None,
         labels: Mapping[str, str] | None = None,
     ) -> models.AddressCreated:
-        """Create a floating address. The nodes first ask their LAN whether a machine has it."""
+        """Create a floating IP address. The nodes first check that no machine in their LAN uses it."""
         body = given(
             {
                 "address": address,
@@ -45,5 +45,5 @@ class SyncAddressMethods(SyncOperations):
         return typed(self.get(f"/addresses/{path_part(address)}"), models.FloatingAddress)
 
     def delete_address(self, address: str) -> models.Done:
-        """Delete a floating address. Its holder gives it up; a cloud provider keeps it in the account."""
+        """Delete a floating IP address. Its node releases it; an address of a cloud provider stays in the account."""
         return typed(self.delete(f"/addresses/{path_part(address)}"), models.Done)

@@ -54,7 +54,7 @@ class SyncBackupPolicyMethods(SyncOperations):
         return typed(self.patch("/backups/policy", body), models.BackupPolicyDetail)
 
     def delete_backup_policy(self) -> models.Done:
-        """Stop all backups, and forget the repository. Its contents are kept."""
+        """Stop all backups, and disconnect the repository. Its contents are kept."""
         return typed(self.delete("/backups/policy"), models.Done)
 
     def change_backup_passphrase(self, passphrase: str) -> models.Done:

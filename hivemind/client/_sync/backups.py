@@ -21,7 +21,7 @@ class SyncBackupMethods(SyncOperations):
         return self.list_of("/backup-schedules", "backup_schedules", models.BackupSchedule, query)
 
     def create_backup_schedule(self, schedule: Spec) -> models.Done:
-        """Create a backup schedule of a volume."""
+        """Create a backup schedule for a volume."""
         return typed(self.post("/backup-schedules", schedule), models.Done)
 
     def backup_schedule(self, name: str) -> models.BackupScheduleDetail:
@@ -29,7 +29,7 @@ class SyncBackupMethods(SyncOperations):
         return typed(self.get(f"/backup-schedules/{path_part(name)}"), models.BackupScheduleDetail)
 
     def update_backup_schedule(self, schedule: Spec) -> models.Done:
-        """Replace the spec of a backup schedule. Secrets that are left out stay as they are."""
+        """Replace the spec of a backup schedule. Omitted secrets are unchanged."""
         return typed(self.put(f"/backup-schedules/{path_part(name_of(schedule))}", schedule), models.Done)
 
     def delete_backup_schedule(self, name: str) -> models.Done:
@@ -41,9 +41,7 @@ class SyncBackupMethods(SyncOperations):
         return typed(self.post(f"/backup-schedules/{path_part(name)}/run"), models.BackupStarted)
 
     def verify_backup(self, name: str) -> models.BackupStarted:
-        """Have the volume's node read the newest backup back whole. The schedule's `last_verification` gets the
-        result.
-        """
+        """Verify the newest backup by reading all of it on the volume's node. The result is in `last_verification`."""
         return typed(self.post(f"/backup-schedules/{path_part(name)}/verify"), models.BackupStarted)
 
     def stored_backups(self, name: str, **query: Scalar) -> Page[models.StoredBackup]:
@@ -80,5 +78,5 @@ class SyncBackupMethods(SyncOperations):
         return self.list_of("/backups/points", "points", models.RecoveryPoint, query)
 
     def delete_recovery_point(self, name: str, point_id: str) -> models.Done:
-        """Delete a recovery point for good."""
+        """Permanently delete a recovery point."""
         return typed(self.delete(f"/backups/stacks/{path_part(name)}/points/{path_part(point_id)}"), models.Done)

@@ -23,7 +23,7 @@ class SyncCloneMethods(SyncOperations):
         partial: bool | None = None,
         dry_run: bool | None = None,
     ) -> models.RestoreStarted:
-        """Undo a deploy together with its migration. Later writes are discarded, and kept for an undo."""
+        """Roll back a deploy together with its data migration. Later writes are removed, but kept for an undo."""
         body = given({"to": to, "point": point, "partial": partial, "dry_run": dry_run})
         return typed(self.post(f"/stacks/{path_part(name)}/rollback-data", body), models.RestoreStarted)
 

@@ -22,7 +22,7 @@ class SyncDatabaseMethods(SyncOperations):
         return typed(self.get(f"/databases/{path_part(name)}"), models.Database)
 
     def restore_ranges(self, name: str) -> models.RestoreRanges:
-        """List the times to which a database can be restored."""
+        """List the time ranges available for point-in-time recovery of a database."""
         return typed(self.get(f"/databases/{path_part(name)}/restore-ranges"), models.RestoreRanges)
 
     def restore_database(
@@ -40,8 +40,8 @@ class SyncDatabaseMethods(SyncOperations):
         """Restore a database to a point in time, from a base backup and the archived WAL.
 
         By default the result is a new app without a network, in which `exec` can read the data. With `replace`, the
-        live database restarts with it, and its present data is kept for an undo. The answer comes when the data is
-        ready.
+        live database restarts with it, and its current data is kept for an undo. The request returns when the data
+        is ready.
         """
         body = given(
             {
@@ -57,14 +57,14 @@ class SyncDatabaseMethods(SyncOperations):
         return typed(self.post_and_wait(f"/databases/{path_part(name)}/restore", body), models.DatabaseRestore)
 
     def upgrade_database(self, name: str, image: str, *, check: bool | None = None) -> models.DatabaseUpgrade:
-        """Convert a database for a later major version, and give its app that image. The answer comes at once.
+        """Start the upgrade of a database to a later major version and image. The request returns immediately.
 
-        A check comes first. The app is then stopped during the conversion. If the new version does not start, the
-        upgrade is rolled back. Otherwise the data from before is kept for an undo.
+        After a check, the app is stopped while its data is converted. If the new version does not start, the upgrade
+        is rolled back. Otherwise the previous data is kept for an undo.
         """
         body = given({"image": image, "check": check})
         return typed(self.post(f"/databases/{path_part(name)}/upgrade", body), models.DatabaseUpgrade)
 
     def cancel_database_upgrade(self, name: str) -> models.Done:
-        """End a major upgrade that goes on. The app starts again with the data and the image from before."""
+        """Cancel a major upgrade in progress. The app restarts with its previous data and image."""
         return typed(self.delete(f"/databases/{path_part(name)}/upgrade"), models.Done)

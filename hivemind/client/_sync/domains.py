@@ -14,16 +14,16 @@ class SyncDomainMethods(SyncOperations):
     """The operations of domains."""
 
     def domains(self, **query: Scalar) -> Page[models.Domain]:
-        """List the domains of the apps that you may see. With `namespace`, other apps of these domains are left out."""
+        """List the domains of the apps that you can view. With `namespace`, other apps of these domains are omitted."""
         return self.list_of("/domains", "domains", models.Domain, query)
 
     def domain(self, domain: str) -> models.DomainDetail:
-        """Get a domain with its routes, its certificate, and the nodes that answer it."""
+        """Get a domain with its routes, its certificate, and the nodes that serve it."""
         return typed(self.get(f"/domains/{path_part(domain)}"), models.DomainDetail)
 
     def update_domain(
         self, domain: str, *, maintenance: bool | None = None, page: str | None = None
     ) -> models.DomainDetail:
-        """Begin or end the maintenance of a domain, or set its page, for all of its apps that you may see."""
+        """Turn a domain's maintenance mode on or off, or set its page, for all of its apps that you can view."""
         body = given({"maintenance": maintenance, "page": page})
         return typed(self.patch(f"/domains/{path_part(domain)}", body), models.DomainDetail)

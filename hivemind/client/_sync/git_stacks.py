@@ -35,7 +35,7 @@ class SyncGitStackMethods(SyncOperations):
         status_config: Mapping[str, Any] | None = None,
         stack_config: Mapping[str, Any] | None = None,
     ) -> models.StackRun:
-        """Deploy a stack from a git repository, now and after each push, with your rights. It replaces earlier
+        """Deploy a stack from a git repository now and on each push, with your permissions. Replaces earlier
         settings.
         """
         body = given(
@@ -60,10 +60,12 @@ class SyncGitStackMethods(SyncOperations):
         return typed(self.put(f"/stacks/{path_part(name)}/source", body), models.StackRun)
 
     def detach_stack(self, name: str) -> models.Done:
-        """Stop following the repository. The apps keep running; the stack's pipeline is deleted with its runs."""
+        """Disconnect a stack from its repository. The apps keep running; the stack's pipeline is deleted with its
+        runs.
+        """
         return typed(self.delete(f"/stacks/{path_part(name)}/source"), models.Done)
 
     def roll_back_stack(self, name: str, *, commit: str | None = None) -> models.StackRun:
-        """Deploy an earlier commit again, with the present variables. It stays until the next push."""
+        """Redeploy an earlier commit with the current variables. It stays deployed until the next push."""
         body = given({"commit": commit})
         return typed(self.post(f"/stacks/{path_part(name)}/rollback", body), models.StackRun)

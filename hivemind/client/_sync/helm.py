@@ -29,7 +29,7 @@ class SyncHelmMethods(SyncOperations):
         password: str | None = None,
         is_oci: bool | None = None,
     ) -> models.HelmRepository:
-        """Add a Helm repository, or change its login. The login is stored as a secret in namespace `default`."""
+        """Add a Helm repository, or change its credentials, which are stored as a secret in namespace `default`."""
         body = given({"name": name, "url": url, "username": username, "password": password, "is_oci": is_oci})
         return typed(self.post("/helm/repositories", body), models.HelmRepository)
 
@@ -46,7 +46,7 @@ class SyncHelmMethods(SyncOperations):
         all_versions: bool = False,
         devel: bool = False,
     ) -> models.HelmCharts:
-        """Find charts in the repositories that were added."""
+        """Search for charts in the configured repositories."""
         return typed(
             self.get(
                 "/helm/charts",
@@ -72,7 +72,7 @@ class SyncHelmMethods(SyncOperations):
         skip_schema_validation: bool | None = None,
         namespace: str | None = None,
     ) -> models.HelmChart:
-        """Get a Helm chart itself."""
+        """Download a Helm chart."""
         body = given(
             {
                 "chart": chart,
@@ -235,7 +235,7 @@ class SyncHelmMethods(SyncOperations):
         detach: bool | None = None,
         dry_run: bool | None = None,
     ) -> models.HelmRelease:
-        """Install the objects of an earlier revision again, as a new revision."""
+        """Roll a release back to an earlier revision, which creates a new revision."""
         body = given(
             {
                 "revision": revision,

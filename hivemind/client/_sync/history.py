@@ -21,7 +21,7 @@ class SyncHistoryMethods(SyncOperations):
         until: str | None = None,
         step: str | None = None,
     ) -> models.History:
-        """Get the usage of CPU, memory and network in the last hours."""
+        """Get the CPU, memory and network usage of the last hours."""
         return typed(
             self.get("/history", by=by, app=app, node=node, since=since, until=until, step=step), models.History
         )

@@ -19,7 +19,7 @@ class SyncJobMethods(SyncOperations):
         return self.list_of("/jobs", "jobs", models.Job, query)
 
     def create_job(self, job: Spec) -> models.JobAnswer:
-        """Create a job. Without a schedule it runs once, now."""
+        """Create a job. Without a schedule, it runs once, immediately."""
         return typed(self.post("/jobs", job), models.JobAnswer)
 
     def job(self, name: str) -> models.JobDetail:
@@ -27,7 +27,7 @@ class SyncJobMethods(SyncOperations):
         return typed(self.get(f"/jobs/{path_part(name)}"), models.JobDetail)
 
     def update_job(self, job: Spec) -> models.JobAnswer:
-        """Replace the spec of a job for the runs that start from now on.
+        """Replace the spec of a job for future runs.
 
         Without `image_digest`, the tag is resolved to its current digest in the registry.
         """

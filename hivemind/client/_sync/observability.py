@@ -37,7 +37,7 @@ class SyncObservabilityMethods(SyncOperations):
         return typed(self.delete(f"/alert-receivers/{path_part(name)}"), models.Done)
 
     def test_receiver(self, name: str) -> models.ExportTest:
-        """Send a test message to a receiver of alerts, and answer whether it has taken it."""
+        """Send a test message to an alert receiver, and report whether it was accepted."""
         return typed(self.post(f"/alert-receivers/{path_part(name)}/test"), models.ExportTest)
 
     def silences(self, **query: Scalar) -> Page[models.Silence]:
@@ -61,18 +61,18 @@ class SyncObservabilityMethods(SyncOperations):
         return typed(self.delete(f"/silences/{path_part(name)}"), models.Done)
 
     def exports_observability(self) -> models.Observability:
-        """Show the exports of metrics, traces and logs, and how they do on each node."""
+        """Get the exports of metrics, traces and logs, with their status on each node."""
         return typed(self.get("/observability"), models.Observability)
 
     def configure_metrics(
         self, *, port: int | None = None, path: str | None = None, collectors: Sequence[str] | None = None
     ) -> models.Metrics:
-        """Serve the metrics of every node at a port of their own, without a login."""
+        """Serve the metrics of every node on a separate port, without authentication."""
         body = given({"port": port, "path": path, "collectors": collectors})
         return typed(self.post("/observability/metrics/configure", body), models.Metrics)
 
     def end_metrics(self) -> models.Done:
-        """Close the port of the metrics, and forget its settings. `GET /metrics` stays."""
+        """Close the metrics port, and delete its settings. `GET /metrics` remains available."""
         return typed(self.delete("/observability/metrics"), models.Done)
 
     def configure_tracing(
@@ -83,16 +83,16 @@ class SyncObservabilityMethods(SyncOperations):
         sample_rate: float | None = None,
         secret: str | None = None,
     ) -> models.Tracing:
-        """Send traces of requests to another system, with the containers that they start."""
+        """Export the traces of requests, including the containers that they start."""
         body = given({"endpoint": endpoint, "service_name": service_name, "sample_rate": sample_rate, "secret": secret})
         return typed(self.post("/observability/tracing/configure", body), models.Tracing)
 
     def test_tracing(self) -> models.ExportTest:
-        """Send a span to the system that gets the traces."""
+        """Send a test span to the tracing backend."""
         return typed(self.post("/observability/tracing/test"), models.ExportTest)
 
     def end_tracing(self) -> models.Done:
-        """Send no more traces, and forget the settings of their export."""
+        """Stop exporting traces, and delete the export's settings."""
         return typed(self.delete("/observability/tracing"), models.Done)
 
     def configure_logging(
@@ -104,14 +104,14 @@ class SyncObservabilityMethods(SyncOperations):
         secret: str | None = None,
         tenant_id: str | None = None,
     ) -> models.Logging:
-        """Send the logs of all containers and nodes to another system."""
+        """Export the logs of all containers and nodes."""
         body = given({"endpoint": endpoint, "index": index, "level": level, "secret": secret, "tenant_id": tenant_id})
         return typed(self.post("/observability/logging/configure", body), models.Logging)
 
     def test_logging(self) -> models.ExportTest:
-        """Send a line to the system that gets the logs."""
+        """Send a test line to the logging backend."""
         return typed(self.post("/observability/logging/test"), models.ExportTest)
 
     def end_logging(self) -> models.Done:
-        """Send no more logs, and forget the settings of their export."""
+        """Stop exporting logs, and delete the export's settings."""
         return typed(self.delete("/observability/logging"), models.Done)

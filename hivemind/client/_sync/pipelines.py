@@ -125,7 +125,7 @@ class SyncPipelineMethods(SyncOperations):
         return typed(self.post(f"/cicd/pipelines/{path_part(pipeline_id)}/trigger", body), models.Trigger)
 
     def renew_webhook(self, pipeline_id: str) -> models.Webhook:
-        """Give a pipeline a webhook with a new URL and secret, for pushes to its repository. An earlier one ends."""
+        """Create a push webhook for a pipeline, with a new URL and secret. The previous webhook stops working."""
         return typed(self.post(f"/cicd/pipelines/{path_part(pipeline_id)}/webhook"), models.Webhook)
 
     def pipeline_runs(self, pipeline_id: str, **query: Scalar) -> Page[models.PipelineRun]:
@@ -137,13 +137,13 @@ class SyncPipelineMethods(SyncOperations):
         return typed(self.get(f"/cicd/pipelines/{path_part(pipeline_id)}/runs/{path_part(run_id)}"), models.PipelineRun)
 
     def cancel_pipeline_run(self, pipeline_id: str, run_id: str) -> models.Done:
-        """Cancel a run. A deployment that has begun goes on."""
+        """Cancel a run. A deployment that has already started continues."""
         return typed(
             self.post(f"/cicd/pipelines/{path_part(pipeline_id)}/runs/{path_part(run_id)}/cancel"), models.Done
         )
 
     def rerun_pipeline(self, pipeline_id: str, run_id: str) -> models.Trigger:
-        """Start a run with the commit of an earlier one, and the present settings of the pipeline."""
+        """Start a run with the commit of an earlier one, and the current settings of the pipeline."""
         return typed(
             self.post(f"/cicd/pipelines/{path_part(pipeline_id)}/runs/{path_part(run_id)}/rerun"), models.Trigger
         )

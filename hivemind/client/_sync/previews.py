@@ -18,5 +18,5 @@ class SyncPreviewMethods(SyncOperations):
         return self.list_of(f"/stacks/{path_part(name)}/previews", "previews", models.Preview, query)
 
     def end_preview(self, name: str, number: str) -> models.Done:
-        """End a preview, and delete its objects with their data. The request's next commit starts it again."""
+        """End a preview, and delete its objects with their data. The pull request's next commit starts it again."""
         return typed(self.delete(f"/stacks/{path_part(name)}/previews/{path_part(number)}"), models.Done)

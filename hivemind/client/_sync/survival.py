@@ -13,9 +13,9 @@ class SyncSurvivalMethods(SyncOperations):
     """The operations of survival."""
 
     def stack_survival(self, name: str) -> models.Survival:
-        """Get what becomes of a stack if a machine with its replicas or its data dies, for each such machine."""
+        """Get the impact on a stack of the failure of each machine that has its replicas or its data."""
         return typed(self.get(f"/stacks/{path_part(name)}/survival"), models.Survival)
 
     def node_survival(self, node_id: str) -> models.Survival:
-        """Get what becomes of the apps and volumes that you may see if this node's machine dies."""
+        """Get the impact of this node's failure on the apps and volumes that you can view."""
         return typed(self.get(f"/nodes/{path_part(node_id)}/survival"), models.Survival)

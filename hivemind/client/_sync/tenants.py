@@ -65,7 +65,7 @@ class SyncTenantMethods(SyncOperations):
         description: str | None = None,
         labels: Mapping[str, str] | None = None,
     ) -> models.Tenant:
-        """Change a tenant. Fields that are left out stay as they are."""
+        """Update a tenant. Omitted fields are unchanged."""
         body = given(
             {
                 "name": name,
@@ -89,7 +89,7 @@ class SyncTenantMethods(SyncOperations):
         return typed(self.post(f"/tenants/{path_part(tenant_id)}/namespaces", body), models.TenantNamespace)
 
     def remove_namespace(self, tenant_id: str, namespace: str) -> models.TenantNamespace:
-        """Remove a namespace from a tenant. What is in it stays."""
+        """Remove a namespace from a tenant. Its contents are kept."""
         return typed(
             self.delete(f"/tenants/{path_part(tenant_id)}/namespaces/{path_part(namespace)}"),
             models.TenantNamespace,
@@ -105,7 +105,7 @@ class SyncTenantMethods(SyncOperations):
         max_containers: int | None = None,
         max_services: int | None = None,
     ) -> models.TenantMessage:
-        """Change quotas of a tenant. Those that are left out stay, and null lifts one. What runs goes on."""
+        """Update the quotas of a tenant. Omitted ones are unchanged, and null removes one. Running containers stay."""
         body = given(
             {
                 "cpu_limit": cpu_limit,
@@ -118,7 +118,7 @@ class SyncTenantMethods(SyncOperations):
         return typed(self.put(f"/tenants/{path_part(tenant_id)}/quotas", body), models.TenantMessage)
 
     def usage(self, tenant_id: str) -> models.TenantUsage:
-        """Get what a tenant uses: the numbers that its quotas are compared with."""
+        """Get the resource usage that counts against a tenant's quotas."""
         return typed(self.get(f"/tenants/{path_part(tenant_id)}/usage"), models.TenantUsage)
 
     def suspend_tenant(self, tenant_id: str) -> models.TenantMessage:
@@ -137,5 +137,7 @@ class SyncTenantMethods(SyncOperations):
         return typed(self.post(f"/tenants/{path_part(tenant_id)}/members", body), models.TenantMessage)
 
     def remove_member(self, tenant_id: str, user_id: str) -> models.TenantMessage:
-        """Remove a member from a tenant. A user who was created for the tenant, and has no other rights, is deleted."""
+        """Remove a member from a tenant. A user who was created for the tenant and has no other permissions is
+        deleted.
+        """
         return typed(self.delete(f"/tenants/{path_part(tenant_id)}/members/{path_part(user_id)}"), models.TenantMessage)

@@ -38,7 +38,7 @@ class SyncVolumeMethods(SyncOperations):
         return typed(self.post("/volumes/create", body), models.Done)
 
     def delete_volume(self, name: str, *, force: bool = False) -> models.Done:
-        """Delete a volume. With `force`, containers may still use it."""
+        """Delete a volume. With `force`, even if containers still use it."""
         return typed(self.post("/volumes/delete", {"name": name, "force": force}), models.Done)
 
     def update_volume(
@@ -51,17 +51,20 @@ class SyncVolumeMethods(SyncOperations):
         failover: str | None = None,
         size: str | int | None = None,
     ) -> models.Done:
-        """Change the copies, the failover or the size of a local volume.
+        """Change the number of copies, the failover policy or the size of a local volume.
 
-        Data that is not in the storage pool yet moves there when it gets copies, which restarts its apps once.
+        Data that is not in the storage pool yet moves there when replication is enabled, which restarts its apps
+        once.
         """
         body = given({"copies": copies, "pooled": pooled, "max_loss": max_loss, "failover": failover, "size": size})
         return typed(self.patch(f"/volumes/{path_part(name)}", body), models.Done)
 
     def promote_volume(self, name: str, *, node: str | None = None, dry_run: bool | None = None) -> models.Promotion:
-        """Go on with a copy, because the volume's node is lost or has lost the data. Later writes are missing in it.
+        """Promote a replica, because the volume's node is lost or has lost the data. Unreplicated writes are
+        missing.
 
-        The volumes that are copied with it are promoted, too. The answer comes when the order is recorded.
+        The volumes that are replicated with it are promoted, too. The request returns once the promotion is
+        recorded.
         """
         body = given({"node": node, "dry_run": dry_run})
         return typed(self.post(f"/volumes/{path_part(name)}/promote", body), models.Promotion)
@@ -79,15 +82,16 @@ class SyncVolumeMethods(SyncOperations):
         node: str | None = None,
         require_undo: bool | None = None,
     ) -> models.VolumeData:
-        """Replace the data of a volume by a scheduled backup, by default the newest.
+        """Restore a volume from a scheduled backup, by default the newest.
 
-        An archive needs a volume that no container mounts. A dump is loaded by a command in the app, which must run.
+        An archive needs a volume that no container mounts. A dump is loaded by a command in the app, which must be
+        running.
         """
         body = given({"schedule": schedule, "backup": backup, "node": node, "require_undo": require_undo})
         return typed(self.post(f"/volumes/{path_part(name)}/restore", body), models.VolumeData)
 
     def reset_volume(self, name: str) -> models.Done:
-        """Go on with an empty volume, because its data is missing or its node is away. No data is deleted."""
+        """Continue with an empty volume, because its data is missing or its node is offline. No data is deleted."""
         return typed(self.post(f"/volumes/{path_part(name)}/reset"), models.Done)
 
     def clone_volume(self, name: str, new_name: str, *, labels: Mapping[str, str] = {}) -> models.VolumeData:
@@ -109,10 +113,10 @@ class SyncVolumeMethods(SyncOperations):
         return typed(self.post(f"/volumes/{path_part(name)}/rollback", {"snapshot": snapshot}), models.VolumeData)
 
     def move_volume(self, name: str, node: str) -> models.VolumeData:
-        """Move a volume to another node. The answer comes when it is there.
+        """Move a volume to another node. The request returns when the move is complete.
 
-        A volume in the storage pool moves while its apps run, with the volumes that are mounted together with it,
-        and its move outlasts the request. No container may mount another volume.
+        A volume in the storage pool moves while its apps run, together with the volumes that are mounted with it,
+        and the move continues if the request ends. Any other volume must not be mounted by a container.
         """
         return typed(self.post(f"/volumes/{path_part(name)}/move", {"node": node}), models.VolumeData)
 
@@ -130,9 +134,7 @@ class SyncVolumeMethods(SyncOperations):
         node: str | None = None,
         snapshot: str | None = None,
     ) -> models.Replacement:
-        """Say what a restore, a rollback, a reset or an undo would lose, and whether that is kept. It changes
-        nothing.
-        """
+        """Preview which data a restore, rollback, reset or undo would replace, and whether that data is kept."""
         return typed(
             self.get(
                 f"/volumes/{path_part(name)}/replacement",
@@ -146,9 +148,9 @@ class SyncVolumeMethods(SyncOperations):
         )
 
     def undo_volume(self, name: str, *, kept_copy: str | None = None) -> models.Done:
-        """Give a volume the data back that the last restore, rollback, reset or deploy of a folder has replaced.
+        """Undo the last restore, rollback, reset or folder deploy of a volume.
 
-        Its apps restart with that data. The present data is kept in turn, so a second undo returns to it.
+        Its apps restart with the previous data. The current data is kept in turn, so a second undo returns to it.
         """
         body = given({"kept_copy": kept_copy})
         return typed(self.post(f"/volumes/{path_part(name)}/undo", body), models.Done)
@@ -171,10 +173,10 @@ class SyncVolumeMethods(SyncOperations):
         return typed(self.post(f"/kept-copies/{path_part(copy_id)}/recover", body), models.RecoveredFiles)
 
     def restore_kept_copy(self, copy_id: str, *, volume: str | None = None) -> models.Done:
-        """Make a kept copy the data of a volume, on the copy's node. The volume's present data becomes a kept copy."""
+        """Restore a volume from a kept copy, on the copy's node. The volume's current data becomes a kept copy."""
         body = given({"volume": volume})
         return typed(self.post(f"/kept-copies/{path_part(copy_id)}/restore", body), models.Done)
 
     def delete_kept_copy(self, copy_id: str) -> models.Done:
-        """Delete a kept copy. If its node is away, the data is removed when the node returns."""
+        """Delete a kept copy. If its node is offline, the data is removed when the node returns."""
         return typed(self.delete(f"/kept-copies/{path_part(copy_id)}"), models.Done)

@@ -47,7 +47,7 @@ class PriorityClass(Struct, frozen=True, kw_only=True):
 
 
 class Cluster(Struct, frozen=True, kw_only=True):
-    """The cluster as the answering node sees it.
+    """The cluster as seen by the responding node.
 
     Attributes:
         public_key_pin: the hash of the key in the node's certificate, for curl's ``--pinnedpubkey``; null without TLS.
@@ -98,7 +98,7 @@ class GossipKey(Struct, frozen=True, kw_only=True):
 
     Attributes:
         fingerprint: identifies the key, which is never shown.
-        unanswered: members that did not answer.
+        unanswered: members that did not respond.
     """
 
     fingerprint: str
@@ -119,8 +119,8 @@ class Login(Struct, frozen=True, kw_only=True):
     """The token of a login.
 
     Attributes:
-        servers: the URLs of up to 10 nodes, at which a client with the cluster's CA can go on if this one fails.
-        must_enrol: whether the token allows only to set up a second factor, which the cluster requires.
+        servers: the URLs of up to 10 nodes, to which a client with the cluster's CA can fail over.
+        must_enrol: whether the token only permits setting up two-factor authentication, which the cluster requires.
     """
 
     token: str
@@ -139,8 +139,8 @@ class Identity(Struct, frozen=True, kw_only=True):
         role: the user's. An API key may have less.
         api_key: the name of the request's API key; null for a login or a password.
         expires_at: when the token or the key ends; null for never.
-        totp: whether the user has a second factor; `recovery_codes_left` counts its unused recovery codes.
-        must_enrol: whether these credentials allow only to set up a second factor, which the cluster requires.
+        totp: whether two-factor authentication is enabled; `recovery_codes_left` counts the unused recovery codes.
+        must_enrol: whether these credentials only permit setting up the required two-factor authentication.
     """
 
     user_id: str
@@ -181,7 +181,7 @@ class User(Struct, frozen=True, kw_only=True):
     Attributes:
         issuer: of the login provider at which the user logs in; null for a user with a password.
         lapse: why the API keys and stacks from git of a provider's user do not work now; null if they do.
-        totp: whether the user has a second factor.
+        totp: whether the user has enabled two-factor authentication.
     """
 
     id: str

@@ -9,16 +9,16 @@ from hivemind.client.models.images import NodeProblem
 
 
 class AppRequest(Struct, frozen=True, kw_only=True):
-    """An HTTP request and its answer.
+    """An HTTP request and its response.
 
     Attributes:
-        time: when the answer was complete.
+        time: when the response was complete.
         node_id: the node that the client reached.
-        container_id: which replica answered; null if none did, but the node itself.
-        response_time: seconds from the request to the first byte of the answer; null without a replica.
-        duration: seconds from the request to the end of the answer.
-        size: bytes of the answer.
-        complete: whether the client got the whole answer.
+        container_id: the replica that responded; null if the node itself did.
+        response_time: seconds from the request to the first byte of the response; null without a replica.
+        duration: seconds from the request to the end of the response.
+        size: of the response, in bytes.
+        complete: whether the client received the whole response.
     """
 
     time: str
@@ -38,7 +38,7 @@ class AppRequest(Struct, frozen=True, kw_only=True):
 
 
 class AppRequests(Struct, frozen=True, kw_only=True):
-    """The newest requests, the oldest of them first. `problems`: nodes that did not answer."""
+    """The most recent requests, oldest first. `problems`: nodes that did not respond."""
 
     requests: list[AppRequest]
     problems: list[NodeProblem]

@@ -137,7 +137,7 @@ class App(Struct, frozen=True, kw_only=True):
         status: ``running`` with all wanted replicas, ``scaled_down`` with none wanted, ``completed`` when all have
             ended well and are not restarted. If some fail or their node is lost, ``degraded`` while others run, else
             ``failed``. ``suspended`` if its tenant is, or a restore has stopped it. Otherwise ``deploying``.
-        domains: those that every node answers for the app.
+        domains: those that every node serves for the app.
     """
 
     name: str
@@ -185,13 +185,13 @@ class AppContainer(Struct, frozen=True, kw_only=True):
 
     Attributes:
         health: as in the list of containers, but ``healthy`` in place of ``none``, since released clients wait for it.
-        unchecked: whether it serves without a check, so that its health was not observed; left out if not.
+        unchecked: whether it serves without a check, so that its health was not observed; omitted if not.
         message: why it does not run, for people.
         findings: what its node has found, for programs.
         unexpected_restarts: the restarts since the one after its last clean exit (code 0 after a steady run).
         revision: the revision of the app's history that it runs; null for the one that a rollout brings.
         standby: whether it belongs to the set of a blue-green deployment that gets no requests.
-        retired: whether it is being removed; left out if not.
+        retired: whether it is being removed; omitted if not.
     """
 
     id: str
@@ -241,7 +241,7 @@ class NewImage(Struct, frozen=True, kw_only=True):
 
 
 class ImageCheck(Struct, frozen=True, kw_only=True):
-    """The last look at the tags of an app with `image_updates`.
+    """The last check of the tags of an app with `image_updates`.
 
     Attributes:
         problem: why a tag was not looked up, or why its image was not rolled out.
@@ -581,7 +581,7 @@ class DeploymentProgress(Struct, frozen=True, kw_only=True):
 
 
 class Updated(Struct, frozen=True, kw_only=True):
-    """The deployment that carries out an update.
+    """The deployment that performs an update.
 
     Attributes:
         warnings: what the update cannot do as requested.

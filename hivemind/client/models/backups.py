@@ -17,7 +17,7 @@ class BackupSchedule(Struct, frozen=True, kw_only=True):
         contents: ``files``, or the kind of its dumps: ``postgres``, ``mysql``, ``redis`` or ``custom``.
         status: that of the last backup: ``running``, ``succeeded``, ``failed``, or ``waiting`` before the first.
         failures: the number of failed backups since the last one that succeeded.
-        skipped: the last backup that was left out, and why.
+        skipped: the last backup that was skipped, and why.
         verification: the status of the last one, as `status`; null before the first.
         verified_at: when the last verification has ended.
         owner: the user for whom it acts; null if there is none.
@@ -144,7 +144,7 @@ class StackBackup(Struct, frozen=True, kw_only=True):
     Attributes:
         status: ``unprotected`` without a policy, ``waiting`` before the first backup, and ``off`` without a schedule.
         message: what a backup waits for, or the error or warning of the last one.
-        last_success_at: when the last good backup began.
+        last_success_at: when the last successful backup started.
         last_good_point: the recovery point of that backup.
         consistency: the weakest method of that backup; null without volumes.
         done_bytes: how much of `total_bytes` the running backup has read.
@@ -167,7 +167,7 @@ class StackBackup(Struct, frozen=True, kw_only=True):
 
 
 class RequestedBackups(Struct, frozen=True, kw_only=True):
-    """Backups that will begin as soon as possible.
+    """Backups that will start as soon as possible.
 
     Attributes:
         numbers: by stack. Its backup has ended when `last.number` has reached this number.

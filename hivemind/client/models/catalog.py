@@ -68,7 +68,7 @@ class TemplateDetail(Struct, frozen=True, kw_only=True):
     Attributes:
         images: by service.
         ports: those that it publishes on the nodes; of a range, the first.
-        wants: what it wants of the machines beyond ordinary containers, in plain words.
+        wants: a description of the host access that it requires beyond that of ordinary containers.
     """
 
     id: str
@@ -111,7 +111,7 @@ class Installation(Struct, frozen=True, kw_only=True):
         name: of the stack.
         missing: in a dry run, the variables that need a value, and ``domain`` if that is missing. There is no plan
             until they are given.
-        wants: what the apps want of their machines beyond ordinary containers, in plain words.
+        wants: a description of the host access that the apps require beyond that of ordinary containers.
         protection: the copies and backups that the stack gets, and what they cost.
         diff: for a stack that was installed before, the changes of its files, as a unified diff.
     """
@@ -191,7 +191,7 @@ class CatalogSource(Struct, frozen=True, kw_only=True):
     Attributes:
         url: of its git repository; "" for a folder.
         commit: the one that the templates are from, until the source is updated.
-        read_at: null for a public collection that nobody has needed yet.
+        read_at: null for a public collection that has not been fetched yet.
     """
 
     name: str

@@ -14,9 +14,9 @@ class NodeUpgrade(Struct, frozen=True, kw_only=True):
     Attributes:
         method: how it was installed: script, deb, uv, container, clone or other; "" if its version does not say.
         version: before the upgrade.
-        digest: identifies its program before the upgrade; "" if its version does not say.
+        digest: identifies its Hivemind build before the upgrade; "" if its version does not report one.
         command: upgrades a node with the status `manual`, as root on its machine.
-        log: the last lines of the new program on a node that has rolled back.
+        log: the last log lines of the new version on a node that has rolled back.
     """
 
     node_id: str
@@ -30,14 +30,14 @@ class NodeUpgrade(Struct, frozen=True, kw_only=True):
 
 
 class Upgrade(Struct, frozen=True, kw_only=True):
-    """An upgrade of all nodes to the program of the node `source`.
+    """An upgrade of all nodes to the Hivemind build of the node `source`.
 
     Attributes:
         id: "" for a dry run.
-        version: of the new program.
-        digest: identifies the new program, also among programs of one version.
+        version: of the new build.
+        digest: identifies the new build, even among builds of one version.
         backup: the file on the source's machine with the cluster's state before the upgrade; null if none was needed.
-        nodes: all members. Waiting ones are in the order of their turns, which changes with the leader.
+        nodes: all members. Waiting ones are in upgrade order, which changes with the leader.
     """
 
     id: str

@@ -14,8 +14,8 @@ class ClusterImage(Struct, frozen=True, kw_only=True):
     Attributes:
         size: in bytes, compressed.
         nodes: those that hold it. The others get it from them.
-        status: ``available``; ``unavailable`` while all of `nodes` are away; ``lost`` if no node of the cluster has it,
-            as after a restore. Then build or push it again.
+        status: ``available``; ``unavailable`` while all of `nodes` are offline; ``lost`` if no cluster node has it, as
+            after a restore. Then build or push it again.
         made_from: a fingerprint of the files that it was built from; "" if it was pushed.
         older: how many earlier images of this name revisions of apps still use.
     """

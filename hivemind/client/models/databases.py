@@ -54,8 +54,8 @@ class Database(Struct, frozen=True, kw_only=True):
         node_id: the node of that volume.
         protection: `synchronous` if the node `confirmed_by` has every acknowledged commit. With `alone`, commits are
             acknowledged without a copy, and with `waiting` not at all. `none`: the volume is to have no copy. Otherwise
-            it is `stopped`, or `unknown` if the server does not run or its node did not answer.
-        confirmed_by: the only node that takes over by itself.
+            it is `stopped`, or `unknown` if the server is not running or its node did not respond.
+        confirmed_by: the synchronous standby, which is the only node that takes over automatically.
         lag_bytes: the WAL that this node lacks, none of which belongs to acknowledged commits.
         message: why the protection is not `synchronous`.
     """
@@ -81,7 +81,7 @@ class RestoreRange(Struct, frozen=True, kw_only=True):
     Attributes:
         is_present: whether they belong to the data that the database has now. Others are from before a restore or an
             upgrade, or from another cluster.
-        history: the id of one unbroken past of the data. Each restore, upgrade and new database begins another one.
+        history: the id of one continuous history of the data. Each restore, upgrade and new database starts a new one.
         is_latest: whether a restore to ``latest`` takes this range. None has it if the history must be named.
         cluster_id: where the server ran at the history's last base backup; null if that is not known.
         node_id: where the server ran at the history's last base backup; null if that is not known.
@@ -133,7 +133,7 @@ class DatabaseRestore(Struct, frozen=True, kw_only=True):
 
 
 class DatabaseUpgrade(Struct, frozen=True, kw_only=True):
-    """An upgrade that has begun. `upgrade` of the database shows its progress and its result."""
+    """An upgrade that has started. `upgrade` of the database shows its progress and its result."""
 
     name: str
     namespace: str

@@ -29,15 +29,14 @@ class Domain(Struct, frozen=True, kw_only=True):
 
     Attributes:
         namespace: that of its apps. If they share it over several, that of the first one.
-        url: the shortest address that the domain answers.
+        url: the shortest URL that the domain serves.
         apps: empty for the domain of the dashboard and the API.
         certificate: null for plain HTTP.
-        status: ``online`` if nodes were seen to answer it, and nothing is wrong; ``degraded`` if a node cannot, or some
-            responses fail or are slow; ``offline`` if no node answers it; ``maintenance``; ``unknown`` until the first
+        status: ``online`` if nodes were seen to serve it, and nothing is wrong; ``degraded`` if a node cannot, or some
+            responses fail or are slow; ``offline`` if no node serves it; ``maintenance``; ``unknown`` until the first
             response.
-        answering_nodes: how many nodes were seen to answer it, of `nodes`.
-        message: what keeps clients from an answer: a problem of nodes, of the certificate or of the apps. "" if all is
-            well.
+        answering_nodes: how many nodes were seen to serve it, of `nodes`.
+        message: why clients get no response: a problem of nodes, of the certificate or of the apps. "" if all is well.
     """
 
     name: str
@@ -52,7 +51,7 @@ class Domain(Struct, frozen=True, kw_only=True):
 
 
 class DomainNode(Struct, frozen=True, kw_only=True):
-    """Whether a node answers a domain, and if not, the reason."""
+    """Whether a node serves a domain, and if not, the reason."""
 
     node_id: str
     address: str
@@ -80,7 +79,7 @@ class DomainDetail(Struct, frozen=True, kw_only=True):
     """A domain with its routes and all nodes.
 
     Attributes:
-        page: the HTML that visitors get while no replica answers, and during maintenance; "" for the built-in page.
+        page: the HTML that visitors get while no replica responds, and during maintenance; "" for the built-in page.
     """
 
     name: str

@@ -25,7 +25,7 @@ class HelmChart(Struct, frozen=True, kw_only=True):
 
     Attributes:
         name: with its repository: ``bitnami/nginx``.
-        app_version: of the program in the chart.
+        app_version: of the application in the chart.
     """
 
     name: str = ""

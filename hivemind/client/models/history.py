@@ -22,8 +22,8 @@ class UsageSum(Struct, frozen=True, kw_only=True):
         network_tx: bytes sent per second.
         connections: TCP connections accepted per second, also those of health checks.
         requests: HTTP requests per second to the domains of apps.
-        errors: those among them that were answered with status 5xx.
-        response_time: seconds from a request to its answer, on average.
+        errors: those among them that got a 5xx response.
+        response_time: the average time from a request to its response, in seconds.
     """
 
     name: str
@@ -47,7 +47,7 @@ class History(Struct, frozen=True, kw_only=True):
         start: when the first interval begins.
         step_s: the length of an interval in seconds.
         series: a row for each node, app or container.
-        problems: nodes that did not answer. Their figures are missing.
+        problems: nodes that did not respond. Their figures are missing.
     """
 
     start: str

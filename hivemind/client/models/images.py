@@ -18,7 +18,7 @@ class Image(Struct, frozen=True, kw_only=True):
         containers: the number of containers that use it, also those of other programs.
         pulled: whether Hivemind pulled it. Other images are removed only if `images.prune_foreign` is on.
         last_used: when it was pulled or last used.
-        unanswered: nodes that did not answer, so that their images are missing in the list.
+        unanswered: nodes that did not respond, so their images are missing from the list.
     """
 
     node_id: str
@@ -34,11 +34,11 @@ class Image(Struct, frozen=True, kw_only=True):
 
 
 class Pull(Struct, frozen=True, kw_only=True):
-    """A pull that has begun, in bytes.
+    """The progress of a pull, in bytes.
 
     Attributes:
         total: grows while the registry names more layers.
-        unanswered: nodes that did not answer.
+        unanswered: nodes that did not respond.
     """
 
     node_id: str

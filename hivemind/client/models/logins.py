@@ -9,7 +9,7 @@ from msgspec import Struct, field
 
 
 class AppLogin(Struct, frozen=True, kw_only=True):
-    """The way back to the app.
+    """The redirect back to the app.
 
     Attributes:
         url: the address that the browser asked for, with a code that only this browser can use, within a minute.
@@ -52,7 +52,7 @@ class SignOnChoice(Struct, frozen=True, kw_only=True):
     """A provider as the login page shows it.
 
     Attributes:
-        redirect_url: the dashboard's page to which the provider sends browsers back. Without a code, it begins a login.
+        redirect_url: the dashboard page to which the provider redirects browsers. Without a code, it starts a login.
     """
 
     name: str

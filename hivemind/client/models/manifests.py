@@ -13,9 +13,9 @@ class Manifests(Struct, frozen=True, kw_only=True):
 
     Attributes:
         warnings: what the objects do otherwise than on Kubernetes.
-        deferred: as in the answer to the deploy of a stack.
-        checkpoint: as in the answer to the deploy of a stack.
-        deploy: as in the answer to the deploy of a stack.
+        deferred: as in the response to a stack deploy.
+        checkpoint: as in the response to a stack deploy.
+        deploy: as in the response to a stack deploy.
     """
 
     namespace: str

@@ -87,7 +87,7 @@ class Recovery(Struct, frozen=True, kw_only=True):
 
 
 class FailedMove(Struct, frozen=True, kw_only=True):
-    """The last move of a volume, which was given up. `to` is empty if no node was found."""
+    """The last move of a volume, which was abandoned. `to` is empty if no node was found."""
 
     to: str
     reason: str
@@ -101,7 +101,7 @@ class LastFailover(Struct, frozen=True, kw_only=True):
     Attributes:
         data_at: up to which time the copy had the data.
         lag_s: the seconds of writes that were lost if the former writer's machine died.
-        most_lost_s: the same if that machine was only cut off, and went on serving.
+        most_lost_s: the same if that machine was only partitioned, and continued to serve.
         lossless_databases: the databases that lost no acknowledged commit. The figures apply only to other files.
         kept_responses: whether all writes survived that routes with `durable_responses` had acknowledged.
     """
@@ -131,10 +131,10 @@ class OngoingMove(Struct, frozen=True, kw_only=True):
 
 
 class PendingFailover(Struct, frozen=True, kw_only=True):
-    """A failover that has begun, because the writer is lost.
+    """A failover that has started, because the writer is lost.
 
     Attributes:
-        ordered: whether a user's order to promote a copy is being carried out.
+        ordered: whether a user has requested this promotion.
         to: the node that the user chose; null for the newest copy.
         problem: why no copy is promoted; empty while the cluster works on it.
     """
@@ -152,8 +152,8 @@ class VolumeCopy(Struct, frozen=True, kw_only=True):
         zone: null if the node has none, and for users who may not read nodes.
         role: `writer` or `copy`.
         state: the writer is `writing`, its data is `missing`, or without a leader it is `unknown` whether it is fenced.
-            A copy is `ready`, `late` if its lag is above `max_loss`, `syncing` until it has all data of the present
-            writer, or `unknown` if its node did not answer. Both are `unreachable` while their node is away.
+            A copy is `ready`, `late` if its lag is above `max_loss`, `syncing` until it has all data of the current
+            writer, or `unknown` if its node did not respond. Both are `unreachable` while their node is offline.
         lag_s: how old the copy's data is at most; null for the writer, and if the node has not said so or cannot tell.
         data_at: up to which time the copy has the data; null if the node has not said so.
     """
@@ -176,7 +176,7 @@ class Replication(Struct, frozen=True, kw_only=True):
         copied_with: the other volumes that are copied at the same instant, and that move with this one.
         max_loss: in seconds, the least that one of the volumes allows.
         fenced: whether the writer's containers stop serving when their node is cut off.
-        auto_failover: whether a copy takes over by itself, as far as that can be told now.
+        auto_failover: whether a replica takes over automatically, as far as is known now.
         manual_because: why none does.
     """
 
@@ -214,11 +214,11 @@ class Volume(Struct, frozen=True, kw_only=True):
         used_by: the containers that mount it, without the finished ones of jobs.
         mount_options: with ``<hidden>`` in place of a password.
         status: of a local volume's data: `empty` before it has any, `present`, `missing` if its node does not find it,
-            `unreachable` while its node is away, or `unknown` if its node has not reported it. Null for other types.
-        message: how to go on if the data is missing, or what happens to it if its node is away.
+            `unreachable` while its node is offline, or `unknown` if its node has not reported it. Null for other types.
+        message: what to do if the data is missing, or what happens to it if its node is offline.
         copies: how many nodes are to have the data, with the writer, by the volume's own settings.
         pooled: whether the data belongs in the storage pool although it has no further copies.
-        max_loss: in seconds, the greatest lag at which a copy takes over by itself.
+        max_loss: in seconds, the greatest lag at which a replica takes over automatically.
         failover: `auto`, or `manual` if a copy takes over only when a user promotes it.
         in_pool: whether the data is in the storage pool of its node.
         replication: the copies as they are; null if the volume is to have none, and is not being moved.
@@ -354,7 +354,7 @@ class DrainRemaining(Struct, frozen=True, kw_only=True):
         app: empty for a volume or an address.
         volume: the volume with copies that it is, or whose move it waits for; else empty.
         message: what it waits for.
-        blocked: whether it will not move by itself.
+        blocked: whether it will not move automatically.
         pinned: whether it is blocked by a volume on the node, so that waiting does not help.
     """
 
@@ -388,7 +388,7 @@ class HostPort(Struct, frozen=True, kw_only=True):
 
 
 class NodeCondition(Struct, frozen=True, kw_only=True):
-    """A problem of a node that answers.
+    """A problem of a node that is reachable.
 
     Attributes:
         type: ``engine_unavailable``, ``disk_full``, ``port_closed``, ``domains_closed``, ``no_isolation`` or
@@ -630,7 +630,7 @@ class RebootPlan(Struct, frozen=True, kw_only=True):
 
 
 class RebootProgress(Struct, frozen=True, kw_only=True):
-    """One order to reboot machines.
+    """A rolling reboot of machines.
 
     Attributes:
         nodes: in the order of their reboots.
@@ -657,6 +657,6 @@ class RebootProgress(Struct, frozen=True, kw_only=True):
 
 
 class RebootState(Struct, frozen=True, kw_only=True):
-    """The present or the last reboot. `reboot` is null if the cluster has had none."""
+    """The current or the last reboot. `reboot` is null if the cluster has had none."""
 
     reboot: RebootProgress | None

@@ -14,7 +14,7 @@ class AlertReceiver(Struct, frozen=True, kw_only=True):
     """Gets the cluster's alerts, and their ends. Exactly one of the fields from `webhook` on is set.
 
     Attributes:
-        min_severity: less severe alerts are left out.
+        min_severity: less severe alerts are not sent.
         namespaces: only alerts about apps and other objects in these namespaces. Empty: all alerts.
     """
 
@@ -65,7 +65,7 @@ class LoggingExport(Struct, frozen=True, kw_only=True):
 
 
 class MetricsExport(Struct, frozen=True, kw_only=True):
-    """`port`: 0 if the metrics have no port of their own."""
+    """`port`: 0 if the metrics have no separate port."""
 
     port: int
     path: str
@@ -100,7 +100,7 @@ class TracingExport(Struct, frozen=True, kw_only=True):
 
 
 class Observability(Struct, frozen=True, kw_only=True):
-    """The exports and their state on each node. `problems`: nodes that did not answer."""
+    """The exports and their state on each node. `problems`: nodes that did not respond."""
 
     metrics: MetricsExport
     tracing: TracingExport

@@ -13,7 +13,7 @@ class Owned(Struct, frozen=True, kw_only=True):
         name: of the object; for image updates the app's, and for an export ``logging`` or ``tracing``.
         namespace: null if it belongs to the whole cluster.
         owner: the user for whom it acts; null if that user was deleted, or if it is from a version without owners.
-        node_power: whether it may use power over nodes.
+        node_power: whether it has node access.
         granted_by: the user who has given it that power; null if there is none.
         chosen_by: the users who have changed where it sends data or takes code from, by field; null for a deleted one.
             It also stops when one of them is deleted or lacks the permissions.
@@ -35,7 +35,7 @@ class Owned(Struct, frozen=True, kw_only=True):
 
 
 class Owner(Struct, frozen=True, kw_only=True):
-    """The object with its new owner. `warnings`: if it has power over nodes, who else can change what it runs."""
+    """The object with its new owner. `warnings`: if it has node access, who else can change what it runs."""
 
     kind: str
     name: str

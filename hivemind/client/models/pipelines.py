@@ -43,8 +43,8 @@ class PipelineDetail(Struct, frozen=True, kw_only=True):
         status_config: how the git server shows the status of commits; null if it does not.
         repository_secret: the name of the secret with the login for the repository.
         host_key_fingerprints: of the keys that the SSH server may have; empty before the first connection.
-        poll_interval: how often the cluster looks for a new commit or tag; null for never.
-        trigger_config: what begins a run.
+        poll_interval: how often the cluster polls for a new commit or tag; null for never.
+        trigger_config: what triggers a run.
         cache_config: directories that stay between runs.
         run_config: how long a run may take, and how many are kept.
         steps: commands in containers; empty if `build_command` and `test_command` say them.
@@ -92,7 +92,7 @@ class Webhook(Struct, frozen=True, kw_only=True):
     Attributes:
         path: of its URL at any node.
         secret: for the settings of the git server. It is not shown again.
-        signing_token: the same secret, as GitLab wants its signing token.
+        signing_token: the same secret, in the format of a GitLab signing token.
     """
 
     path: str
@@ -111,7 +111,7 @@ class CaseCounts(Struct, frozen=True, kw_only=True):
 
 
 class RunStep(Struct, frozen=True, kw_only=True):
-    """A step of a run. `duration_seconds` is null while it goes on."""
+    """A step of a run. `duration_seconds` is null while it is in progress."""
 
     name: str
     start_time: str
@@ -123,7 +123,7 @@ class PipelineRun(Struct, frozen=True, kw_only=True):
 
     Attributes:
         number: counts the runs of the pipeline.
-        reason: why it began: manual, push, schedule, rerun or rollback.
+        reason: why it started: manual, push, schedule, rerun or rollback.
         commit_hash: null until the repository has been read.
         commit_message: null until the repository has been read.
         author: null until the repository has been read.
@@ -165,9 +165,9 @@ class PipelineLog(Struct, frozen=True, kw_only=True):
 
     Attributes:
         next_offset: the value of `offset` for the lines that follow.
-        ended: whether the run has ended, so that no further lines come after an answer without lines.
+        ended: whether the run has ended, so that a response without lines is the last one.
         message: why the run failed, or what it waits for.
-        attempt: counts the nodes that the run was given to. Each begins a new log.
+        attempt: counts the nodes that the run was assigned to. Each starts a new log.
     """
 
     lines: list[str]

@@ -30,8 +30,8 @@ class DeployedObject(Struct, frozen=True, kw_only=True):
     """An object, and what the deploy does with it: create, update, start, restart, run, delete or none.
 
     Attributes:
-        deployment_id: the deployment that carries out the update of an app; also one that runs already.
-        fields: in the answer to a dry run, what an update changes, compared with what runs.
+        deployment_id: the deployment that updates the app, which may have been running already.
+        fields: in the response to a dry run, what an update changes, compared with what runs.
     """
 
     kind: str
@@ -91,12 +91,12 @@ class StackSource(Struct, frozen=True, kw_only=True):
 
     Attributes:
         path: the folder in the repository; empty for its root.
-        owner: the user whose rights the deploys have; null if that user was deleted.
+        owner: the user whose permissions the deploys have; null if that user was deleted.
         commit_hash: of the last deploy that has succeeded; null before the first one.
         commit_message: of the last deploy that has succeeded; null before the first one.
         deployed_at: of the last deploy that has succeeded; null before the first one.
         rolled_back: whether a user has gone back to that commit, which then stays until the next push.
-        drifted: whether the stack differs from what that deploy has left; null before it, and while a run goes on.
+        drifted: whether the stack differs from the result of that deploy; null before it, and during a run.
         drift: the objects that differ.
         last_run: the newest run; null before the first one.
         seen_at: when a poll or a deploy has last read the repository, to some minutes; null if none has.
@@ -135,7 +135,7 @@ class Stack(Struct, frozen=True, kw_only=True):
         message: why its domains fail; "" if they do not.
         protection: what all its data has against the loss of a machine: ``none``, ``backups``, ``copies`` or
             ``copies_and_backups``; ``stateless`` if it has no data on nodes.
-        deployed_at: when the last deploy began that changed its files, or created or updated an app.
+        deployed_at: the start of the last deploy that changed its files, or created or updated an app.
         last_deploy: the newest deploy; null if the stack has none on record.
         clone_of: the stack of which it is an isolated clone; null for other stacks.
         warnings: what the stack does otherwise than its author may expect.
@@ -169,7 +169,7 @@ class StackDetail(Struct, frozen=True, kw_only=True):
     """A stack with its apps, by name.
 
     Attributes:
-        can_revert: whether its last deploy can be taken back.
+        can_revert: whether its last deploy can be rolled back.
         deployment_ids: the newest deployment of each app since the files of the stack were last changed.
         watched_apps: the apps that the last deploy created, until they have run long enough to count as working.
         jobs: its jobs, such as the services with a schedule.

@@ -9,15 +9,15 @@ from msgspec import Struct
 
 
 class Fate(Struct, frozen=True, kw_only=True):
-    """What becomes of one thing if one machine dies for good.
+    """What happens to one object if one machine fails permanently.
 
     Attributes:
         name: bare; "" for the cluster and for the domains.
-        outcome: it ``survives`` without a gap; ``moves`` to another node by itself; ``waits`` for the machine or for a
-            person; is ``lost``, at least since its last backup; or the cluster cannot tell, which is ``unknown``.
+        outcome: it ``survives`` without downtime; ``moves`` to another node automatically; ``waits`` for the machine or
+            a person; is ``lost``, at least since its last backup; or the cluster cannot tell, which is ``unknown``.
         remedy: the one change that closes the gap; "" if there is none.
-        backed_up_at: when the last good backup of a volume began.
-        verified_at: when a backup of it was last read back and found whole.
+        backed_up_at: when the last successful backup of a volume started.
+        verified_at: when a backup of it was last read back and found intact.
     """
 
     node_id: str

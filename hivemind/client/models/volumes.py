@@ -11,11 +11,11 @@ from hivemind.client.models.nodes import VolumeCopy
 
 
 class Promotion(Struct, frozen=True, kw_only=True):
-    """An order to promote a copy. `replication` of the volume shows its progress and its result.
+    """A request to promote a replica. `replication` of the volume shows its progress and its result.
 
     Attributes:
         former_node_id: the writer that is replaced.
-        copies: as they were before the order.
+        copies: as they were before the request.
         loss: what the promotion loses, in words.
         warnings: what must be checked first.
     """
@@ -30,12 +30,12 @@ class Promotion(Struct, frozen=True, kw_only=True):
 
 
 class Replacement(Struct, frozen=True, kw_only=True):
-    """What an order would do to the data of a volume.
+    """What an operation would do to the data of a volume.
 
     Attributes:
-        source: the name of the backup or the snapshot, or the id of the kept copy, that the order takes.
+        source: the name of the backup or the snapshot, or the id of the kept copy, that the operation uses.
         data_at: the time of the data in `source`.
-        loses_data: whether the volume has data, which the order replaces.
+        loses_data: whether the volume has data, which the operation replaces.
         is_kept: whether that data is kept.
         message: all of this in sentences.
     """
@@ -67,12 +67,12 @@ class KeptCopy(Struct, frozen=True, kw_only=True):
 
     Attributes:
         volume: the volume that had the data. It may no longer exist.
-        status: `present`, or `unreachable` while the node is away or has not reported the copy.
+        status: `present`, or `unreachable` while the node is offline or has not reported the copy.
         reason: why the copy is not in use.
         bytes: the size of its files; null until the node has measured it.
         changed_at: the time of the newest change in it.
         expires_at: when the copy is deleted at the latest; null unless it is for an undo, or was fully replicated.
-        is_undo: whether `POST /volumes/{volume_name}/undo` goes back to this copy.
+        is_undo: whether `POST /volumes/{volume_name}/undo` restores this copy.
         unreplicated: null unless the copy is from a failover, and its node has compared it.
     """
 

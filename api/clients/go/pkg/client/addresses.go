@@ -13,7 +13,7 @@ func (c *Client) Addresses(ctx context.Context, query Query) (*Page[types.Floati
 	return list[types.FloatingAddress](ctx, c, "/addresses", "addresses", query)
 }
 
-// CreateAddress creates a floating address. The nodes first ask their LAN whether a machine has it.
+// CreateAddress creates a floating IP address. The nodes first check that no machine in their LAN uses it.
 func (c *Client) CreateAddress(ctx context.Context, address *types.NewAddress) (*types.AddressCreated, error) {
 	return one[types.AddressCreated](ctx, c, post, "/addresses", address)
 }
@@ -23,7 +23,8 @@ func (c *Client) Address(ctx context.Context, address string) (*types.FloatingAd
 	return one[types.FloatingAddress](ctx, c, get, "/addresses/"+part(address), nil)
 }
 
-// DeleteAddress deletes a floating address. Its holder gives it up; a cloud provider keeps it in the account.
+// DeleteAddress deletes a floating IP address. Its node releases it; an address of a cloud provider stays in the
+// account.
 func (c *Client) DeleteAddress(ctx context.Context, address string) (*types.Done, error) {
 	return one[types.Done](ctx, c, remove, "/addresses/"+part(address), nil)
 }

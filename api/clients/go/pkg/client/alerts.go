@@ -18,7 +18,8 @@ func (c *Client) Alert(ctx context.Context, id string) (*types.Alert, error) {
 	return one[types.Alert](ctx, c, get, "/alerts/"+part(id), nil)
 }
 
-// AcknowledgeAlert acknowledges an alert. The alert itself ends when its cause does; disk-reverted ends now.
+// AcknowledgeAlert acknowledges an alert. It is resolved only when its cause ends, except disk-reverted, which is
+// resolved now.
 func (c *Client) AcknowledgeAlert(ctx context.Context, id string) (*types.Done, error) {
 	return one[types.Done](ctx, c, post, "/alerts/"+part(id)+"/acknowledge", nil)
 }

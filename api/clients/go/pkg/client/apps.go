@@ -8,7 +8,7 @@ import (
 	"github.com/ao/hivemind/pkg/api/types"
 )
 
-// Deploy deploys a new app, or with update also one that exists.
+// Deploy deploys a new app or, with update, update an existing one.
 func (c *Client) Deploy(ctx context.Context, deployment *types.Deployment) (*types.DeployResult, error) {
 	return one[types.DeployResult](ctx, c, post, "/deploy", deployment)
 }
@@ -47,7 +47,7 @@ func (c *Client) StartApp(ctx context.Context, name string) (*types.ScaleResult,
 	return one[types.ScaleResult](ctx, c, post, "/apps/"+part(name)+"/start", nil)
 }
 
-// Restart replaces the replicas of an app one after the other.
+// Restart restarts an app by replacing its replicas one at a time.
 func (c *Client) Restart(ctx context.Context, name string) (*types.Done, error) {
 	body := struct {
 		Name string `json:"name"`

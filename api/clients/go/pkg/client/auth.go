@@ -8,7 +8,7 @@ import (
 	"github.com/ao/hivemind/pkg/api/types"
 )
 
-// Identity gets the user of this request.
+// Identity gets the authenticated user.
 func (c *Client) Identity(ctx context.Context) (*types.Identity, error) {
 	return one[types.Identity](ctx, c, get, "/auth/me", nil)
 }
@@ -33,12 +33,12 @@ func (c *Client) DeleteAPIKey(ctx context.Context, id string) (*types.Done, erro
 	return one[types.Done](ctx, c, remove, "/auth/api-keys/"+part(id), nil)
 }
 
-// RotateKeys signs tokens with a new key from now on.
+// RotateKeys rotates the key that signs tokens.
 func (c *Client) RotateKeys(ctx context.Context) (*types.Done, error) {
 	return one[types.Done](ctx, c, post, "/auth/rotate-keys", nil)
 }
 
-// BeginTOTP creates the secret of your second factor. It counts only after its confirmation.
+// BeginTOTP creates your TOTP secret for two-factor authentication. It takes effect once you confirm it.
 func (c *Client) BeginTOTP(ctx context.Context, password string) (*types.TotpSecret, error) {
 	body := struct {
 		Password string `json:"password"`
@@ -46,7 +46,7 @@ func (c *Client) BeginTOTP(ctx context.Context, password string) (*types.TotpSec
 	return one[types.TotpSecret](ctx, c, post, "/auth/totp", body)
 }
 
-// ConfirmTOTP turns your second factor on with its first code. Your other logins end; your API keys stay.
+// ConfirmTOTP enables two-factor authentication with a first code. Your other sessions end; your API keys stay valid.
 func (c *Client) ConfirmTOTP(ctx context.Context, code string) (*types.RecoveryCodes, error) {
 	body := struct {
 		Code string `json:"code"`
@@ -63,7 +63,7 @@ func (c *Client) ReplaceRecoveryCodes(ctx context.Context, password, code string
 	return one[types.RecoveryCodes](ctx, c, post, "/auth/totp/recovery-codes", body)
 }
 
-// DisableTOTP turns your second factor off. All your logins end.
+// DisableTOTP disables two-factor authentication. All your sessions end.
 func (c *Client) DisableTOTP(ctx context.Context, password, code string) (*types.Done, error) {
 	body := struct {
 		Password string `json:"password"`
@@ -72,7 +72,7 @@ func (c *Client) DisableTOTP(ctx context.Context, password, code string) (*types
 	return one[types.Done](ctx, c, post, "/auth/totp/disable", body)
 }
 
-// ResetTOTP removes the second factor of another user, who has lost the device. That user's logins end.
+// ResetTOTP resets two-factor authentication for another user, who has lost the device. That user's sessions end.
 func (c *Client) ResetTOTP(ctx context.Context, userID string) (*types.Done, error) {
 	return one[types.Done](ctx, c, remove, "/users/"+part(userID)+"/totp", nil)
 }

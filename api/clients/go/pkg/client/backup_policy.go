@@ -25,7 +25,7 @@ func (c *Client) UpdateBackupPolicy(
 	return one[types.BackupPolicyDetail](ctx, c, patch, "/backups/policy", backupPolicy)
 }
 
-// DeleteBackupPolicy stops all backups, and forget the repository. Its contents are kept.
+// DeleteBackupPolicy stops all backups, and disconnect the repository. Its contents are kept.
 func (c *Client) DeleteBackupPolicy(ctx context.Context) (*types.Done, error) {
 	return one[types.Done](ctx, c, remove, "/backups/policy", nil)
 }

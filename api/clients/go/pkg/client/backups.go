@@ -13,7 +13,7 @@ func (c *Client) BackupSchedules(ctx context.Context, query Query) (*Page[types.
 	return list[types.BackupSchedule](ctx, c, "/backup-schedules", "backup_schedules", query)
 }
 
-// CreateBackupSchedule creates a backup schedule of a volume.
+// CreateBackupSchedule creates a backup schedule for a volume.
 func (c *Client) CreateBackupSchedule(ctx context.Context, schedule *types.BackupSpec) (*types.Done, error) {
 	return one[types.Done](ctx, c, post, "/backup-schedules", schedule)
 }
@@ -23,7 +23,7 @@ func (c *Client) BackupSchedule(ctx context.Context, name string) (*types.Backup
 	return one[types.BackupSchedule](ctx, c, get, "/backup-schedules/"+part(name), nil)
 }
 
-// UpdateBackupSchedule replaces the spec of a backup schedule. Secrets that are left out stay as they are.
+// UpdateBackupSchedule replaces the spec of a backup schedule. Omitted secrets are unchanged.
 func (c *Client) UpdateBackupSchedule(ctx context.Context, schedule *types.BackupSpec) (*types.Done, error) {
 	return one[types.Done](ctx, c, put, "/backup-schedules/"+part(schedule.Name), schedule)
 }
@@ -38,8 +38,7 @@ func (c *Client) RunBackup(ctx context.Context, name string) (*types.BackupStart
 	return one[types.BackupStarted](ctx, c, post, "/backup-schedules/"+part(name)+"/run", nil)
 }
 
-// VerifyBackup haves the volume's node read the newest backup back whole. The schedule's last_verification gets the
-// result.
+// VerifyBackup verifys the newest backup by reading all of it on the volume's node. The result is in last_verification.
 func (c *Client) VerifyBackup(ctx context.Context, name string) (*types.BackupStarted, error) {
 	return one[types.BackupStarted](ctx, c, post, "/backup-schedules/"+part(name)+"/verify", nil)
 }
@@ -80,7 +79,7 @@ func (c *Client) RecoveryPoints(ctx context.Context, query Query) (*Page[types.R
 	return list[types.RecoveryPoint](ctx, c, "/backups/points", "points", query)
 }
 
-// DeleteRecoveryPoint deletes a recovery point for good.
+// DeleteRecoveryPoint permanentlies delete a recovery point.
 func (c *Client) DeleteRecoveryPoint(ctx context.Context, name, pointID string) (*types.Done, error) {
 	return one[types.Done](ctx, c, remove, "/backups/stacks/"+part(name)+"/points/"+part(pointID), nil)
 }

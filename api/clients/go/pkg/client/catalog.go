@@ -8,12 +8,12 @@ import (
 	"github.com/ao/hivemind/pkg/api/types"
 )
 
-// SearchTemplates finds templates. The first request fetches the public collections.
+// SearchTemplates searchs for templates. The first request fetches the public collections.
 func (c *Client) SearchTemplates(ctx context.Context) (*types.Templates, error) {
 	return one[types.Templates](ctx, c, get, "/catalog/templates", nil)
 }
 
-// Template gets a template with its variables, its images and what it wants of the machines.
+// Template gets a template with its variables, its images and the host access that it requires.
 func (c *Client) Template(ctx context.Context, name string) (*types.TemplateDetail, error) {
 	return one[types.TemplateDetail](ctx, c, get, "/catalog/templates/"+part(name), nil)
 }
@@ -29,8 +29,7 @@ func (c *Client) TemplateStacks(ctx context.Context) (*types.TemplateStacks, err
 	return one[types.TemplateStacks](ctx, c, get, "/catalog/installed", nil)
 }
 
-// UpgradeTemplateStack upgrades a stack from a template to the newest images of its tags. Its settings stay as they
-// are.
+// UpgradeTemplateStack upgrades a stack from a template to the newest images of its tags. Its settings are unchanged.
 func (c *Client) UpgradeTemplateStack(
 	ctx context.Context, catalog *types.TemplateUpgrade,
 ) (*types.TemplateUpgrade, error) {
@@ -43,7 +42,7 @@ func (c *Client) CatalogSources(ctx context.Context) (*types.CatalogSources, err
 	return one[types.CatalogSources](ctx, c, get, "/catalog/sources", nil)
 }
 
-// SetCatalogSource adds a source of templates, or update it to the newest commit. No stack changes.
+// SetCatalogSource adds a template source, or update it to the newest commit. Installed stacks are unchanged.
 func (c *Client) SetCatalogSource(
 	ctx context.Context, name string, catalog *types.CatalogSource,
 ) (*types.CatalogSource, error) {
@@ -51,7 +50,7 @@ func (c *Client) SetCatalogSource(
 	return one[types.CatalogSource](ctx, c, put, "/catalog/sources/"+part(name), body)
 }
 
-// RemoveCatalogSource removes a source of templates, also a public one. The stacks from its templates stay.
+// RemoveCatalogSource removes a template source, including a public one. Stacks installed from it are kept.
 func (c *Client) RemoveCatalogSource(ctx context.Context, name string) (*types.Done, error) {
 	return one[types.Done](ctx, c, remove, "/catalog/sources/"+part(name), nil)
 }

@@ -24,19 +24,20 @@ func (c *Client) Certificate(ctx context.Context, name string) (*types.Certifica
 	return one[types.CertificateDetail](ctx, c, get, "/certificates/"+part(name), nil)
 }
 
-// UpdateCertificate replaces an uploaded certificate, as before it expires. Its routes serve the new one at once.
+// UpdateCertificate replaces an uploaded certificate, for example before it expires. Its routes serve the new one
+// immediately.
 func (c *Client) UpdateCertificate(
 	ctx context.Context, name string, certificate *types.CertificateContents,
 ) (*types.Done, error) {
 	return one[types.Done](ctx, c, put, "/certificates/"+part(name), certificate)
 }
 
-// DeleteCertificate deletes a certificate that no route names.
+// DeleteCertificate deletes a certificate that no route refers to.
 func (c *Client) DeleteCertificate(ctx context.Context, name string) (*types.Done, error) {
 	return one[types.Done](ctx, c, remove, "/certificates/"+part(name), nil)
 }
 
-// RenewCertificate lets the cluster obtain a new certificate now, also after a failure.
+// RenewCertificate renews a certificate now, even if the last attempt failed.
 func (c *Client) RenewCertificate(ctx context.Context, name string) (*types.Done, error) {
 	return one[types.Done](ctx, c, post, "/certificates/"+part(name)+"/renew", nil)
 }

@@ -8,7 +8,8 @@ import (
 	"github.com/ao/hivemind/pkg/api/types"
 )
 
-// RollBackStackData undoes a deploy together with its migration. Later writes are discarded, and kept for an undo.
+// RollBackStackData rolls back a deploy together with its data migration. Later writes are removed, but kept for an
+// undo.
 func (c *Client) RollBackStackData(
 	ctx context.Context, name string, clone *types.DataRollback,
 ) (*types.RestoreStarted, error) {

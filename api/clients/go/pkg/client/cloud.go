@@ -35,12 +35,12 @@ func (c *Client) DeleteCloudProvider(ctx context.Context, name string) (*types.D
 	return one[types.Done](ctx, c, remove, "/cloud/providers/"+part(name), nil)
 }
 
-// InstanceTypes lists the types of machines that a provider has in its region, the cheapest first.
+// InstanceTypes lists the instance types in a provider's region, cheapest first.
 func (c *Client) InstanceTypes(ctx context.Context, name string, query Query) (*Page[types.InstanceType], error) {
 	return list[types.InstanceType](ctx, c, "/cloud/providers/"+part(name)+"/types", "types", query)
 }
 
-// SshKeys lists the SSH keys that a provider knows.
+// SshKeys lists the SSH keys that are registered with a provider.
 func (c *Client) SshKeys(ctx context.Context, name string, query Query) (*Page[types.SshKey], error) {
 	return list[types.SshKey](ctx, c, "/cloud/providers/"+part(name)+"/ssh-keys", "ssh_keys", query)
 }

@@ -8,12 +8,12 @@ import (
 	"github.com/ao/hivemind/pkg/api/types"
 )
 
-// Cluster gets the cluster as the answering node sees it.
+// Cluster gets the status of the cluster, as seen by the responding node.
 func (c *Client) Cluster(ctx context.Context) (*types.Cluster, error) {
 	return one[types.Cluster](ctx, c, get, "/cluster", nil)
 }
 
-// TransferLeader makes another node the leader, by default the voter whose log is most complete.
+// TransferLeader transfers leadership to another node, by default the voter whose log is most complete.
 func (c *Client) TransferLeader(ctx context.Context, node string) (*types.LeaderChanged, error) {
 	body := struct {
 		Node string `json:"node,omitempty"`
@@ -21,17 +21,17 @@ func (c *Client) TransferLeader(ctx context.Context, node string) (*types.Leader
 	return one[types.LeaderChanged](ctx, c, post, "/cluster/transfer-leader", body)
 }
 
-// StartUpgrade backs up the cluster's state, and begin to upgrade its nodes to the program of one of them.
+// StartUpgrade backs up the cluster's state, and start a rolling upgrade to the Hivemind version of one of its nodes.
 func (c *Client) StartUpgrade(ctx context.Context, upgrade *types.NewUpgrade) (*types.Upgrade, error) {
 	return one[types.Upgrade](ctx, c, post, "/cluster/upgrade", upgrade)
 }
 
-// Upgrade gets the upgrade that runs, or else the last one.
+// Upgrade gets the current or the last upgrade.
 func (c *Client) Upgrade(ctx context.Context) (*types.Upgrade, error) {
 	return one[types.Upgrade](ctx, c, get, "/cluster/upgrade", nil)
 }
 
-// CancelUpgrade stops the upgrade that runs, after the node whose turn it is. Upgraded nodes keep the new program.
+// CancelUpgrade cancels the upgrade in progress after the current node. Upgraded nodes keep the new version.
 func (c *Client) CancelUpgrade(ctx context.Context) (*types.Upgrade, error) {
 	return one[types.Upgrade](ctx, c, post, "/cluster/upgrade/cancel", nil)
 }
@@ -59,17 +59,17 @@ func (c *Client) RemoveGossipKey(ctx context.Context, fingerprint string) (*type
 	return one[types.GossipKeyChanged](ctx, c, remove, "/cluster/keys/"+part(fingerprint), nil)
 }
 
-// RotateGossipKeys replaces all gossip keys by a new one.
+// RotateGossipKeys replaces all gossip keys with a new one.
 func (c *Client) RotateGossipKeys(ctx context.Context) (*types.GossipKeyChanged, error) {
 	return one[types.GossipKeyChanged](ctx, c, post, "/cluster/rotate-keys", nil)
 }
 
-// RotateCa replaces the cluster's CA without downtime. All nodes must be up. Join tokens from before no longer work.
+// RotateCa rotates the cluster's CA without downtime. All nodes must be up. Existing join tokens become invalid.
 func (c *Client) RotateCa(ctx context.Context) (*types.GossipKeyChanged, error) {
 	return one[types.GossipKeyChanged](ctx, c, post, "/cluster/rotate-ca", nil)
 }
 
-// RotateSecretsKey replaces the key that encrypts secrets in the cluster's state and in its backups.
+// RotateSecretsKey rotates the key that encrypts secrets in the cluster's state and in its backups.
 func (c *Client) RotateSecretsKey(ctx context.Context) (*types.GossipKeyChanged, error) {
 	return one[types.GossipKeyChanged](ctx, c, post, "/cluster/rotate-secrets-key", nil)
 }

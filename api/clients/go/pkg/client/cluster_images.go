@@ -13,7 +13,7 @@ func (c *Client) ClusterImages(ctx context.Context, query Query) (*Page[types.Cl
 	return list[types.ClusterImage](ctx, c, "/images/held", "images", query)
 }
 
-// RemoveClusterImage removes the name of an image. The image itself stays while revisions of apps use it.
+// RemoveClusterImage untags an image. The image itself is kept while revisions of apps use it.
 func (c *Client) RemoveClusterImage(ctx context.Context, image, namespace string) (*types.Done, error) {
 	body := struct {
 		Image     string `json:"image"`

@@ -13,12 +13,12 @@ func (c *Client) Settings(ctx context.Context, query Query) (*Page[types.Setting
 	return list[types.Setting](ctx, c, "/config", "settings", query)
 }
 
-// GetSetting gets a setting of the cluster.
+// GetSetting gets a cluster setting.
 func (c *Client) GetSetting(ctx context.Context, key string) (*types.Setting, error) {
 	return one[types.Setting](ctx, c, get, "/config/"+part(key), nil)
 }
 
-// SetSetting sets a setting of the cluster.
+// SetSetting changes a cluster setting.
 func (c *Client) SetSetting(ctx context.Context, key string, value any) (*types.Done, error) {
 	body := struct {
 		Value any `json:"value"`
@@ -26,7 +26,7 @@ func (c *Client) SetSetting(ctx context.Context, key string, value any) (*types.
 	return one[types.Done](ctx, c, put, "/config/"+part(key), body)
 }
 
-// UnsetSetting restores the default of a setting.
+// UnsetSetting resets a cluster setting to its default.
 func (c *Client) UnsetSetting(ctx context.Context, key string) (*types.Done, error) {
 	return one[types.Done](ctx, c, remove, "/config/"+part(key), nil)
 }

@@ -18,7 +18,7 @@ func (c *Client) Database(ctx context.Context, name string) (*types.Database, er
 	return one[types.Database](ctx, c, get, "/databases/"+part(name), nil)
 }
 
-// RestoreRanges lists the times to which a database can be restored.
+// RestoreRanges lists the time ranges available for point-in-time recovery of a database.
 func (c *Client) RestoreRanges(ctx context.Context, name string) (*types.RestoreRanges, error) {
 	return one[types.RestoreRanges](ctx, c, get, "/databases/"+part(name)+"/restore-ranges", nil)
 }
@@ -31,7 +31,7 @@ func (c *Client) RestoreDatabase(
 	return one[types.DatabaseRestore](withoutTimeLimit(ctx), c, post, "/databases/"+part(name)+"/restore", body)
 }
 
-// UpgradeDatabase converts a database for a later major version, and give its app that image. The answer comes at once.
+// UpgradeDatabase starts the upgrade of a database to a later major version and image. The request returns immediately.
 func (c *Client) UpgradeDatabase(ctx context.Context, name, image string, check bool) (*types.DatabaseUpgrade, error) {
 	body := struct {
 		Image string `json:"image"`
@@ -40,8 +40,7 @@ func (c *Client) UpgradeDatabase(ctx context.Context, name, image string, check 
 	return one[types.DatabaseUpgrade](ctx, c, post, "/databases/"+part(name)+"/upgrade", body)
 }
 
-// CancelDatabaseUpgrade ends a major upgrade that goes on. The app starts again with the data and the image from
-// before.
+// CancelDatabaseUpgrade cancels a major upgrade in progress. The app restarts with its previous data and image.
 func (c *Client) CancelDatabaseUpgrade(ctx context.Context, name string) (*types.Done, error) {
 	return one[types.Done](ctx, c, remove, "/databases/"+part(name)+"/upgrade", nil)
 }

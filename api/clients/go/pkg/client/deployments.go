@@ -13,8 +13,7 @@ func (c *Client) Deployments(ctx context.Context, query Query) (*Page[types.Depl
 	return list[types.DeploymentItem](ctx, c, "/deployments", "deployments", query)
 }
 
-// CreateDeployment creates a deployment of an app without starting it. Fields that are left out stay as the app has
-// them.
+// CreateDeployment creates a deployment of an app without starting it. Omitted fields keep the app's current values.
 func (c *Client) CreateDeployment(
 	ctx context.Context, deployment *types.NewDeployment,
 ) (*types.DeploymentCreated, error) {
@@ -41,7 +40,8 @@ func (c *Client) RollbackDeployment(ctx context.Context, id string) (*types.Done
 	return one[types.Done](ctx, c, post, "/deployments/"+part(id)+"/rollback", nil)
 }
 
-// DismissDeployment dismisses the failure of a deployment. Its app stays as it is, and the alert rollout-failed ends.
+// DismissDeployment dismisses the failure of a deployment, which resolves the alert rollout-failed. The app is
+// unchanged.
 func (c *Client) DismissDeployment(ctx context.Context, deploymentID string) (*types.Done, error) {
 	return one[types.Done](ctx, c, post, "/deployments/"+part(deploymentID)+"/dismiss", nil)
 }

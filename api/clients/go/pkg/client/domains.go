@@ -8,17 +8,17 @@ import (
 	"github.com/ao/hivemind/pkg/api/types"
 )
 
-// Domains lists the domains of the apps that you may see. With namespace, other apps of these domains are left out.
+// Domains lists the domains of the apps that you can view. With namespace, other apps of these domains are omitted.
 func (c *Client) Domains(ctx context.Context, query Query) (*Page[types.Domain], error) {
 	return list[types.Domain](ctx, c, "/domains", "domains", query)
 }
 
-// Domain gets a domain with its routes, its certificate, and the nodes that answer it.
+// Domain gets a domain with its routes, its certificate, and the nodes that serve it.
 func (c *Client) Domain(ctx context.Context, domain string) (*types.DomainDetail, error) {
 	return one[types.DomainDetail](ctx, c, get, "/domains/"+part(domain), nil)
 }
 
-// UpdateDomain begins or end the maintenance of a domain, or set its page, for all of its apps that you may see.
+// UpdateDomain turns a domain's maintenance mode on or off, or set its page, for all of its apps that you can view.
 func (c *Client) UpdateDomain(
 	ctx context.Context, domain string, maintenance bool, page string,
 ) (*types.DomainDetail, error) {

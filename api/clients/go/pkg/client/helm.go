@@ -13,7 +13,7 @@ func (c *Client) HelmRepositories(ctx context.Context, query Query) (*Page[types
 	return list[types.HelmRepository](ctx, c, "/helm/repositories", "repositories", query)
 }
 
-// AddRepository adds a Helm repository, or change its login. The login is stored as a secret in namespace default.
+// AddRepository adds a Helm repository, or change its credentials, which are stored as a secret in namespace default.
 func (c *Client) AddRepository(
 	ctx context.Context, helmRepository *types.HelmRepository,
 ) (*types.HelmRepository, error) {
@@ -25,12 +25,12 @@ func (c *Client) RemoveRepository(ctx context.Context, name string) (*types.Done
 	return one[types.Done](ctx, c, remove, "/helm/repositories/"+part(name), nil)
 }
 
-// SearchCharts finds charts in the repositories that were added.
+// SearchCharts searchs for charts in the configured repositories.
 func (c *Client) SearchCharts(ctx context.Context) (*types.HelmCharts, error) {
 	return one[types.HelmCharts](ctx, c, get, "/helm/charts", nil)
 }
 
-// FetchChart gets a Helm chart itself.
+// FetchChart downloads a Helm chart.
 func (c *Client) FetchChart(ctx context.Context, helmChart *types.HelmChart) (*types.HelmChart, error) {
 	body := without(helmChart, "app_version", "deprecated", "description", "name")
 	return one[types.HelmChart](ctx, c, post, "/helm/charts/fetch", body)
@@ -63,7 +63,7 @@ func (c *Client) UpgradeHelm(ctx context.Context, name string, helm *types.HelmU
 	return one[types.HelmRelease](ctx, c, put, "/helm/releases/"+part(name), helm)
 }
 
-// RollbackHelm installs the objects of an earlier revision again, as a new revision.
+// RollbackHelm rolls a release back to an earlier revision, which creates a new revision.
 func (c *Client) RollbackHelm(ctx context.Context, name string, helm *types.HelmRollback) (*types.HelmRelease, error) {
 	return one[types.HelmRelease](ctx, c, post, "/helm/releases/"+part(name)+"/rollback", helm)
 }

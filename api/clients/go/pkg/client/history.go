@@ -8,7 +8,7 @@ import (
 	"github.com/ao/hivemind/pkg/api/types"
 )
 
-// History gets the usage of CPU, memory and network in the last hours.
+// History gets the CPU, memory and network usage of the last hours.
 func (c *Client) History(ctx context.Context) (*types.History, error) {
 	return one[types.History](ctx, c, get, "/history", nil)
 }

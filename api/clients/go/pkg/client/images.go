@@ -13,22 +13,22 @@ func (c *Client) Images(ctx context.Context, query Query) (*Page[types.Image], e
 	return list[types.Image](ctx, c, "/images", "images", query)
 }
 
-// Pulls lists the pulls of images that have begun, with their progress.
+// Pulls lists the image pulls that have started, with their progress.
 func (c *Client) Pulls(ctx context.Context, query Query) (*Page[types.Pull], error) {
 	return list[types.Pull](ctx, c, "/images/pulls", "pulls", query)
 }
 
-// PullImage pulls an image on one node or on all. The answer comes when they have ended.
+// PullImage pulls an image on one node or on all. The request returns when the pulls have finished.
 func (c *Client) PullImage(ctx context.Context, image *types.ImagePull) (*types.ImagePulled, error) {
 	return one[types.ImagePulled](ctx, c, post, "/images/pull", image)
 }
 
-// CheckLogin checks a login to an image registry, without storing it.
+// CheckLogin checks the credentials for an image registry, without storing them.
 func (c *Client) CheckLogin(ctx context.Context, image *types.RegistryLogin) (*types.Done, error) {
 	return one[types.Done](ctx, c, post, "/images/check-login", image)
 }
 
-// PruneImages removes the images that nothing needs from one node or from all.
+// PruneImages removes unused images from one node or from all.
 func (c *Client) PruneImages(ctx context.Context, image *types.ImagePrune) (*types.ImagesPruned, error) {
 	return one[types.ImagesPruned](ctx, c, post, "/images/prune", image)
 }

@@ -13,7 +13,7 @@ func (c *Client) Jobs(ctx context.Context, query Query) (*Page[types.Job], error
 	return list[types.Job](ctx, c, "/jobs", "jobs", query)
 }
 
-// CreateJob creates a job. Without a schedule it runs once, now.
+// CreateJob creates a job. Without a schedule, it runs once, immediately.
 func (c *Client) CreateJob(ctx context.Context, job *types.JobSpec) (*types.JobAnswer, error) {
 	return one[types.JobAnswer](ctx, c, post, "/jobs", job)
 }
@@ -23,7 +23,7 @@ func (c *Client) Job(ctx context.Context, name string) (*types.Job, error) {
 	return one[types.Job](ctx, c, get, "/jobs/"+part(name), nil)
 }
 
-// UpdateJob replaces the spec of a job for the runs that start from now on.
+// UpdateJob replaces the spec of a job for future runs.
 func (c *Client) UpdateJob(ctx context.Context, job *types.JobSpec) (*types.JobAnswer, error) {
 	return one[types.JobAnswer](ctx, c, put, "/jobs/"+part(qualified(job.Namespace, job.Name)), job)
 }

@@ -8,8 +8,7 @@ import (
 	"github.com/ao/hivemind/pkg/api/types"
 )
 
-// RotateJoinToken replaces the cluster's join token. From now on, nothing joins with the old one or with
-// cluster_secret.
+// RotateJoinToken rotates the cluster's join token. Nodes can no longer join with the old one or with cluster_secret.
 func (c *Client) RotateJoinToken(ctx context.Context) (*types.RotatedJoinToken, error) {
 	return one[types.RotatedJoinToken](ctx, c, post, "/cluster/token/rotate", nil)
 }
@@ -19,7 +18,7 @@ func (c *Client) JoinTokens(ctx context.Context, query Query) (*Page[types.JoinT
 	return list[types.JoinToken](ctx, c, "/cluster/join-tokens", "join_tokens", query)
 }
 
-// CreateJoinToken creates a join token that expires, or is for a few nodes. Only this response contains it.
+// CreateJoinToken creates a join token with an expiry or a limit on its uses. Only this response contains it.
 func (c *Client) CreateJoinToken(ctx context.Context, joinToken *types.JoinToken) (*types.CreatedJoinToken, error) {
 	body := without(joinToken, "created_at", "created_by", "expires_at", "id", "used_by")
 	return one[types.CreatedJoinToken](ctx, c, post, "/cluster/join-tokens", body)

@@ -43,12 +43,12 @@ func (c *Client) DeleteLoginProvider(ctx context.Context, name string) (*types.D
 	return one[types.Done](ctx, c, remove, "/login-providers/"+part(name), nil)
 }
 
-// SignOnChoices lists the providers at which people can log in.
+// SignOnChoices lists the single sign-on providers.
 func (c *Client) SignOnChoices(ctx context.Context) (*types.SignOnChoices, error) {
 	return one[types.SignOnChoices](ctx, c, get, "/auth/sso", nil)
 }
 
-// StartSignOn begins a login at a provider.
+// StartSignOn starts a single sign-on login.
 func (c *Client) StartSignOn(ctx context.Context, provider string, terminalPort int) (*types.SignOnFlow, error) {
 	body := struct {
 		Provider     string `json:"provider"`
@@ -57,7 +57,7 @@ func (c *Client) StartSignOn(ctx context.Context, provider string, terminalPort 
 	return one[types.SignOnFlow](ctx, c, post, "/auth/sso/start", body)
 }
 
-// FinishSignOn finishes a login at a provider, which creates the user or updates their groups and tenants.
+// FinishSignOn finishes a single sign-on login, which creates the user or updates their groups and tenants.
 func (c *Client) FinishSignOn(ctx context.Context, singleSignOn *types.SignOnFinish) (*types.Login, error) {
 	return one[types.Login](ctx, c, post, "/auth/sso/finish", singleSignOn)
 }

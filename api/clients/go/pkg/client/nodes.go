@@ -19,12 +19,12 @@ func (c *Client) Node(ctx context.Context, id string) (*types.NodeDetail, error)
 	return one[types.NodeDetail](ctx, c, get, "/nodes/"+part(id), nil)
 }
 
-// RemoveNode removes a node from the cluster. With force, it may still have containers, or write volumes with copies.
+// RemoveNode removes a node from the cluster. With force, even if it has containers or writes replicated volumes.
 func (c *Client) RemoveNode(ctx context.Context, id string, force bool) (*types.Done, error) {
 	return one[types.Done](ctx, c, remove, "/nodes/"+part(id)+"?force="+strconv.FormatBool(force), nil)
 }
 
-// LockOutNode removes a node if it is still a member, and replace the join token and the keys that it knows. All logins
+// LockOutNode removes a node if it is still a member, and rotate the join token and the keys it knows. All sessions
 // end.
 func (c *Client) LockOutNode(ctx context.Context, nodeID string, force bool) (*types.Done, error) {
 	body := struct {
@@ -53,27 +53,28 @@ func (c *Client) LabelNode(
 	return one[types.Done](ctx, c, put, "/nodes/"+part(id)+"/labels", body)
 }
 
-// ChangeNodeLabels changes single labels and taints of a node.
+// ChangeNodeLabels changes individual labels and taints of a node.
 func (c *Client) ChangeNodeLabels(ctx context.Context, id string, change *types.NodeLabelChange) (*types.Done, error) {
 	return one[types.Done](ctx, c, patch, "/nodes/"+part(id)+"/labels", change)
 }
 
-// Leave makes a node leave the cluster. Its containers and volumes with copies move, and its daemon stops.
+// Leave makes a node leave the cluster. Its containers and replicated volumes move, and its daemon stops.
 func (c *Client) Leave(ctx context.Context, id string) (*types.Done, error) {
 	return one[types.Done](ctx, c, post, "/nodes/"+part(id)+"/leave", nil)
 }
 
-// RebootNodes begins to drain, reboot and activate nodes, one at a time. A refusal lists all reasons.
+// RebootNodes starts a rolling reboot, which drains, reboots and activates one node at a time. A refusal lists all
+// reasons.
 func (c *Client) RebootNodes(ctx context.Context, reboot *types.Reboot) (*types.RebootPlan, error) {
 	return one[types.RebootPlan](ctx, c, post, "/cluster/reboot", reboot)
 }
 
-// RebootStatus gets the progress of the present or the last reboot.
+// RebootStatus gets the progress of the current or the last reboot.
 func (c *Client) RebootStatus(ctx context.Context) (*types.RebootState, error) {
 	return one[types.RebootState](ctx, c, get, "/cluster/reboot", nil)
 }
 
-// CancelReboot ends the reboot and its drain. A machine that has its order is awaited, unless the request is repeated.
+// CancelReboot cancels the rolling reboot and its drain.
 func (c *Client) CancelReboot(ctx context.Context) (*types.RebootState, error) {
 	return one[types.RebootState](ctx, c, post, "/cluster/reboot/cancel", nil)
 }

@@ -35,7 +35,7 @@ func (c *Client) DeleteAlertReceiver(ctx context.Context, name string) (*types.D
 	return one[types.Done](ctx, c, remove, "/alert-receivers/"+part(name), nil)
 }
 
-// TestReceiver sends a test message to a receiver of alerts, and answer whether it has taken it.
+// TestReceiver sends a test message to an alert receiver, and report whether it was accepted.
 func (c *Client) TestReceiver(ctx context.Context, name string) (*types.ExportTest, error) {
 	return one[types.ExportTest](ctx, c, post, "/alert-receivers/"+part(name)+"/test", nil)
 }
@@ -65,47 +65,47 @@ func (c *Client) DeleteSilence(ctx context.Context, name string) (*types.Done, e
 	return one[types.Done](ctx, c, remove, "/silences/"+part(name), nil)
 }
 
-// ExportsObservability shows the exports of metrics, traces and logs, and how they do on each node.
+// ExportsObservability gets the exports of metrics, traces and logs, with their status on each node.
 func (c *Client) ExportsObservability(ctx context.Context) (*types.Observability, error) {
 	return one[types.Observability](ctx, c, get, "/observability", nil)
 }
 
-// ConfigureMetrics serves the metrics of every node at a port of their own, without a login.
+// ConfigureMetrics serves the metrics of every node on a separate port, without authentication.
 func (c *Client) ConfigureMetrics(ctx context.Context, observability *types.Metrics) (*types.Metrics, error) {
 	return one[types.Metrics](ctx, c, post, "/observability/metrics/configure", without(observability, "message"))
 }
 
-// EndMetrics closes the port of the metrics, and forget its settings. GET /metrics stays.
+// EndMetrics closes the metrics port, and delete its settings. GET /metrics remains available.
 func (c *Client) EndMetrics(ctx context.Context) (*types.Done, error) {
 	return one[types.Done](ctx, c, remove, "/observability/metrics", nil)
 }
 
-// ConfigureTracing sends traces of requests to another system, with the containers that they start.
+// ConfigureTracing exports the traces of requests, including the containers that they start.
 func (c *Client) ConfigureTracing(ctx context.Context, observability *types.Tracing) (*types.Tracing, error) {
 	return one[types.Tracing](ctx, c, post, "/observability/tracing/configure", without(observability, "message"))
 }
 
-// TestTracing sends a span to the system that gets the traces.
+// TestTracing sends a test span to the tracing backend.
 func (c *Client) TestTracing(ctx context.Context) (*types.ExportTest, error) {
 	return one[types.ExportTest](ctx, c, post, "/observability/tracing/test", nil)
 }
 
-// EndTracing sends no more traces, and forget the settings of their export.
+// EndTracing stops exporting traces, and delete the export's settings.
 func (c *Client) EndTracing(ctx context.Context) (*types.Done, error) {
 	return one[types.Done](ctx, c, remove, "/observability/tracing", nil)
 }
 
-// ConfigureLogging sends the logs of all containers and nodes to another system.
+// ConfigureLogging exports the logs of all containers and nodes.
 func (c *Client) ConfigureLogging(ctx context.Context, observability *types.Logging) (*types.Logging, error) {
 	return one[types.Logging](ctx, c, post, "/observability/logging/configure", without(observability, "message"))
 }
 
-// TestLogging sends a line to the system that gets the logs.
+// TestLogging sends a test line to the logging backend.
 func (c *Client) TestLogging(ctx context.Context) (*types.ExportTest, error) {
 	return one[types.ExportTest](ctx, c, post, "/observability/logging/test", nil)
 }
 
-// EndLogging sends no more logs, and forget the settings of their export.
+// EndLogging stops exporting logs, and delete the export's settings.
 func (c *Client) EndLogging(ctx context.Context) (*types.Done, error) {
 	return one[types.Done](ctx, c, remove, "/observability/logging", nil)
 }

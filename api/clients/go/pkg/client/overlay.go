@@ -8,12 +8,12 @@ import (
 	"github.com/ao/hivemind/pkg/api/types"
 )
 
-// Overlay gets the network between the containers of all nodes.
+// Overlay gets the overlay network, which connects the containers of all nodes.
 func (c *Client) Overlay(ctx context.Context) (*types.Overlay, error) {
 	return one[types.Overlay](ctx, c, get, "/overlay", nil)
 }
 
-// EncryptOverlay turns the encryption of packets between nodes on (wireguard) or off.
+// EncryptOverlay sets the encryption of traffic between nodes to wireguard or off.
 func (c *Client) EncryptOverlay(ctx context.Context, encryption string) (*types.Done, error) {
 	body := struct {
 		Encryption string `json:"encryption"`
@@ -21,7 +21,7 @@ func (c *Client) EncryptOverlay(ctx context.Context, encryption string) (*types.
 	return one[types.Done](ctx, c, put, "/overlay", body)
 }
 
-// ExtendOverlay adds a range of addresses for the containers of more nodes.
+// ExtendOverlay adds an address range to the overlay network, to make room for more nodes.
 func (c *Client) ExtendOverlay(ctx context.Context, cidr string) (*types.Done, error) {
 	body := struct {
 		Cidr string `json:"range"`

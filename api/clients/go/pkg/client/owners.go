@@ -8,12 +8,12 @@ import (
 	"github.com/ao/hivemind/pkg/api/types"
 )
 
-// Owned lists what acts without a request, with its owners: pipelines, schedules, image updates, receivers and exports.
+// Owned lists the automations with their owners: pipelines, schedules, image updates, alert receivers and exports.
 func (c *Client) Owned(ctx context.Context, query Query) (*Page[types.Owned], error) {
 	return list[types.Owned](ctx, c, "/owners", "objects", query)
 }
 
-// SetPipelineOwner gives a pipeline or a stack from git an owner, or power over nodes.
+// SetPipelineOwner sets the owner of a pipeline or a stack from git, or grant it node access.
 func (c *Client) SetPipelineOwner(ctx context.Context, ownerID, owner string, nodePower bool) (*types.Owner, error) {
 	body := struct {
 		Owner     string `json:"owner,omitempty"`
@@ -22,7 +22,7 @@ func (c *Client) SetPipelineOwner(ctx context.Context, ownerID, owner string, no
 	return one[types.Owner](ctx, c, put, "/cicd/pipelines/"+part(ownerID)+"/owner", body)
 }
 
-// SetJobOwner gives a job with a schedule an owner.
+// SetJobOwner sets the owner of a scheduled job.
 func (c *Client) SetJobOwner(ctx context.Context, name, owner string, nodePower bool) (*types.Owner, error) {
 	body := struct {
 		Owner     string `json:"owner,omitempty"`
@@ -31,7 +31,7 @@ func (c *Client) SetJobOwner(ctx context.Context, name, owner string, nodePower 
 	return one[types.Owner](ctx, c, put, "/jobs/"+part(name)+"/owner", body)
 }
 
-// SetBackupScheduleOwner gives a backup schedule an owner.
+// SetBackupScheduleOwner sets the owner of a backup schedule.
 func (c *Client) SetBackupScheduleOwner(ctx context.Context, name, owner string, nodePower bool) (*types.Owner, error) {
 	body := struct {
 		Owner     string `json:"owner,omitempty"`
@@ -40,7 +40,7 @@ func (c *Client) SetBackupScheduleOwner(ctx context.Context, name, owner string,
 	return one[types.Owner](ctx, c, put, "/backup-schedules/"+part(name)+"/owner", body)
 }
 
-// SetImageUpdatesOwner gives the image updates of an app an owner.
+// SetImageUpdatesOwner sets the owner of an app's automatic image updates.
 func (c *Client) SetImageUpdatesOwner(ctx context.Context, name, owner string, nodePower bool) (*types.Owner, error) {
 	body := struct {
 		Owner     string `json:"owner,omitempty"`
@@ -49,7 +49,7 @@ func (c *Client) SetImageUpdatesOwner(ctx context.Context, name, owner string, n
 	return one[types.Owner](ctx, c, put, "/apps/"+part(name)+"/image-updates/owner", body)
 }
 
-// SetAlertReceiverOwner gives a receiver of alerts an owner.
+// SetAlertReceiverOwner sets the owner of an alert receiver.
 func (c *Client) SetAlertReceiverOwner(ctx context.Context, name, owner string, nodePower bool) (*types.Owner, error) {
 	body := struct {
 		Owner     string `json:"owner,omitempty"`
@@ -58,7 +58,7 @@ func (c *Client) SetAlertReceiverOwner(ctx context.Context, name, owner string, 
 	return one[types.Owner](ctx, c, put, "/alert-receivers/"+part(name)+"/owner", body)
 }
 
-// SetLoggingOwner gives the export of logs an owner.
+// SetLoggingOwner sets the owner of the log export.
 func (c *Client) SetLoggingOwner(ctx context.Context, owner string, nodePower bool) (*types.Owner, error) {
 	body := struct {
 		Owner     string `json:"owner,omitempty"`
@@ -67,7 +67,7 @@ func (c *Client) SetLoggingOwner(ctx context.Context, owner string, nodePower bo
 	return one[types.Owner](ctx, c, put, "/observability/logging/owner", body)
 }
 
-// SetTracingOwner gives the export of traces an owner.
+// SetTracingOwner sets the owner of the trace export.
 func (c *Client) SetTracingOwner(ctx context.Context, owner string, nodePower bool) (*types.Owner, error) {
 	body := struct {
 		Owner     string `json:"owner,omitempty"`

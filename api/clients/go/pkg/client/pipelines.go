@@ -43,7 +43,7 @@ func (c *Client) TriggerPipeline(ctx context.Context, pipelineID, tag string) (*
 	return one[types.Trigger](ctx, c, post, "/cicd/pipelines/"+part(pipelineID)+"/trigger", body)
 }
 
-// RenewWebhook gives a pipeline a webhook with a new URL and secret, for pushes to its repository. An earlier one ends.
+// RenewWebhook creates a push webhook for a pipeline, with a new URL and secret. The previous webhook stops working.
 func (c *Client) RenewWebhook(ctx context.Context, pipelineID string) (*types.Webhook, error) {
 	return one[types.Webhook](ctx, c, post, "/cicd/pipelines/"+part(pipelineID)+"/webhook", nil)
 }
@@ -58,12 +58,12 @@ func (c *Client) PipelineRun(ctx context.Context, pipelineID, runID string) (*ty
 	return one[types.PipelineRun](ctx, c, get, "/cicd/pipelines/"+part(pipelineID)+"/runs/"+part(runID), nil)
 }
 
-// CancelPipelineRun cancels a run. A deployment that has begun goes on.
+// CancelPipelineRun cancels a run. A deployment that has already started continues.
 func (c *Client) CancelPipelineRun(ctx context.Context, pipelineID, runID string) (*types.Done, error) {
 	return one[types.Done](ctx, c, post, "/cicd/pipelines/"+part(pipelineID)+"/runs/"+part(runID)+"/cancel", nil)
 }
 
-// RerunPipeline starts a run with the commit of an earlier one, and the present settings of the pipeline.
+// RerunPipeline starts a run with the commit of an earlier one, and the current settings of the pipeline.
 func (c *Client) RerunPipeline(ctx context.Context, pipelineID, runID string) (*types.Trigger, error) {
 	return one[types.Trigger](ctx, c, post, "/cicd/pipelines/"+part(pipelineID)+"/runs/"+part(runID)+"/rerun", nil)
 }

@@ -13,7 +13,7 @@ func (c *Client) Previews(ctx context.Context, name string, query Query) (*Page[
 	return list[types.Preview](ctx, c, "/stacks/"+part(name)+"/previews", "previews", query)
 }
 
-// EndPreview ends a preview, and delete its objects with their data. The request's next commit starts it again.
+// EndPreview ends a preview, and delete its objects with their data. The pull request's next commit starts it again.
 func (c *Client) EndPreview(ctx context.Context, name, number string) (*types.Done, error) {
 	return one[types.Done](ctx, c, remove, "/stacks/"+part(name)+"/previews/"+part(number), nil)
 }

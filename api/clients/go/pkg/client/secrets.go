@@ -33,7 +33,7 @@ func (c *Client) Secret(ctx context.Context, name string) (*types.SecretDetail, 
 	return one[types.SecretDetail](ctx, c, get, "/security/secrets/"+part(name), nil)
 }
 
-// UpdateSecret gives a secret a new value, which becomes its next version, or another description.
+// UpdateSecret updates the description of a secret, or its value, which creates a new version.
 func (c *Client) UpdateSecret(
 	ctx context.Context, name string, secret *types.SecretChange,
 ) (*types.NewestVersion, error) {

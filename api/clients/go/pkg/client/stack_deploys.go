@@ -18,7 +18,7 @@ func (c *Client) StackDeploy(ctx context.Context, name, number string) (*types.S
 	return one[types.StackDeployDetail](ctx, c, get, "/stacks/"+part(name)+"/deploys/"+part(number), nil)
 }
 
-// CancelStackDeploy cancels an open deploy, which rolls the stack back. A running migration is awaited.
+// CancelStackDeploy cancels a deploy in progress, which rolls the stack back. A running migration finishes first.
 func (c *Client) CancelStackDeploy(ctx context.Context, name, number string) (*types.StackDeployDetail, error) {
 	return one[types.StackDeployDetail](ctx, c, post, "/stacks/"+part(name)+"/deploys/"+part(number)+"/cancel", nil)
 }

@@ -8,12 +8,12 @@ import (
 	"github.com/ao/hivemind/pkg/api/types"
 )
 
-// StackSurvival gets what becomes of a stack if a machine with its replicas or its data dies, for each such machine.
+// StackSurvival gets the impact on a stack of the failure of each machine that has its replicas or its data.
 func (c *Client) StackSurvival(ctx context.Context, name string) (*types.Survival, error) {
 	return one[types.Survival](ctx, c, get, "/stacks/"+part(name)+"/survival", nil)
 }
 
-// NodeSurvival gets what becomes of the apps and volumes that you may see if this node's machine dies.
+// NodeSurvival gets the impact of this node's failure on the apps and volumes that you can view.
 func (c *Client) NodeSurvival(ctx context.Context, nodeID string) (*types.Survival, error) {
 	return one[types.Survival](ctx, c, get, "/nodes/"+part(nodeID)+"/survival", nil)
 }

@@ -23,7 +23,7 @@ func (c *Client) Tenant(ctx context.Context, tenantID string) (*types.TenantDeta
 	return one[types.TenantDetail](ctx, c, get, "/tenants/"+part(tenantID), nil)
 }
 
-// UpdateTenant changes a tenant. Fields that are left out stay as they are.
+// UpdateTenant updates a tenant. Omitted fields are unchanged.
 func (c *Client) UpdateTenant(ctx context.Context, tenantID string, tenant *types.TenantUpdate) (*types.Tenant, error) {
 	return one[types.Tenant](ctx, c, put, "/tenants/"+part(tenantID), tenant)
 }
@@ -44,19 +44,20 @@ func (c *Client) AddNamespace(
 	return one[types.TenantNamespace](ctx, c, post, "/tenants/"+part(tenantID)+"/namespaces", body)
 }
 
-// RemoveNamespace removes a namespace from a tenant. What is in it stays.
+// RemoveNamespace removes a namespace from a tenant. Its contents are kept.
 func (c *Client) RemoveNamespace(ctx context.Context, tenantID, namespace string) (*types.TenantNamespace, error) {
 	return one[types.TenantNamespace](ctx, c, remove, "/tenants/"+part(tenantID)+"/namespaces/"+part(namespace), nil)
 }
 
-// UpdateQuotas changes quotas of a tenant. Those that are left out stay, and null lifts one. What runs goes on.
+// UpdateQuotas updates the quotas of a tenant. Omitted ones are unchanged, and null removes one. Running containers
+// stay.
 func (c *Client) UpdateQuotas(
 	ctx context.Context, tenantID string, tenant *types.Quotas,
 ) (*types.TenantMessage, error) {
 	return one[types.TenantMessage](ctx, c, put, "/tenants/"+part(tenantID)+"/quotas", tenant)
 }
 
-// Usage gets what a tenant uses: the numbers that its quotas are compared with.
+// Usage gets the resource usage that counts against a tenant's quotas.
 func (c *Client) Usage(ctx context.Context, tenantID string) (*types.TenantUsage, error) {
 	return one[types.TenantUsage](ctx, c, get, "/tenants/"+part(tenantID)+"/usage", nil)
 }
@@ -76,7 +77,7 @@ func (c *Client) SetMember(ctx context.Context, tenantID string, tenant *types.M
 	return one[types.TenantMessage](ctx, c, post, "/tenants/"+part(tenantID)+"/members", tenant)
 }
 
-// RemoveMember removes a member from a tenant. A user who was created for the tenant, and has no other rights, is
+// RemoveMember removes a member from a tenant. A user who was created for the tenant and has no other permissions is
 // deleted.
 func (c *Client) RemoveMember(ctx context.Context, tenantID, userID string) (*types.TenantMessage, error) {
 	return one[types.TenantMessage](ctx, c, remove, "/tenants/"+part(tenantID)+"/members/"+part(userID), nil)

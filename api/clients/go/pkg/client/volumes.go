@@ -23,7 +23,7 @@ func (c *Client) CreateVolume(ctx context.Context, volume *types.NewVolume) (*ty
 	return one[types.Done](ctx, c, post, "/volumes/create", volume)
 }
 
-// DeleteVolume deletes a volume. With force, containers may still use it.
+// DeleteVolume deletes a volume. With force, even if containers still use it.
 func (c *Client) DeleteVolume(ctx context.Context, name string, force bool) (*types.Done, error) {
 	body := struct {
 		Name  string `json:"name"`
@@ -32,13 +32,13 @@ func (c *Client) DeleteVolume(ctx context.Context, name string, force bool) (*ty
 	return one[types.Done](ctx, c, post, "/volumes/delete", body)
 }
 
-// UpdateVolume changes the copies, the failover or the size of a local volume.
+// UpdateVolume changes the number of copies, the failover policy or the size of a local volume.
 func (c *Client) UpdateVolume(ctx context.Context, name string, volumeCopy *types.VolumeChange) (*types.Done, error) {
 	return one[types.Done](ctx, c, patch, "/volumes/"+part(name), volumeCopy)
 }
 
-// PromoteVolume goes on with a copy, because the volume's node is lost or has lost the data. Later writes are missing
-// in it.
+// PromoteVolume promotes a replica, because the volume's node is lost or has lost the data. Unreplicated writes are
+// missing.
 func (c *Client) PromoteVolume(ctx context.Context, name, node string, dryRun bool) (*types.Promotion, error) {
 	body := struct {
 		Node   string `json:"node,omitempty"`
@@ -52,14 +52,14 @@ func (c *Client) VolumeUsage(ctx context.Context, name string) (*types.VolumeUsa
 	return one[types.VolumeUsage](ctx, c, get, "/volumes/"+part(name)+"/usage", nil)
 }
 
-// RestoreVolumeFrom replaces the data of a volume by a scheduled backup, by default the newest.
+// RestoreVolumeFrom restores a volume from a scheduled backup, by default the newest.
 func (c *Client) RestoreVolumeFrom(
 	ctx context.Context, name string, from *types.StoredSource,
 ) (*types.VolumeData, error) {
 	return one[types.VolumeData](ctx, c, post, "/volumes/"+part(name)+"/restore", from)
 }
 
-// ResetVolume goes on with an empty volume, because its data is missing or its node is away. No data is deleted.
+// ResetVolume continues with an empty volume, because its data is missing or its node is offline. No data is deleted.
 func (c *Client) ResetVolume(ctx context.Context, name string) (*types.Done, error) {
 	return one[types.Done](ctx, c, post, "/volumes/"+part(name)+"/reset", nil)
 }
@@ -93,7 +93,7 @@ func (c *Client) RollBackVolume(ctx context.Context, name, snapshot string) (*ty
 	return one[types.VolumeData](ctx, c, post, "/volumes/"+part(name)+"/rollback", body)
 }
 
-// MoveVolume moves a volume to another node. The answer comes when it is there.
+// MoveVolume moves a volume to another node. The request returns when the move is complete.
 func (c *Client) MoveVolume(ctx context.Context, name, node string) (*types.VolumeData, error) {
 	body := struct {
 		Node string `json:"node"`
@@ -107,13 +107,13 @@ func (c *Client) CancelVolumeMove(ctx context.Context, name string) (*types.Done
 	return one[types.Done](ctx, c, remove, "/volumes/"+part(name)+"/move", nil)
 }
 
-// PreviewReplacement says what a restore, a rollback, a reset or an undo would lose, and whether that is kept. It
-// changes nothing.
+// PreviewReplacement previews which data a restore, rollback, reset or undo would replace, and whether that data is
+// kept.
 func (c *Client) PreviewReplacement(ctx context.Context, name string) (*types.Replacement, error) {
 	return one[types.Replacement](ctx, c, get, "/volumes/"+part(name)+"/replacement", nil)
 }
 
-// UndoVolume gives a volume the data back that the last restore, rollback, reset or deploy of a folder has replaced.
+// UndoVolume undoes the last restore, rollback, reset or folder deploy of a volume.
 func (c *Client) UndoVolume(ctx context.Context, name, keptCopy string) (*types.Done, error) {
 	body := struct {
 		KeptCopy string `json:"kept_copy,omitempty"`
@@ -145,7 +145,7 @@ func (c *Client) RecoverKeptFiles(ctx context.Context, copyID string, paths []st
 	return one[types.RecoveredFiles](ctx, c, post, "/kept-copies/"+part(copyID)+"/recover", body)
 }
 
-// RestoreKeptCopy makes a kept copy the data of a volume, on the copy's node. The volume's present data becomes a kept
+// RestoreKeptCopy restores a volume from a kept copy, on the copy's node. The volume's current data becomes a kept
 // copy.
 func (c *Client) RestoreKeptCopy(ctx context.Context, copyID, volume string) (*types.Done, error) {
 	body := struct {
@@ -154,7 +154,7 @@ func (c *Client) RestoreKeptCopy(ctx context.Context, copyID, volume string) (*t
 	return one[types.Done](ctx, c, post, "/kept-copies/"+part(copyID)+"/restore", body)
 }
 
-// DeleteKeptCopy deletes a kept copy. If its node is away, the data is removed when the node returns.
+// DeleteKeptCopy deletes a kept copy. If its node is offline, the data is removed when the node returns.
 func (c *Client) DeleteKeptCopy(ctx context.Context, copyID string) (*types.Done, error) {
 	return one[types.Done](ctx, c, remove, "/kept-copies/"+part(copyID), nil)
 }

@@ -4,14 +4,15 @@ package types
 
 import "time"
 
-// FloatingAddress is an address at which domains, published ports and the API answer, whichever node holds it.
+// FloatingAddress is a floating IP address, at which domains, published ports and the API are served, whichever node
+// holds it.
 type FloatingAddress struct {
 	Address string `json:"address"`
-	// Status: held by one node, contested by several, or unheld; unknown if only a node that does not answer can have
+	// Status: held by one node, contested by several, or unheld; unknown if only a node that does not respond can have
 	// it; suspended after the restore of a backup, until it is created again.
 	Status string `json:"status"`
 	// Holders: the nodes that say now that they have the address. In a cloud, the node at which the provider was last
-	// seen to have it, if that node answers.
+	// seen to have it, if that node responds.
 	Holders []string `json:"holders"`
 	// Message: what is wrong, or why the address would not survive its holder.
 	Message string `json:"message"`

@@ -2,15 +2,15 @@
 
 package types
 
-// AppRequests is the newest requests, the oldest of them first. Problems: nodes that did not answer.
+// AppRequests is the most recent requests, oldest first. Problems: nodes that did not respond.
 type AppRequests struct {
 	Requests []AppRequest  `json:"requests"`
 	Problems []NodeProblem `json:"problems"`
 }
 
-// AppRequest is an HTTP request and its answer.
+// AppRequest is an HTTP request and its response.
 type AppRequest struct {
-	// Time: when the answer was complete.
+	// Time: when the response was complete.
 	Time string `json:"time"`
 	// NodeID: the node that the client reached.
 	NodeID string `json:"node_id"`
@@ -19,16 +19,16 @@ type AppRequest struct {
 	Domain string `json:"domain"`
 	Path   string `json:"path"`
 	Status int    `json:"status"`
-	// ContainerID: which replica answered; null if none did, but the node itself.
+	// ContainerID: the replica that responded; null if the node itself did.
 	ContainerID string `json:"container_id"`
-	// ResponseTime: seconds from the request to the first byte of the answer; null without a replica.
+	// ResponseTime: seconds from the request to the first byte of the response; null without a replica.
 	ResponseTime *float64 `json:"response_time"`
-	// Duration: seconds from the request to the end of the answer.
+	// Duration: seconds from the request to the end of the response.
 	Duration float64 `json:"duration"`
-	// Size: bytes of the answer.
+	// Size: of the response, in bytes.
 	Size      int    `json:"size"`
 	Protocol  string `json:"protocol"`
 	UserAgent string `json:"user_agent"`
-	// Complete: whether the client got the whole answer.
+	// Complete: whether the client received the whole response.
 	Complete bool `json:"complete"`
 }

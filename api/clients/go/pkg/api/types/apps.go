@@ -878,7 +878,7 @@ type App struct {
 	CreatedAt time.Time `json:"created_at"`
 	UpdatedAt time.Time `json:"updated_at"`
 	Ports     *[]Port   `json:"ports"`
-	// Domains: those that every node answers for the app.
+	// Domains: those that every node serves for the app.
 	Domains *[]string          `json:"domains"`
 	Labels  *map[string]string `json:"labels"`
 }
@@ -1003,13 +1003,13 @@ type AppContainer struct {
 	Revision *int `json:"revision"`
 	// Standby: whether it belongs to the set of a blue-green deployment that gets no requests.
 	Standby bool `json:"standby"`
-	// Retired: whether it is being removed; left out if not.
+	// Retired: whether it is being removed; omitted if not.
 	Retired bool `json:"retired"`
-	// Unchecked: whether it serves without a check, so that its health was not observed; left out if not.
+	// Unchecked: whether it serves without a check, so that its health was not observed; omitted if not.
 	Unchecked bool `json:"unchecked"`
 }
 
-// Finding is part of what GET /apps/{app_name} answers. Something that a node has found in a container.
+// Finding is part of what GET /apps/{app_name} returns. Something that a node has found in a container.
 type Finding struct {
 	// Kind: closed_port, slow_start, wrong_port, crash_loop, fenced, pending_check or awaits_container. Later versions
 	// may add kinds.
@@ -1037,7 +1037,7 @@ type Autoscaled struct {
 	Reason           string    `json:"reason"`
 }
 
-// ImageCheck is the last look at the tags of an app with image_updates.
+// ImageCheck is the last check of the tags of an app with image_updates.
 type ImageCheck struct {
 	CheckedAt time.Time  `json:"checked_at"`
 	NewImages []NewImage `json:"new_images"`

@@ -14,9 +14,9 @@ type Login struct {
 	UserID    string    `json:"user_id"`
 	Role      string    `json:"role"`
 	ExpiresAt time.Time `json:"expires_at"`
-	// Servers: the URLs of up to 10 nodes, at which a client with the cluster's CA can go on if this one fails.
+	// Servers: the URLs of up to 10 nodes, to which a client with the cluster's CA can fail over.
 	Servers *[]string `json:"servers,omitempty"`
-	// MustEnrol: whether the token allows only to set up a second factor, which the cluster requires.
+	// MustEnrol: whether the token only permits setting up two-factor authentication, which the cluster requires.
 	MustEnrol *bool `json:"must_enrol,omitempty"`
 
 	rest string // of a newer server
@@ -32,10 +32,10 @@ type Identity struct {
 	APIKey string `json:"api_key"`
 	// ExpiresAt: when the token or the key ends; null for never.
 	ExpiresAt *time.Time `json:"expires_at"`
-	// TOTP: whether the user has a second factor; RecoveryCodesLeft counts its unused recovery codes.
+	// TOTP: whether two-factor authentication is enabled; RecoveryCodesLeft counts the unused recovery codes.
 	TOTP              bool `json:"totp"`
 	RecoveryCodesLeft int  `json:"recovery_codes_left"`
-	// MustEnrol: whether these credentials allow only to set up a second factor, which the cluster requires.
+	// MustEnrol: whether these credentials only permit setting up the required two-factor authentication.
 	MustEnrol bool `json:"must_enrol"`
 }
 
@@ -75,7 +75,7 @@ type TotpSecret struct {
 	Secret string `json:"secret"`
 }
 
-// RecoveryCodes is answered by POST /auth/totp/confirm. Codes for logins without the authenticator app. Each works
+// RecoveryCodes is returned by POST /auth/totp/confirm. Codes for logins without the authenticator app. Each works
 // once, and only this response contains them.
 type RecoveryCodes struct {
 	RecoveryCodes []string `json:"recovery_codes"`

@@ -22,7 +22,7 @@ type BackupPolicyDetail struct {
 	Warnings   []string `json:"warnings"`
 }
 
-// PointRetention is part of what GET /backups/policy answers. Which recovery points of a stack are kept. Periods are in
+// PointRetention is part of what GET /backups/policy returns. Which recovery points of a stack are kept. Periods are in
 // UTC, and those without a point do not count.
 type PointRetention struct {
 	// Last: the number of most recent points to keep.

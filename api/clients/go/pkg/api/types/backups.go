@@ -25,7 +25,7 @@ type BackupSchedule struct {
 	LastError     *string    `json:"last_error"`
 	// Failures: the number of failed backups since the last one that succeeded.
 	Failures int `json:"failures"`
-	// Skipped: the last backup that was left out, and why.
+	// Skipped: the last backup that was skipped, and why.
 	Skipped      string     `json:"skipped"`
 	NextBackupAt *time.Time `json:"next_backup_at"`
 	CreatedAt    time.Time  `json:"created_at"`
@@ -134,7 +134,7 @@ type StackBackup struct {
 	Status string `json:"status"`
 	// Message: what a backup waits for, or the error or warning of the last one.
 	Message string `json:"message"`
-	// LastSuccessAt: when the last good backup began.
+	// LastSuccessAt: when the last successful backup started.
 	LastSuccessAt *time.Time `json:"last_success_at"`
 	// LastGoodPoint: the recovery point of that backup.
 	LastGoodPoint string `json:"last_good_point"`
@@ -199,7 +199,7 @@ type RestoreTest struct {
 	NextTestAt   *time.Time `json:"next_test_at"`
 }
 
-// RequestedBackups is answered by POST /backups/run. Backups that will begin as soon as possible.
+// RequestedBackups is returned by POST /backups/run. Backups that will start as soon as possible.
 type RequestedBackups struct {
 	// Numbers: by stack. Its backup has ended when last.number has reached this number.
 	Numbers map[string]int `json:"numbers"`

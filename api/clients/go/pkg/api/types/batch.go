@@ -18,7 +18,7 @@ type OperationResult struct {
 	Error   *ErrorBody     `json:"error"`
 }
 
-// ErrorBody is part of what POST /batch answers.
+// ErrorBody is part of what POST /batch returns.
 type ErrorBody struct {
 	Code    string `json:"code"`
 	Message string `json:"message"`

@@ -54,7 +54,7 @@ type TemplateDetail struct {
 	Images map[string]string `json:"images"`
 	// Ports: those that it publishes on the nodes; of a range, the first.
 	Ports []int `json:"ports"`
-	// Wants: what it wants of the machines beyond ordinary containers, in plain words.
+	// Wants: a description of the host access that it requires beyond that of ordinary containers.
 	Wants        []string `json:"wants"`
 	Instructions string   `json:"instructions"`
 }
@@ -127,7 +127,7 @@ type Installation struct {
 	Addresses    []string           `json:"addresses"`
 	Logins       []TemplateLogin    `json:"logins"`
 	Instructions string             `json:"instructions"`
-	// Wants: what the apps want of their machines beyond ordinary containers, in plain words.
+	// Wants: a description of the host access that the apps require beyond that of ordinary containers.
 	Wants []string `json:"wants"`
 	// Protection: the copies and backups that the stack gets, and what they cost.
 	Protection []string `json:"protection"`
@@ -216,7 +216,7 @@ type CatalogSource struct {
 	// Commit: the one that the templates are from, until the source is updated.
 	Commit  string `json:"commit,omitempty"`
 	Licence string `json:"licence,omitempty"`
-	// ReadAt: null for a public collection that nobody has needed yet.
+	// ReadAt: null for a public collection that has not been fetched yet.
 	ReadAt *time.Time `json:"read_at,omitempty"`
 	// RepositorySecret: a secret with an access token, or with a user and a password with a colon between them.
 	RepositorySecret string `json:"repository_secret,omitempty"`

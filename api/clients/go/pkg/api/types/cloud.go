@@ -37,7 +37,7 @@ type InstanceType struct {
 	DiskBytes   int     `json:"disk_bytes"`
 	// Architecture: amd64 or arm64.
 	Architecture string `json:"architecture"`
-	// HourlyPrice: in Currency, of a machine with Linux on demand; None if the provider does not tell it.
+	// HourlyPrice: in Currency, of an on-demand Linux machine; None if the provider does not report it.
 	HourlyPrice *float64 `json:"hourly_price"`
 	Currency    string   `json:"currency"`
 }
@@ -104,7 +104,7 @@ type CloudInstance struct {
 	rest string // of a newer server
 }
 
-// NodePool is answered by GET /cloud/pools. Equal cloud machines, of which there are as many as containers need.
+// NodePool is returned by GET /cloud/pools. Equal cloud machines, of which there are as many as containers need.
 type NodePool struct {
 	Name string `json:"name,omitempty"`
 	// Min: the bounds of the number of machines.

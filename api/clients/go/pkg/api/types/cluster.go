@@ -4,7 +4,7 @@ package types
 
 import "time"
 
-// Cluster is the cluster as the answering node sees it.
+// Cluster is the cluster as seen by the responding node.
 type Cluster struct {
 	ID            string    `json:"id"`
 	NodeID        string    `json:"node_id"`
@@ -37,15 +37,15 @@ type NewUpgrade struct {
 	DryRun bool `json:"dry_run,omitempty"`
 }
 
-// Upgrade is an upgrade of all nodes to the program of the node Source.
+// Upgrade is an upgrade of all nodes to the Hivemind build of the node Source.
 type Upgrade struct {
 	// ID: "" for a dry run.
 	ID     string `json:"id"`
 	Status string `json:"status"`
 	Source string `json:"source"`
-	// Version: of the new program.
+	// Version: of the new build.
 	Version string `json:"version"`
-	// Digest: identifies the new program, also among programs of one version.
+	// Digest: identifies the new build, even among builds of one version.
 	Digest     string     `json:"digest"`
 	StartedAt  time.Time  `json:"started_at"`
 	FinishedAt *time.Time `json:"finished_at"`
@@ -53,11 +53,11 @@ type Upgrade struct {
 	// Backup: the file on the source's machine with the cluster's state before the upgrade; null if none was needed.
 	Backup   string   `json:"backup"`
 	Warnings []string `json:"warnings"`
-	// Nodes: all members. Waiting ones are in the order of their turns, which changes with the leader.
+	// Nodes: all members. Waiting ones are in upgrade order, which changes with the leader.
 	Nodes []NodeUpgrade `json:"nodes"`
 }
 
-// NodeUpgrade is part of what POST /cluster/upgrade answers. One node of an upgrade.
+// NodeUpgrade is part of what POST /cluster/upgrade returns. One node of an upgrade.
 type NodeUpgrade struct {
 	NodeID string `json:"node_id"`
 	Status string `json:"status"`
@@ -65,12 +65,12 @@ type NodeUpgrade struct {
 	Method string `json:"method"`
 	// Version: before the upgrade.
 	Version string `json:"version"`
-	// Digest: identifies its program before the upgrade; "" if its version does not say.
+	// Digest: identifies its Hivemind build before the upgrade; "" if its version does not report one.
 	Digest  string `json:"digest"`
 	Message string `json:"message"`
 	// Command: upgrades a node with the status manual, as root on its machine.
 	Command string `json:"command"`
-	// Log: the last lines of the new program on a node that has rolled back.
+	// Log: the last log lines of the new version on a node that has rolled back.
 	Log []string `json:"log"`
 }
 
@@ -81,7 +81,7 @@ type GossipKey struct {
 	InUse       bool     `json:"in_use"`
 	UsedBy      []string `json:"used_by"`
 	HeldBy      []string `json:"held_by"`
-	// Unanswered: members that did not answer.
+	// Unanswered: members that did not respond.
 	Unanswered []string `json:"unanswered"`
 }
 

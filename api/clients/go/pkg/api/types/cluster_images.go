@@ -14,7 +14,7 @@ type ClusterImage struct {
 	Architectures []string `json:"architectures"`
 	// Nodes: those that hold it. The others get it from them.
 	Nodes []string `json:"nodes"`
-	// Status: available; unavailable while all of Nodes are away; lost if no node of the cluster has it, as after a
+	// Status: available; unavailable while all of Nodes are offline; lost if no cluster node has it, as after a
 	// restore. Then build or push it again.
 	Status string `json:"status"`
 	// MadeFrom: a fingerprint of the files that it was built from; "" if it was pushed.

@@ -55,7 +55,7 @@ type ContainerDetail struct {
 	Containers  []ReplicaContainer `json:"containers"`
 }
 
-// ReplicaContainer is part of what GET /containers/{container_id} answers. One of the containers of a replica.
+// ReplicaContainer is part of what GET /containers/{container_id} returns. One of the containers of a replica.
 type ReplicaContainer struct {
 	// Name: for the main container the name of its app or job.
 	Name string `json:"name"`

@@ -17,9 +17,9 @@ type Database struct {
 	NodeID string `json:"node_id"`
 	// Protection: synchronous if the node ConfirmedBy has every acknowledged commit. With alone, commits are
 	// acknowledged without a copy, and with waiting not at all. none: the volume is to have no copy. Otherwise it is
-	// stopped, or unknown if the server does not run or its node did not answer.
+	// stopped, or unknown if the server is not running or its node did not respond.
 	Protection string `json:"protection"`
-	// ConfirmedBy: the only node that takes over by itself.
+	// ConfirmedBy: the synchronous standby, which is the only node that takes over automatically.
 	ConfirmedBy string `json:"confirmed_by"`
 	WithoutCopy string `json:"without_copy"`
 	// LagBytes: the WAL that this node lacks, none of which belongs to acknowledged commits.
@@ -59,7 +59,7 @@ type MajorUpgrade struct {
 	FinishedAt *time.Time `json:"finished_at"`
 }
 
-// RestoreRanges is answered by GET /databases/{app_name}/restore-ranges. What the archives of a database can restore,
+// RestoreRanges is returned by GET /databases/{app_name}/restore-ranges. What the archives of a database can restore,
 // oldest first.
 type RestoreRanges struct {
 	Name      string         `json:"name"`
@@ -69,7 +69,7 @@ type RestoreRanges struct {
 	Problems []string `json:"problems"`
 }
 
-// RestoreRange is part of what GET /databases/{app_name}/restore-ranges answers. Times to which a database can be
+// RestoreRange is part of what GET /databases/{app_name}/restore-ranges returns. Times to which a database can be
 // restored, each second from First to Last.
 type RestoreRange struct {
 	Schedule string `json:"schedule"`
@@ -78,7 +78,7 @@ type RestoreRange struct {
 	// IsPresent: whether they belong to the data that the database has now. Others are from before a restore or an
 	// upgrade, or from another cluster.
 	IsPresent bool `json:"is_present"`
-	// History: the id of one unbroken past of the data. Each restore, upgrade and new database begins another one.
+	// History: the id of one continuous history of the data. Each restore, upgrade and new database starts a new one.
 	History string `json:"history"`
 	// IsLatest: whether a restore to latest takes this range. None has it if the history must be named.
 	IsLatest bool `json:"is_latest"`
@@ -121,7 +121,7 @@ type DatabaseRestore struct {
 	rest string // of a newer server
 }
 
-// DatabaseUpgrade is an upgrade that has begun. upgrade of the database shows its progress and its result.
+// DatabaseUpgrade is an upgrade that has started. upgrade of the database shows its progress and its result.
 type DatabaseUpgrade struct {
 	Name      string   `json:"name"`
 	Namespace string   `json:"namespace"`

@@ -95,7 +95,7 @@ type DeploymentProgress struct {
 	AppName        string           `json:"app_name"`
 }
 
-// UpdateResult is the deployment that carries out an update.
+// UpdateResult is the deployment that performs an update.
 type UpdateResult struct {
 	Name         string `json:"name"`
 	DeploymentID string `json:"deployment_id"`

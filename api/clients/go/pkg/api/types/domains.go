@@ -9,20 +9,19 @@ type Domain struct {
 	Name string `json:"name"`
 	// Namespace: that of its apps. If they share it over several, that of the first one.
 	Namespace string `json:"namespace"`
-	// URL: the shortest address that the domain answers.
+	// URL: the shortest URL that the domain serves.
 	URL string `json:"url"`
 	// Apps: empty for the domain of the dashboard and the API.
 	Apps []string `json:"apps"`
 	// Certificate: null for plain HTTP.
 	Certificate *DomainCertificate `json:"certificate"`
-	// AnsweringNodes: how many nodes were seen to answer it, of Nodes.
+	// AnsweringNodes: how many nodes were seen to serve it, of Nodes.
 	AnsweringNodes int `json:"answering_nodes"`
 	Nodes          int `json:"nodes"`
-	// Message: what keeps clients from an answer: a problem of nodes, of the certificate or of the apps. "" if all is
-	// well.
+	// Message: why clients get no response: a problem of nodes, of the certificate or of the apps. "" if all is well.
 	Message string `json:"message"`
-	// Status: online if nodes were seen to answer it, and nothing is wrong; degraded if a node cannot, or some
-	// responses fail or are slow; offline if no node answers it; maintenance; unknown until the first response.
+	// Status: online if nodes were seen to serve it, and nothing is wrong; degraded if a node cannot, or some responses
+	// fail or are slow; offline if no node serves it; maintenance; unknown until the first response.
 	Status string `json:"status"`
 }
 
@@ -51,7 +50,7 @@ type DomainDetail struct {
 	Routes         []DomainRoute      `json:"routes"`
 	ByNode         []DomainNode       `json:"by_node"`
 	Maintenance    bool               `json:"maintenance"`
-	// Page: the HTML that visitors get while no replica answers, and during maintenance; "" for the built-in page.
+	// Page: the HTML that visitors get while no replica responds, and during maintenance; "" for the built-in page.
 	Page string `json:"page"`
 }
 
@@ -67,7 +66,7 @@ type DomainRoute struct {
 	Settings HttpRoute `json:"settings"`
 }
 
-// DomainNode is part of what GET /domains/{domain} answers. Whether a node answers a domain, and if not, the reason.
+// DomainNode is part of what GET /domains/{domain} returns. Whether a node serves a domain, and if not, the reason.
 type DomainNode struct {
 	NodeID  string `json:"node_id"`
 	Address string `json:"address"`

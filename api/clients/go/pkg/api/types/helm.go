@@ -27,7 +27,7 @@ type HelmChart struct {
 	// Name: with its repository: bitnami/nginx.
 	Name    string `json:"name,omitempty"`
 	Version string `json:"version,omitempty"`
-	// AppVersion: of the program in the chart.
+	// AppVersion: of the application in the chart.
 	AppVersion           string `json:"app_version,omitempty"`
 	Description          string `json:"description,omitempty"`
 	Deprecated           *bool  `json:"deprecated,omitempty"`

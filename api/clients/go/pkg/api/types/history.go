@@ -2,7 +2,7 @@
 
 package types
 
-// History is answered by GET /history. Mean values of successive intervals.
+// History is returned by GET /history. Mean values of successive intervals.
 type History struct {
 	// Start: when the first interval begins.
 	Start string `json:"start"`
@@ -10,7 +10,7 @@ type History struct {
 	StepS int `json:"step_s"`
 	// Series: a row for each node, app or container.
 	Series []UsageSum `json:"series"`
-	// Problems: nodes that did not answer. Their figures are missing.
+	// Problems: nodes that did not respond. Their figures are missing.
 	Problems []NodeProblem `json:"problems"`
 }
 
@@ -36,8 +36,8 @@ type UsageSum struct {
 	Connections []float64 `json:"connections"`
 	// Requests: HTTP requests per second to the domains of apps.
 	Requests []float64 `json:"requests"`
-	// Errors: those among them that were answered with status 5xx.
+	// Errors: those among them that got a 5xx response.
 	Errors []float64 `json:"errors"`
-	// ResponseTime: seconds from a request to its answer, on average.
+	// ResponseTime: the average time from a request to its response, in seconds.
 	ResponseTime []float64 `json:"response_time"`
 }

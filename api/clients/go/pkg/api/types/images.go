@@ -21,11 +21,11 @@ type Image struct {
 	CreatedAt time.Time `json:"created_at"`
 	// LastUsed: when it was pulled or last used.
 	LastUsed time.Time `json:"last_used"`
-	// Unanswered: nodes that did not answer, so that their images are missing in the list.
+	// Unanswered: nodes that did not respond, so their images are missing from the list.
 	Unanswered []string `json:"unanswered"`
 }
 
-// Pull is a pull that has begun, in bytes.
+// Pull is the progress of a pull, in bytes.
 type Pull struct {
 	NodeID  string `json:"node_id"`
 	Image   string `json:"image"`
@@ -33,7 +33,7 @@ type Pull struct {
 	Current int    `json:"current"`
 	// Total: grows while the registry names more layers.
 	Total int `json:"total"`
-	// Unanswered: nodes that did not answer.
+	// Unanswered: nodes that did not respond.
 	Unanswered []string `json:"unanswered"`
 }
 

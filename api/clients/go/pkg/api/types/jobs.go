@@ -20,7 +20,7 @@ type Job struct {
 	LastRunAt         *time.Time `json:"last_run_at"`
 	// NextRunAt: the next time of the schedule; null if there is none.
 	NextRunAt *time.Time `json:"next_run_at"`
-	// Skipped: the last run that was left out, and why.
+	// Skipped: the last run that was skipped, and why.
 	Skipped   string    `json:"skipped"`
 	CreatedAt time.Time `json:"created_at"`
 	UpdatedAt time.Time `json:"updated_at"`

@@ -2,7 +2,7 @@
 
 package types
 
-// AppLogin is the way back to the app.
+// AppLogin is the redirect back to the app.
 type AppLogin struct {
 	// URL: the address that the browser asked for, with a code that only this browser can use, within a minute.
 	URL string `json:"url"`
@@ -36,7 +36,7 @@ type LoginProvider struct {
 	rest string // of a newer server
 }
 
-// GroupMapping is part of what GET /login-providers answers. Lets the members of one of the provider's groups log in,
+// GroupMapping is part of what GET /login-providers returns. Lets the members of one of the provider's groups log in,
 // and gives them a group, a tenant, both or nothing.
 type GroupMapping struct {
 	// ProviderGroup: a value of the groups claim, or * for everybody who has an account at the provider.
@@ -51,7 +51,7 @@ type GroupMapping struct {
 	rest string // of a newer server
 }
 
-// SignOnChoices is answered by GET /auth/sso.
+// SignOnChoices is returned by GET /auth/sso.
 type SignOnChoices struct {
 	Providers []SignOnChoice `json:"providers"`
 }
@@ -60,7 +60,7 @@ type SignOnChoices struct {
 type SignOnChoice struct {
 	Name        string `json:"name"`
 	DisplayName string `json:"display_name"`
-	// RedirectURL: the dashboard's page to which the provider sends browsers back. Without a code, it begins a login.
+	// RedirectURL: the dashboard page to which the provider redirects browsers. Without a code, it starts a login.
 	RedirectURL string `json:"redirect_url"`
 }
 

@@ -19,11 +19,11 @@ type Manifests struct {
 	Message string   `json:"message,omitempty"`
 	// Warnings: what the objects do otherwise than on Kubernetes.
 	Warnings []string `json:"warnings,omitempty"`
-	// Deferred: as in the answer to the deploy of a stack.
+	// Deferred: as in the response to a stack deploy.
 	Deferred []DeployedObject `json:"deferred,omitempty"`
-	// Checkpoint: as in the answer to the deploy of a stack.
+	// Checkpoint: as in the response to a stack deploy.
 	Checkpoint string `json:"checkpoint,omitempty"`
-	// Deploy: as in the answer to the deploy of a stack.
+	// Deploy: as in the response to a stack deploy.
 	Deploy *int `json:"deploy,omitempty"`
 
 	rest string // of a newer server

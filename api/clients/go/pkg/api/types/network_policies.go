@@ -27,7 +27,7 @@ type NetworkPolicy struct {
 	rest string // of a newer server
 }
 
-// Selector is part of what GET /security/network-policies answers. Selects the containers that have all of Labels and
+// Selector is part of what GET /security/network-policies returns. Selects the containers that have all of Labels and
 // meet all Expressions; without both, all containers. The label app is the name of the container's app, unless the app
 // sets that label itself. In expressions, the label kubernetes.io/metadata.name is the container's namespace.
 type Selector struct {
@@ -49,7 +49,7 @@ type LabelExpression struct {
 	rest string // of a newer server
 }
 
-// IngressRule is part of what GET /security/network-policies answers. Allows connections to Ports from the peers in
+// IngressRule is part of what GET /security/network-policies returns. Allows connections to Ports from the peers in
 // From. An empty list allows all ports, or all peers.
 type IngressRule struct {
 	Ports []PortRange   `json:"ports,omitempty"`
@@ -76,7 +76,7 @@ type NetworkPeer struct {
 	rest string // of a newer server
 }
 
-// EgressRule is part of what GET /security/network-policies answers. Allows connections to Ports of the peers in To. An
+// EgressRule is part of what GET /security/network-policies returns. Allows connections to Ports of the peers in To. An
 // empty list allows all ports, or all peers. From is another name for To; only one of both may be given.
 type EgressRule struct {
 	Ports []PortRange   `json:"ports,omitempty"`

@@ -115,7 +115,7 @@ type NodeDevice struct {
 	ContainerID string `json:"container_id"`
 }
 
-// NodeCondition is a problem of a node that answers.
+// NodeCondition is a problem of a node that is reachable.
 type NodeCondition struct {
 	// Type: engine_unavailable, disk_full, port_closed, domains_closed, no_isolation or no_memory_limits.
 	Type string `json:"type"`
@@ -124,7 +124,7 @@ type NodeCondition struct {
 	Since   time.Time `json:"since"`
 }
 
-// NodeStoragePool is part of what GET /nodes/{node_id} answers. Whether a node can have a storage pool, which volumes
+// NodeStoragePool is part of what GET /nodes/{node_id} returns. Whether a node can have a storage pool, which volumes
 // with copies need.
 type NodeStoragePool struct {
 	Available bool `json:"available"`
@@ -144,7 +144,7 @@ type Drain struct {
 	Copies []string `json:"copies"`
 }
 
-// DrainRemaining is part of what GET /nodes/{node_id} answers. What is still on a drained node: a container, an
+// DrainRemaining is part of what GET /nodes/{node_id} returns. What is still on a drained node: a container, an
 // unmounted volume with copies, or a provider's floating address.
 type DrainRemaining struct {
 	// ID: of the container, the name of the volume, or the address.
@@ -153,7 +153,7 @@ type DrainRemaining struct {
 	App string `json:"app"`
 	// Message: what it waits for.
 	Message string `json:"message"`
-	// Blocked: whether it will not move by itself.
+	// Blocked: whether it will not move automatically.
 	Blocked bool `json:"blocked"`
 	// Pinned: whether it is blocked by a volume on the node, so that waiting does not help.
 	Pinned bool `json:"pinned"`
@@ -200,12 +200,12 @@ type RebootPlan struct {
 	Gaps []string `json:"gaps"`
 }
 
-// RebootState is the present or the last reboot. Reboot is null if the cluster has had none.
+// RebootState is the current or the last reboot. Reboot is null if the cluster has had none.
 type RebootState struct {
 	Reboot *RebootProgress `json:"reboot"`
 }
 
-// RebootProgress is part of what GET /cluster/reboot answers. One order to reboot machines.
+// RebootProgress is a rolling reboot of machines.
 type RebootProgress struct {
 	ID     string `json:"id"`
 	Status string `json:"status"`

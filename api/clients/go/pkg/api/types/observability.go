@@ -2,11 +2,11 @@
 
 package types
 
-// AlertReceiver is answered by GET /alert-receivers. Gets the cluster's alerts, and their ends. Exactly one of the
+// AlertReceiver is returned by GET /alert-receivers. Gets the cluster's alerts, and their ends. Exactly one of the
 // fields from Webhook on is set.
 type AlertReceiver struct {
 	Name string `json:"name,omitempty"`
-	// MinSeverity: less severe alerts are left out.
+	// MinSeverity: less severe alerts are not sent.
 	MinSeverity string `json:"min_severity,omitempty"`
 	// Namespaces: only alerts about apps and other objects in these namespaces. Empty: all alerts.
 	Namespaces   []string            `json:"namespaces,omitempty"`
@@ -22,7 +22,7 @@ type AlertReceiver struct {
 	rest string // of a newer server
 }
 
-// WebhookTarget is part of what GET /alert-receivers answers. Gets a POST request with JSON in the format of
+// WebhookTarget is part of what GET /alert-receivers returns. Gets a POST request with JSON in the format of
 // Alertmanager's webhooks.
 type WebhookTarget struct {
 	URL string `json:"url,omitempty"`
@@ -122,14 +122,14 @@ type HeartbeatTarget struct {
 	rest string // of a newer server
 }
 
-// ExportTest is answered by POST /alert-receivers/{receiver_name}/test. Taken: whether the target has taken a test
+// ExportTest is returned by POST /alert-receivers/{receiver_name}/test. Taken: whether the target has taken a test
 // item. Otherwise Message has the reason.
 type ExportTest struct {
 	Taken   bool   `json:"taken"`
 	Message string `json:"message"`
 }
 
-// Silence is answered by GET /silences. Receivers hear of no new alerts of this kind, or about this subject, until a
+// Silence is returned by GET /silences. Receivers hear of no new alerts of this kind, or about this subject, until a
 // time.
 type Silence struct {
 	Name string `json:"name,omitempty"`
@@ -144,7 +144,7 @@ type Silence struct {
 	rest string // of a newer server
 }
 
-// Observability is the exports and their state on each node. Problems: nodes that did not answer.
+// Observability is the exports and their state on each node. Problems: nodes that did not respond.
 type Observability struct {
 	Metrics  MetricsExport `json:"metrics"`
 	Tracing  TracingExport `json:"tracing"`
@@ -153,14 +153,14 @@ type Observability struct {
 	Problems []NodeProblem `json:"problems"`
 }
 
-// MetricsExport is part of what GET /observability answers. Port: 0 if the metrics have no port of their own.
+// MetricsExport is part of what GET /observability returns. Port: 0 if the metrics have no separate port.
 type MetricsExport struct {
 	Port       int      `json:"port"`
 	Path       string   `json:"path"`
 	Collectors []string `json:"collectors"`
 }
 
-// TracingExport is part of what GET /observability answers. Endpoint: empty if no traces are sent.
+// TracingExport is part of what GET /observability returns. Endpoint: empty if no traces are sent.
 type TracingExport struct {
 	Endpoint    string  `json:"endpoint"`
 	ServiceName string  `json:"service_name"`
@@ -168,7 +168,7 @@ type TracingExport struct {
 	Secret      string  `json:"secret"`
 }
 
-// LoggingExport is part of what GET /observability answers. Endpoint: empty if no logs are sent.
+// LoggingExport is part of what GET /observability returns. Endpoint: empty if no logs are sent.
 type LoggingExport struct {
 	Endpoint string `json:"endpoint"`
 	Index    string `json:"index"`

@@ -11,7 +11,7 @@ type Owned struct {
 	Namespace string `json:"namespace"`
 	// Owner: the user for whom it acts; null if that user was deleted, or if it is from a version without owners.
 	Owner string `json:"owner"`
-	// NodePower: whether it may use power over nodes.
+	// NodePower: whether it has node access.
 	NodePower bool `json:"node_power"`
 	// GrantedBy: the user who has given it that power; null if there is none.
 	GrantedBy string `json:"granted_by"`
@@ -26,7 +26,7 @@ type Owned struct {
 	Responsible *[]string `json:"responsible"`
 }
 
-// Owner is the object with its new owner. Warnings: if it has power over nodes, who else can change what it runs.
+// Owner is the object with its new owner. Warnings: if it has node access, who else can change what it runs.
 type Owner struct {
 	Kind           string            `json:"kind"`
 	Name           string            `json:"name"`

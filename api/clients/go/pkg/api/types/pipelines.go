@@ -268,9 +268,9 @@ type PipelineDetail struct {
 	StatusConfig *CommitStatus `json:"status_config"`
 	// RepositorySecret: the name of the secret with the login for the repository.
 	RepositorySecret string `json:"repository_secret"`
-	// PollInterval: how often the cluster looks for a new commit or tag; null for never.
+	// PollInterval: how often the cluster polls for a new commit or tag; null for never.
 	PollInterval Quantity `json:"poll_interval"`
-	// TriggerConfig: what begins a run.
+	// TriggerConfig: what triggers a run.
 	TriggerConfig PipelineTriggers `json:"trigger_config"`
 	// Steps: commands in containers; empty if build_command and test_command say them.
 	Steps []PipelineStep `json:"steps"`
@@ -297,7 +297,7 @@ type Webhook struct {
 	Path string `json:"path"`
 	// Secret: for the settings of the git server. It is not shown again.
 	Secret string `json:"secret"`
-	// SigningToken: the same secret, as GitLab wants its signing token.
+	// SigningToken: the same secret, in the format of a GitLab signing token.
 	SigningToken string `json:"signing_token"`
 	Message      string `json:"message"`
 }
@@ -309,7 +309,7 @@ type PipelineRun struct {
 	Namespace  string `json:"namespace"`
 	// Number: counts the runs of the pipeline.
 	Number int `json:"number"`
-	// Reason: why it began: manual, push, schedule, rerun or rollback.
+	// Reason: why it started: manual, push, schedule, rerun or rollback.
 	Reason string `json:"reason"`
 	// CommitHash: null until the repository has been read.
 	CommitHash string `json:"commit_hash"`
@@ -340,7 +340,7 @@ type PipelineRun struct {
 	NodeID string `json:"node_id"`
 }
 
-// RunStep is a step of a run. DurationSeconds is null while it goes on.
+// RunStep is a step of a run. DurationSeconds is null while it is in progress.
 type RunStep struct {
 	Name            string   `json:"name"`
 	StartTime       string   `json:"start_time"`
@@ -355,15 +355,15 @@ type CaseCounts struct {
 	Failures []string `json:"failures"`
 }
 
-// PipelineLog is answered by GET /cicd/pipelines/{id}/runs/{run_id}/log. Lines of the log of a run, each as step: text.
+// PipelineLog is returned by GET /cicd/pipelines/{id}/runs/{run_id}/log. Lines of the log of a run, each as step: text.
 type PipelineLog struct {
 	Lines []string `json:"lines"`
 	// NextOffset: the value of offset for the lines that follow.
 	NextOffset int `json:"next_offset"`
-	// Ended: whether the run has ended, so that no further lines come after an answer without lines.
+	// Ended: whether the run has ended, so that a response without lines is the last one.
 	Ended bool `json:"ended"`
 	// Message: why the run failed, or what it waits for.
 	Message string `json:"message"`
-	// Attempt: counts the nodes that the run was given to. Each begins a new log.
+	// Attempt: counts the nodes that the run was assigned to. Each starts a new log.
 	Attempt int `json:"attempt"`
 }

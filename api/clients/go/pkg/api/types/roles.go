@@ -16,7 +16,7 @@ type Role struct {
 	rest string // of a newer server
 }
 
-// Permission is part of what GET /roles answers. Allows Verb on Resource within Scope, which is *, namespace/<name> or
+// Permission is part of what GET /roles returns. Allows Verb on Resource within Scope, which is *, namespace/<name> or
 // tenant/<id>.
 type Permission struct {
 	Verb     string `json:"verb"`

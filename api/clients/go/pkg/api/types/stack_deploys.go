@@ -24,7 +24,7 @@ type StackDeploy struct {
 	Warnings []string `json:"warnings"`
 }
 
-// StackDeploySource is part of what GET /stacks/{stack_name}/deploys answers. Where the version of a deploy comes from.
+// StackDeploySource is part of what GET /stacks/{stack_name}/deploys returns. Where the version of a deploy comes from.
 type StackDeploySource struct {
 	Kind   string `json:"kind"`
 	Commit string `json:"commit"`
@@ -35,7 +35,7 @@ type StackDeploySource struct {
 	RollbackTo *int `json:"rollback_to"`
 }
 
-// StackDeployChange is part of what GET /stacks/{stack_name}/deploys answers. What a deploy does with an object:
+// StackDeployChange is part of what GET /stacks/{stack_name}/deploys returns. What a deploy does with an object:
 // create, update, start, restart, delete or none.
 type StackDeployChange struct {
 	Kind   string `json:"kind"`

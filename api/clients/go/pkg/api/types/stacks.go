@@ -26,7 +26,7 @@ type Stack struct {
 	// Protection: what all its data has against the loss of a machine: none, backups, copies or copies_and_backups;
 	// stateless if it has no data on nodes.
 	Protection string `json:"protection,omitempty"`
-	// DeployedAt: when the last deploy began that changed its files, or created or updated an app.
+	// DeployedAt: the start of the last deploy that changed its files, or created or updated an app.
 	DeployedAt *time.Time `json:"deployed_at,omitempty"`
 	// LastDeploy: the newest deploy; null if the stack has none on record.
 	LastDeploy *StackDeploySummary `json:"last_deploy,omitempty"`
@@ -74,7 +74,7 @@ type StackSource struct {
 	Branch        string `json:"branch,omitempty"`
 	// Path: the folder in the repository; empty for its root.
 	Path string `json:"path,omitempty"`
-	// Owner: the user whose rights the deploys have; null if that user was deleted.
+	// Owner: the user whose permissions the deploys have; null if that user was deleted.
 	Owner      string `json:"owner,omitempty"`
 	HasWebhook *bool  `json:"has_webhook,omitempty"`
 	// PollInterval: how often to look for a new commit or tag, such as 1m; by default every 5 minutes if the stack has
@@ -88,7 +88,7 @@ type StackSource struct {
 	DeployedAt *time.Time `json:"deployed_at,omitempty"`
 	// RolledBack: whether a user has gone back to that commit, which then stays until the next push.
 	RolledBack *bool `json:"rolled_back,omitempty"`
-	// Drifted: whether the stack differs from what that deploy has left; null before it, and while a run goes on.
+	// Drifted: whether the stack differs from the result of that deploy; null before it, and during a run.
 	Drifted *bool `json:"drifted,omitempty"`
 	// Drift: the objects that differ.
 	Drift []Drift `json:"drift,omitempty"`
@@ -168,7 +168,7 @@ type StackDetail struct {
 	LastDeploy    *StackDeploySummary `json:"last_deploy"`
 	CloneOf       string              `json:"clone_of"`
 	Services      []App               `json:"services"`
-	// CanRevert: whether its last deploy can be taken back.
+	// CanRevert: whether its last deploy can be rolled back.
 	CanRevert bool `json:"can_revert"`
 	// DeploymentIDs: the newest deployment of each app since the files of the stack were last changed.
 	DeploymentIDs []string `json:"deployment_ids"`
@@ -234,9 +234,9 @@ type DeployedObject struct {
 	Kind   string `json:"kind"`
 	Name   string `json:"name"`
 	Change string `json:"change"`
-	// DeploymentID: the deployment that carries out the update of an app; also one that runs already.
+	// DeploymentID: the deployment that updates the app, which may have been running already.
 	DeploymentID string `json:"deployment_id"`
-	// Fields: in the answer to a dry run, what an update changes, compared with what runs.
+	// Fields: in the response to a dry run, what an update changes, compared with what runs.
 	Fields []FieldChange `json:"fields"`
 }
 

@@ -4,29 +4,29 @@ package types
 
 import "time"
 
-// Survival is answered by GET /stacks/{stack_name}/survival. What stops if a machine dies, the worst first. Outcome is
+// Survival is returned by GET /stacks/{stack_name}/survival. What stops if a machine dies, the worst first. Outcome is
 // the worst one, and survives if there is none.
 type Survival struct {
 	Outcome string `json:"outcome"`
 	Fates   []Fate `json:"fates"`
 }
 
-// Fate is part of what GET /stacks/{stack_name}/survival answers. What becomes of one thing if one machine dies for
-// good.
+// Fate is part of what GET /stacks/{stack_name}/survival returns. What happens to one object if one machine fails
+// permanently.
 type Fate struct {
 	NodeID string `json:"node_id"`
 	Kind   string `json:"kind"`
 	// Name: bare; "" for the cluster and for the domains.
 	Name      string `json:"name"`
 	Namespace string `json:"namespace"`
-	// Outcome: it survives without a gap; moves to another node by itself; waits for the machine or for a person; is
+	// Outcome: it survives without downtime; moves to another node automatically; waits for the machine or a person; is
 	// lost, at least since its last backup; or the cluster cannot tell, which is unknown.
 	Outcome string `json:"outcome"`
 	Message string `json:"message"`
 	// Remedy: the one change that closes the gap; "" if there is none.
 	Remedy string `json:"remedy"`
-	// BackedUpAt: when the last good backup of a volume began.
+	// BackedUpAt: when the last successful backup of a volume started.
 	BackedUpAt *time.Time `json:"backed_up_at"`
-	// VerifiedAt: when a backup of it was last read back and found whole.
+	// VerifiedAt: when a backup of it was last read back and found intact.
 	VerifiedAt *time.Time `json:"verified_at"`
 }

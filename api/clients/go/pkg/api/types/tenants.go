@@ -84,14 +84,14 @@ type TenantUpdate struct {
 	Labels         map[string]string `json:"labels,omitempty"`
 }
 
-// TenantNamespace is answered by POST /tenants/{tenant_id}/namespaces.
+// TenantNamespace is returned by POST /tenants/{tenant_id}/namespaces.
 type TenantNamespace struct {
 	TenantID  string `json:"tenant_id"`
 	Namespace string `json:"namespace"`
 	Message   string `json:"message"`
 }
 
-// TenantMessage is answered by PUT /tenants/{tenant_id}/quotas.
+// TenantMessage is returned by PUT /tenants/{tenant_id}/quotas.
 type TenantMessage struct {
 	TenantID string `json:"tenant_id"`
 	Message  string `json:"message"`

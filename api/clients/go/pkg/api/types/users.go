@@ -15,7 +15,7 @@ type User struct {
 	// Lapse: why the API keys and stacks from git of a provider's user do not work now; null if they do.
 	Lapse     string    `json:"lapse"`
 	CreatedAt time.Time `json:"created_at"`
-	// TOTP: whether the user has a second factor.
+	// TOTP: whether the user has enabled two-factor authentication.
 	TOTP bool `json:"totp"`
 }
 

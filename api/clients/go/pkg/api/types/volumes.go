@@ -24,15 +24,15 @@ type StoredVolume struct {
 	ClonedFrom   string `json:"cloned_from"`
 	Snapshot     bool   `json:"snapshot"`
 	// Status: of a local volume's data: empty before it has any, present, missing if its node does not find it,
-	// unreachable while its node is away, or unknown if its node has not reported it. Null for other types.
+	// unreachable while its node is offline, or unknown if its node has not reported it. Null for other types.
 	Status string `json:"status"`
-	// Message: how to go on if the data is missing, or what happens to it if its node is away.
+	// Message: what to do if the data is missing, or what happens to it if its node is offline.
 	Message string `json:"message"`
 	// Copies: how many nodes are to have the data, with the writer, by the volume's own settings.
 	Copies int `json:"copies"`
 	// Pooled: whether the data belongs in the storage pool although it has no further copies.
 	Pooled bool `json:"pooled"`
-	// MaxLoss: in seconds, the greatest lag at which a copy takes over by itself.
+	// MaxLoss: in seconds, the greatest lag at which a replica takes over automatically.
 	MaxLoss float64 `json:"max_loss"`
 	// Failover: auto, or manual if a copy takes over only when a user promotes it.
 	Failover string `json:"failover"`
@@ -63,7 +63,7 @@ type Replication struct {
 	MaxLoss float64 `json:"max_loss"`
 	// Fenced: whether the writer's containers stop serving when their node is cut off.
 	Fenced bool `json:"fenced"`
-	// AutoFailover: whether a copy takes over by itself, as far as that can be told now.
+	// AutoFailover: whether a replica takes over automatically, as far as is known now.
 	AutoFailover bool `json:"auto_failover"`
 	// ManualBecause: why none does.
 	ManualBecause   string           `json:"manual_because"`
@@ -81,8 +81,8 @@ type VolumeCopy struct {
 	// Role: writer or copy.
 	Role string `json:"role"`
 	// State: the writer is writing, its data is missing, or without a leader it is unknown whether it is fenced. A copy
-	// is ready, late if its lag is above max_loss, syncing until it has all data of the present writer, or unknown if
-	// its node did not answer. Both are unreachable while their node is away.
+	// is ready, late if its lag is above max_loss, syncing until it has all data of the current writer, or unknown if
+	// its node did not respond. Both are unreachable while their node is offline.
 	State string `json:"state"`
 	// LagS: how old the copy's data is at most; null for the writer, and if the node has not said so or cannot tell.
 	LagS *float64 `json:"lag_s"`
@@ -100,7 +100,7 @@ type OngoingMove struct {
 	Since time.Time `json:"since"`
 }
 
-// FailedMove is the last move of a volume, which was given up. To is empty if no node was found.
+// FailedMove is the last move of a volume, which was abandoned. To is empty if no node was found.
 type FailedMove struct {
 	To      string    `json:"to"`
 	Reason  string    `json:"reason"`
@@ -108,10 +108,10 @@ type FailedMove struct {
 	At      time.Time `json:"at"`
 }
 
-// PendingFailover is a failover that has begun, because the writer is lost.
+// PendingFailover is a failover that has started, because the writer is lost.
 type PendingFailover struct {
 	Since time.Time `json:"since"`
-	// Ordered: whether a user's order to promote a copy is being carried out.
+	// Ordered: whether a user has requested this promotion.
 	Ordered bool `json:"ordered"`
 	// To: the node that the user chose; null for the newest copy.
 	To string `json:"to"`
@@ -128,7 +128,7 @@ type LastFailover struct {
 	DataAt time.Time `json:"data_at"`
 	// LagS: the seconds of writes that were lost if the former writer's machine died.
 	LagS float64 `json:"lag_s"`
-	// MostLostS: the same if that machine was only cut off, and went on serving.
+	// MostLostS: the same if that machine was only partitioned, and continued to serve.
 	MostLostS float64 `json:"most_lost_s"`
 	// LosslessDatabases: the databases that lost no acknowledged commit. The figures apply only to other files.
 	LosslessDatabases *[]string `json:"lossless_databases"`
@@ -148,7 +148,7 @@ type Recovery struct {
 	Message string `json:"message"`
 }
 
-// ReplicationProgress is part of what GET /volumes answers. What a volume waits for until it is protected as its
+// ReplicationProgress is part of what GET /volumes returns. What a volume waits for until it is protected as its
 // settings say.
 type ReplicationProgress struct {
 	// Stage: moving into the storage pool, syncing a replica, preparing for short steps before and after these,
@@ -195,13 +195,13 @@ type VolumeChange struct {
 	Size Quantity `json:"size,omitempty"`
 }
 
-// Promotion is an order to promote a copy. replication of the volume shows its progress and its result.
+// Promotion is a request to promote a replica. replication of the volume shows its progress and its result.
 type Promotion struct {
 	Name      string `json:"name"`
 	Namespace string `json:"namespace"`
 	// FormerNodeID: the writer that is replaced.
 	FormerNodeID string `json:"former_node_id"`
-	// Copies: as they were before the order.
+	// Copies: as they were before the request.
 	Copies []VolumeCopy `json:"copies"`
 	// Loss: what the promotion loses, in words.
 	Loss string `json:"loss"`
@@ -229,7 +229,7 @@ type VolumeData struct {
 	Message string `json:"message"`
 }
 
-// SyncReport is answered by PUT /volumes/{volume_name}/sync. What a sync does with the files of a volume, by their
+// SyncReport is returned by PUT /volumes/{volume_name}/sync. What a sync does with the files of a volume, by their
 // relative paths. With conflicts it does nothing.
 type SyncReport struct {
 	// Copied: the edits of the folder.
@@ -258,15 +258,16 @@ type StoredSource struct {
 	RequireUndo *bool `json:"require_undo,omitempty"`
 }
 
-// Replacement is answered by GET /volumes/{volume_name}/replacement. What an order would do to the data of a volume.
+// Replacement is returned by GET /volumes/{volume_name}/replacement. What an operation would do to the data of a
+// volume.
 type Replacement struct {
 	Name      string `json:"name"`
 	Namespace string `json:"namespace"`
-	// Source: the name of the backup or the snapshot, or the id of the kept copy, that the order takes.
+	// Source: the name of the backup or the snapshot, or the id of the kept copy, that the operation uses.
 	Source string `json:"source"`
 	// DataAt: the time of the data in Source.
 	DataAt *time.Time `json:"data_at"`
-	// LosesData: whether the volume has data, which the order replaces.
+	// LosesData: whether the volume has data, which the operation replaces.
 	LosesData bool `json:"loses_data"`
 	// IsKept: whether that data is kept.
 	IsKept bool `json:"is_kept"`
@@ -282,7 +283,7 @@ type KeptCopy struct {
 	Volume    string `json:"volume"`
 	Namespace string `json:"namespace"`
 	NodeID    string `json:"node_id"`
-	// Status: present, or unreachable while the node is away or has not reported the copy.
+	// Status: present, or unreachable while the node is offline or has not reported the copy.
 	Status string `json:"status"`
 	// Reason: why the copy is not in use.
 	Reason string `json:"reason"`
@@ -294,7 +295,7 @@ type KeptCopy struct {
 	KeptAt    time.Time  `json:"kept_at"`
 	// ExpiresAt: when the copy is deleted at the latest; null unless it is for an undo, or was fully replicated.
 	ExpiresAt *time.Time `json:"expires_at"`
-	// IsUndo: whether POST /volumes/{volume_name}/undo goes back to this copy.
+	// IsUndo: whether POST /volumes/{volume_name}/undo restores this copy.
 	IsUndo bool `json:"is_undo"`
 	// Unreplicated: null unless the copy is from a failover, and its node has compared it.
 	Unreplicated *UnreplicatedCounts `json:"unreplicated"`
@@ -308,7 +309,7 @@ type UnreplicatedCounts struct {
 	Deleted  int `json:"deleted"`
 }
 
-// KeptFileList is answered by GET /kept-copies/{copy_id}/files. Files has at most 5,000 of Total: the recoverable ones
+// KeptFileList is returned by GET /kept-copies/{copy_id}/files. Files has at most 5,000 of Total: the recoverable ones
 // first, then by path.
 type KeptFileList struct {
 	Files []KeptFile `json:"files"`
@@ -326,7 +327,7 @@ type KeptFile struct {
 	Recoverable bool `json:"recoverable"`
 }
 
-// RecoveredFiles is answered by POST /kept-copies/{copy_id}/recover. Recovered is the number of files that the volume
+// RecoveredFiles is returned by POST /kept-copies/{copy_id}/recover. Recovered is the number of files that the volume
 // has again.
 type RecoveredFiles struct {
 	Recovered int    `json:"recovered"`
