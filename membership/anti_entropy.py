@@ -144,7 +144,7 @@ class AntiEntropy:
         if isinstance(body, Refusal):
             error = body.reason
         elif not isinstance(body, PushPull):
-            error = "the answer is not a push-pull"
+            error = "the response is not a push-pull"
         else:
             error = self._objection(token.peer, body)
             if error is None and not any(record.name == self._own_name for record in body.members):

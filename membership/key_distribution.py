@@ -179,4 +179,4 @@ def _accepted(answer: ExchangeBody) -> KeyAnswer:
         case Refusal(reason=reason):
             raise ExchangeRefused(reason)
         case _:
-            raise ExchangeRefused("the answer is not about keys")
+            raise ExchangeRefused("the response is not about keys")

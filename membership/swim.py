@@ -309,7 +309,7 @@ class Swim:
                 else:
                     body = Refusal(f"this is {own.name} at {own.address}:{own.port}")
             case _:
-                body = Refusal("expected a request, got an answer")
+                body = Refusal("expected a request, got a response")
         self._effects.append(AnswerExchange(event.number, body))
 
     def _exchange_answered(self, token: ExchangeToken, body: ExchangeBody, now_s: float) -> None:

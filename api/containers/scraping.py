@@ -39,7 +39,9 @@ async def fetch_page(connection: AbstractAsyncContextManager[ExecStream], path: 
                         continue
                 except h11.RemoteProtocolError as error:
                     if ended:
-                        raise Unavailable("the container closed the connection before the end of its answer") from None
+                        raise Unavailable(
+                            "the container closed the connection before the end of its response"
+                        ) from None
                     raise Unavailable(f"the container does not answer in HTTP: {error}") from None
                 match event:
                     case h11.Response(status_code=200):

@@ -55,7 +55,7 @@ class Meter:
             if is_leaf_type(get_named_type(info.return_type)):
                 self._allowance.spend_tree(value)
         except TooLarge as error:
-            raise Stopped(f"the answer has {error}") from None
+            raise Stopped(f"the response has {error}") from None
         return value
 
 

@@ -335,7 +335,7 @@ def _describe_plan(call: Call, name: str, data: DataFacts, restored: Restored, w
     image = "" if restored.image is None else f", with {restored.image.image}"
     if not replaces:
         return f"A new app {name} would get the data of {when}{image}"
-    kept = _describe_kept(call, data, "Its present data")
+    kept = _describe_kept(call, data, "Its current data")
     return f"Database {name} loses all commits after {when}, and restarts{image}{kept}"
 
 

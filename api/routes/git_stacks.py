@@ -96,7 +96,7 @@ async def roll_back_stack(call: Call) -> Response:
     # A repeated request gets the first one's run, whose commit the choice may no longer give.
     run = call.state.pipeline_runs.get(outcome.run_id)
     commit = commit if run is None or run.commit is None else run.commit
-    message = f"Stack is going back to commit {commit.hash[:10]}"
+    message = f"Stack is rolling back to commit {commit.hash[:10]}"
     return Response(
         StackRunAnswer(name=pipeline.namespace, run_id=outcome.run_id, commit_hash=commit.hash, message=message)
     )

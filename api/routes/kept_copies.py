@@ -100,7 +100,7 @@ def _find(call: Call) -> KeptCopy:
 def _find_reachable(call: Call) -> KeptCopy:
     copy = _find(call)
     if is_away(call.state, copy.node_id):
-        raise Conflict(f"kept copy {copy.id} is on node {copy.node_id}, which is away")
+        raise Conflict(f"kept copy {copy.id} is on node {copy.node_id}, which is offline")
     return copy
 
 

@@ -508,7 +508,7 @@ ROUTES = (
         access=Access.VIEW,
         permission="logs:read",
         handler=get_pipeline_run_log,
-        parameters=(Parameter("offset", Kind.INTEGER, "where to go on, as the last answer says"),),
+        parameters=(Parameter("offset", Kind.INTEGER, "where to continue, from the last response"),),
         answer=PipelineLogAnswer,
         owner=_PIPELINE,
     ),

@@ -47,7 +47,7 @@ async def reboot_nodes(call: Call) -> Response:
         gaps = ["something would stop; the details need the permission containers:read"] if gaps else []
     if not body.dry_run:
         if reasons := [*problems, *([] if body.accept_gap else gaps)]:
-            advice = [] if problems else ["--accept-gap (`accept_gap` in the API) reboots all the same"]
+            advice = [] if problems else ["--accept-gap (`accept_gap` in the API) reboots anyway"]
             raise Conflict("\n".join(["no machine was rebooted:", *(f"  {each}" for each in reasons), *advice]))
         await call.propose(order)
     return Response(RebootPlan(nodes=node_ids, problems=problems, gaps=gaps))

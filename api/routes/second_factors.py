@@ -27,7 +27,7 @@ from consensus.queries.second_factors import find_second_factor
 from consensus.rights import grants
 from consensus.rights.access import Access
 
-_SHOWN_ONCE = "an earlier request with this Idempotency-Key got the answer, which is shown only once"
+_SHOWN_ONCE = "an earlier request with this Idempotency-Key got the response, which is shown only once"
 
 
 class TotpBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -124,9 +124,9 @@ async def reset_totp(call: Call) -> Response:
     if user.id == call.identity.user_id:
         raise Conflict("turning off your own 2FA needs your password and a code: `hivemind totp disable`")
     delegation.require_rights(call, grants.of_user(call.state, user), what=f"user {user.username}")
-    delegation.require_lasting(call, "a login without a second factor")
+    delegation.require_lasting(call, "a login without two-factor authentication")
     await call.propose(RemoveSecondFactor(user.id))
-    return Response(Message(id=user.id, message="Second factor removed; the user's logins have ended"))
+    return Response(Message(id=user.id, message="Two-factor authentication reset; the user is logged out"))
 
 
 async def _prove_both_factors(call: Call) -> Proof:

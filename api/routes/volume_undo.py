@@ -96,7 +96,7 @@ async def preview_replacement(call: Call) -> Response:
     elif has_data and order != "reset":
         lost = "all of its files" if source is None else "all that was written since"
         kept = f"cannot be kept: {lack}" if lack else f"is kept {describe_keeping(state, volume)}"
-        sentences += [f"Volume {short(volume.name)} loses {lost}.", f"Its present data {kept}."]
+        sentences += [f"Volume {short(volume.name)} loses {lost}.", f"Its current data {kept}."]
         sentences += [source.remark] if source is not None and source.remark else []
     if source is not None:
         sentences.append(source.reach)

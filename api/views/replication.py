@@ -255,7 +255,7 @@ def _explain_manual_failover(group: VolumeGroup, policy: VolumePolicy, copies: l
         return "no copy is known to be ready, because a node did not answer"
     if "late" in states:
         return f"the lag is above max_loss ({policy.max_loss_s:g} s)"
-    return "no copy is complete yet" if "syncing" in states else "the nodes with the copies are away"
+    return "no copy is complete yet" if "syncing" in states else "the nodes with the replicas are offline"
 
 
 def _explain_unconfirmed(state: State, group: VolumeGroup, copies: list[VolumeCopyView]) -> str:

@@ -371,7 +371,7 @@ class AcmeClient:
 
     def _location(self, answer: httpx2.Response) -> str:
         if "location" not in answer.headers:
-            raise AcmeError(f"{self.host}: this is no ACME server: its answer has no Location")
+            raise AcmeError(f"{self.host}: not an ACME server: its response has no Location")
         return str(answer.headers["location"])
 
     def _decoded(self, answer: httpx2.Response, kind: type[T]) -> T:

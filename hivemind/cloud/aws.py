@@ -418,7 +418,7 @@ def _text(element: Element, path: str) -> str:
     return (element.findtext(path) or "").strip()
 
 
-def _first(answer: Any, path: str, otherwise: str = "AWS: the answer has no machine") -> Element:
+def _first(answer: Any, path: str, otherwise: str = "AWS: the response has no machine") -> Element:
     found = answer.find(path)
     if not isinstance(found, Element):
         raise CloudRefusal(otherwise)

@@ -84,7 +84,7 @@ class Api:
         try:
             return msgspec.json.decode(answer.content) if answer.content.strip() else None
         except msgspec.DecodeError as error:
-            raise CloudAway(f"{self._name}: the answer is not JSON: {error}") from error
+            raise CloudAway(f"{self._name}: the response is not JSON: {error}") from error
 
     async def ask(
         self,

@@ -110,7 +110,7 @@ async def _ask_helper(place: str, name: str) -> RegistryLogin:
             try:
                 given = msgspec.json.decode(answer.stdout, type=_Credentials)
             except msgspec.MsgspecError:
-                reason = "its answer is not readable"
+                reason = "its response is not readable"
             else:
                 username = "" if given.username == _IDENTITY_TOKEN else given.username
                 return RegistryLogin(place=place, username=username, password=given.secret, source=program)

@@ -47,7 +47,7 @@ async def run_build(
         # Ctrl-C arrives in a group, too.
         raise first_error(error) from None
     if "digest" not in last:
-        raise DeployError(f"{images[0]} was not built: {last.get('error', 'the answer ended early')}")
+        raise DeployError(f"{images[0]} was not built: {last.get('error', 'the response ended early')}")
     return str(last["digest"])
 
 

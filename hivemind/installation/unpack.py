@@ -123,8 +123,8 @@ def download(server: str, token: str, ca: str = "") -> bytes:
         secret_hash = hashlib.sha256(token.strip().rpartition(".")[2].encode()).hexdigest()
         if proof(secret_hash, nonce=nonce, digest=hashlib.sha256(data).hexdigest()) not in proofs:
             raise InstallError(
-                f"{server} does not know the join token, or its answer was changed on the way. `hivemind cluster token`"
-                " on a node prints the token"
+                f"{server} does not know the join token, or its response was altered in transit."
+                " `hivemind cluster token` on a node prints the token"
             )
     return data
 

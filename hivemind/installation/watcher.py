@@ -352,7 +352,7 @@ def main() -> None:
     except (SwapError, OSError) as error:
         sys.exit(f"error: {error}")
     except KeyboardInterrupt:
-        sys.exit("The upgrade goes on in the background.")
+        sys.exit("The upgrade continues in the background.")
 
 
 if __name__ == "__main__":

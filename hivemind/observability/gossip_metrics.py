@@ -13,7 +13,7 @@ from membership import Health
 
 _TOTALS = {
     "probes": "Members probed",
-    "failed_probes": "Probes without an answer",
+    "failed_probes": "Probes without a response",
     "fallback_acks": "Probes that were answered only over a stream",
     "suspicions": "Other members that this one suspected",
     "suspicions_refuted": "Suspected members that refuted the suspicion",

@@ -117,7 +117,7 @@ async def call_once(
                     case Failure(1, code, message):
                         raise PeerRefusal(code, message)
                     case None:
-                        raise PeerUnreachable(node_id, "it closed the connection without an answer", ambiguous=True)
+                        raise PeerUnreachable(node_id, "it closed the connection without a response", ambiguous=True)
         except ConnectionLost as error:
             raise PeerUnreachable(node_id, str(error), ambiguous=True) from error
         finally:

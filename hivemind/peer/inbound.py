@@ -117,10 +117,10 @@ class InboundCalls:
         except PeerRefusal as refusal:
             return self._connection.encode(Failure(request.id, refusal.code, refusal.message))
         except FrameTooLarge as error:
-            return self._connection.encode(Failure(request.id, "too_large", f"the answer is {error}"))
+            return self._connection.encode(Failure(request.id, "too_large", f"the response is {error}"))
         except (TypeError, ValueError, OverflowError) as error:
             log.error("peer_answer_not_plain", service=request.service, exc_info=error)
-            text = f"the answer of {request.service} cannot be encoded"
+            text = f"the response of {request.service} cannot be encoded"
             return self._connection.encode(Failure(request.id, "internal", text))
 
     async def _write(self, scope: trio.CancelScope) -> None:

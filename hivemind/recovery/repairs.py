@@ -55,7 +55,7 @@ def explain_way_out(entry: FailedEntry, data_dir: Path) -> str:
         return str(entry)
     command = f"hivemind admin skip-entry {entry.index} --from {shlex.quote(str(data_dir))}"
     return (
-        f"{entry}. To go on without this entry, stop all daemons and run `{command}` on each node;"
+        f"{entry}. To continue without this entry, stop all daemons and run `{command}` on each node;"
         " see `hivemind help recovery`"
     )
 

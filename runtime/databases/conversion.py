@@ -58,7 +58,7 @@ def choose_layout(spec: AppSpec, volume: str, data_directory: str) -> Layout:
             return Layout(parent, place[1])
     raise DatabaseFailed(
         f"{spec.image} keeps its data in {data_directory or 'an unknown place'}, which is not in volume"
-        f" {short(volume)}: set PGDATA in the app to the present data directory first"
+        f" {short(volume)}: set PGDATA in the app to the current data directory first"
     )
 
 

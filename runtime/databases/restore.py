@@ -121,7 +121,7 @@ class Restorer:
         archiver = next(iter(self._find_archivers(app).values()), None)
         if archiver is not None and await archiver.is_empty():
             remedy = "for the data of a lost cluster, the schedule needs the name and the target that it had there"
-            return Choice(choice.history, f"the present database has no tables ({remedy})")
+            return Choice(choice.history, f"the current database has no tables ({remedy})")
         return choice
 
     async def list_ranges(self, app: str) -> Ranges:
@@ -196,7 +196,7 @@ class Restorer:
             warnings.append(f"{choice.doubt}; the option history selects another one")
         if choice.passed_over:
             warnings.append(
-                f"history {choice.passed_over} was skipped: it is the present data, which began as an empty database"
+                f"history {choice.passed_over} was skipped: it is the current data, which began as an empty database"
                 " less than a day ago"
             )
         return readable, warnings

@@ -70,7 +70,7 @@ def describe_times(span: Span) -> str:
 
 def describe_origin(span: Span) -> str:
     """Return the history of a span, and where it is from as far as that is known."""
-    parts, facts = ["the present data"] if span.is_present else [], span.facts
+    parts, facts = ["the current data"] if span.is_present else [], span.facts
     if facts is not None and facts.cluster:
         parts.append(f"node {facts.node[:64]} of cluster {facts.cluster[:64]}")
     if facts is not None and facts.size_bytes is not None:

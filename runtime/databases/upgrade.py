@@ -108,7 +108,7 @@ class Upgrader:
         if has_rows:
             message += f", which took {duration_text(math.ceil(trio.current_time() - began_s))} in this check"
         message += f". The volume is then mounted at {moved}" if moved else ""
-        message += "" if get_undo_s(self._fsm.state) else ". There is no way back, because volumes.undo_s is 0"
+        message += "" if get_undo_s(self._fsm.state) else ". It cannot be undone, because volumes.undo_s is 0"
         if not self._has_new_fields:
             message, warnings = ". ".join((message, *warnings)), ()
         await self._record(PassUpgradeCheck(app, upgrade.id, message, warnings))

@@ -68,7 +68,7 @@ class _RemoteLines(AsyncIterator[LogLines]):
     async def begin(self) -> None:
         """Read the first frame, which is empty or an error."""
         if await self._next() is None:
-            raise NodeUnreachable(f"node {self._node_id} closed the connection without an answer")
+            raise NodeUnreachable(f"node {self._node_id} closed the connection without a response")
 
     async def __anext__(self) -> LogLines:
         while (lines := await self._next()) is not None:

@@ -88,7 +88,7 @@ class ErrorFamily(Struct, frozen=True):
     async def require(self, frames: FrameReader, node_id: str) -> Response:
         """Read the next frame as `read` does, but raise `unreachable` at the end of the stream."""
         if (response := await self.read(frames, node_id)) is None:
-            raise self.unreachable(f"node {node_id} closed the connection without an answer")
+            raise self.unreachable(f"node {node_id} closed the connection without a response")
         return response
 
 

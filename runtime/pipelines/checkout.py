@@ -296,7 +296,7 @@ class Repository:
         try:
             return msgspec.json.decode(os.fsencode(answer), type=lfs.Link)
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
-            raise CheckoutFailed(f"the answer of git-lfs-authenticate is invalid: {error}") from None
+            raise CheckoutFailed(f"the response of git-lfs-authenticate is invalid: {error}") from None
 
     async def _fill_login(self, url: str, folder: Path) -> str:
         """Return the login that the user's credential helpers have for the server of `url`."""

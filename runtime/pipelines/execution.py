@@ -156,10 +156,10 @@ class Execution:
         try:
             newest = await repository_of(self._pipeline, self._tools).newest(self._spec, self._folder)
         except (CheckoutFailed, OSError) as error:
-            await self._progress.line(f"this run goes on, because the repository cannot be read now: {error}")
+            await self._progress.line(f"this run continues, because the repository cannot be read now: {error}")
             return False
         if newest.hash == commit.hash:
-            await self._progress.line("this run goes on, because the last push brings no new commit")
+            await self._progress.line("this run continues, because the last push brings no new commit")
         return newest.hash != commit.hash
 
     async def _image(self, commit: Commit) -> None:

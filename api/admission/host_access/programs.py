@@ -185,8 +185,8 @@ def explain_engines(state: State, namespaces: Collection[str]) -> str:
     if not nodes or not namespaces:
         return ""
     return (
-        f"On nodes with the process engine ({listed(sorted(node.id for node in nodes))}), commands have all rights of"
-        " the daemon's user. Its users run commands there only if the node has their namespace in a label, as in"
+        f"On nodes with the process engine ({listed(sorted(node.id for node in nodes))}), commands have all privileges"
+        " of the daemon's user. Its users run commands there only if the node has their namespace in a label, as in"
         f" {TRUST_LABEL}={'+'.join(sorted(namespaces))}"
     )
 
@@ -198,7 +198,7 @@ def _is_stored(state: State, spec: WorkloadSpec) -> bool:
 
 def _unconfined(what: str, node: Node, namespace: str) -> PermissionDenied:
     return PermissionDenied(
-        f"{what}: node {node.id} has the process engine, where commands have all rights of the daemon's user; an admin"
-        f" can allow that to the users of namespace {namespace!r} with"
+        f"{what}: node {node.id} has the process engine, where commands have all privileges of the daemon's user;"
+        f" an admin can allow that to the users of namespace {namespace!r} with"
         f" `hivemind node label {node.id} {TRUST_LABEL}={namespace}`"
     )

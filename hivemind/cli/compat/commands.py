@@ -190,8 +190,8 @@ ANSWERS = {
     "diff -f|--filename={file} ...": "`hivemind apply --dry-run -f {file}` shows what manifests would change,"
     " and `hivemind app diff NAME -f {file}` an app's file",
     "diff ...": "`hivemind app diff {app}` compares revisions of an app",
-    "system prune|gc ...": "nodes remove unused images by themselves; `hivemind image prune` does so now",
-    "container prune ...": "containers that have ended are removed by themselves",
+    "system prune|gc ...": "nodes remove unused images automatically; `hivemind image prune` does so now",
+    "container prune ...": "containers that have ended are removed automatically",
     "volume prune ...": "`hivemind volume ls` shows what uses each volume, and `hivemind volume rm NAME` deletes one",
     "network ls|create|rm|inspect|prune|connect ...": "a network exists while apps name it, as in `hivemind run"
     " --network NAME IMAGE`; other containers all reach each other. `hivemind overlay ls` shows the nodes' network",
@@ -203,7 +203,7 @@ ANSWERS = {
     "join|server ...": "`hivemind daemon --join ADDRESS --token TOKEN` joins a cluster",
     "init ...": "`hivemind daemon` founds a cluster",
     "agent ...": "`hivemind daemon` runs a node",
-    "node promote|demote ...": "all nodes can manage the cluster, and it chooses the voters by itself",
+    "node promote|demote ...": "all nodes can manage the cluster, and it chooses the voters automatically",
     "node update ...": "`hivemind node label`, `taint`, `drain`, `maintenance` and `activate` change a node",
     "compose ...": "`hivemind stack --help` lists the commands for compose files",
     "rollout pause|resume ...": "`hivemind deployment promote ID` continues a deployment that waits;"

@@ -128,7 +128,7 @@ def explain_unavailable(state: State, group: VolumeGroup) -> str:
         if count_available(state, app) - len(stopping) < app.spec.least_available:
             return (
                 f"the move would leave app {short(name)} with fewer replicas than its min_available"
-                f" ({app.spec.min_available}); `hivemind volume move` moves it all the same"
+                f" ({app.spec.min_available}); `hivemind volume move` moves it anyway"
             )
     return ""
 

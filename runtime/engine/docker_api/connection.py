@@ -142,7 +142,7 @@ class EngineConnection:
         try:
             await answer.read()
         except BrokenConnection as error:
-            raise DockerConnectionError(f"the answer of {self.url} broke off: {error}") from error
+            raise DockerConnectionError(f"the response of {self.url} was cut off: {error}") from error
 
     async def upgrade(
         self, path: str, *, params: Params | None = None, json: Any = None, headers: Mapping[str, str] | None = None

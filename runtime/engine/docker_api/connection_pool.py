@@ -133,7 +133,7 @@ class _Exchange(AsyncIterator[bytes]):
             while (event := self._http.next_event()) is h11.NEED_DATA:
                 data = await self.stream.read(_READ_BYTES, self._timeout_s)
                 if not data and self._http.their_state is h11.SEND_RESPONSE:
-                    raise BrokenConnection("the connection was closed before the answer")
+                    raise BrokenConnection("the connection was closed before the response")
                 self._http.receive_data(data)
         except h11.RemoteProtocolError as error:
             raise BrokenConnection(str(error)) from error

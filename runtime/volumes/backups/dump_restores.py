@@ -214,7 +214,7 @@ class DumpRestores:
         """Keep the volume's data if possible. Returns the id of the kept copy or "", and a sentence about it."""
         if lack := await self._data.explain_lack(request.volume):
             if request.require_undo:
-                raise VolumeStorageFull(f"nothing was changed, because the present data cannot be kept: {lack}")
+                raise VolumeStorageFull(f"nothing was changed, because the current data cannot be kept: {lack}")
             return "", f"The data from before was not kept: {lack}"
         undo_id, state = await self._data.keep(request.volume, f"the restore of {request.backup}"), self._fsm.state
         return undo_id, f"The data from before is kept {describe_keeping(state, state.volumes[request.volume])}"

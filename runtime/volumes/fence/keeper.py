@@ -377,7 +377,7 @@ class FenceKeeper(Fences):
             if not problem:
                 raise NetworkNotReady("waits for the leader's lease on its volumes")
         if any(not group.unfenced or group.id in self._confirmed for group in self._list_groups(volumes)):
-            raise NetworkNotReady(f"waits until its volumes no longer fail over by themselves: {problem}")
+            raise NetworkNotReady(f"waits until its volumes no longer fail over automatically: {problem}")
         return False
 
     def _list_groups(self, volumes: frozenset[str]) -> list[VolumeGroup]:

@@ -82,7 +82,7 @@ async def test_an_answer_of_another_form_is_an_error_of_the_provider() -> None:
     with served(Server({"GET /v1/servers": page}), "127.0.0.1") as url:
         made = drivers("token")
         provider = CloudProvider(name="h", provider_type="hetzner", region="fsn1", secret="s", endpoint=url)
-        with pytest.raises(CloudAway, match="the answer of provider 'h' is not as expected: KeyError"):
+        with pytest.raises(CloudAway, match="unexpected response from provider 'h': KeyError"):
             await (await made.of(provider)).instances()
         await made.aclose()
 

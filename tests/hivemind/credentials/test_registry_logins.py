@@ -29,7 +29,7 @@ def _no_value(state: State, name: str, version: int) -> bytes:
         (f'echo "{{\\"Username\\":\\"<token>\\",\\"Secret\\":\\"{HOST}!\\"}}"', ""),
         ("echo no credentials; exit 1", r"ecr-login failed: no credentials"),
         ("exit 3", "exit code 3"),
-        ("echo hello", "its answer is not readable"),
+        ("echo hello", "its response is not readable"),
         (None, "it is not installed on this node"),
     ],
 )
