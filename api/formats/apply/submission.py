@@ -37,7 +37,6 @@ from consensus.queries.stack_deploys import (
     list_deploys,
 )
 from consensus.store.state import State
-from consensus.store.tables import list_keys
 
 T = TypeVar("T")
 Timeout = Annotated[float, Meta(ge=0, le=10**9)]
@@ -91,10 +90,11 @@ async def replanning(call: Call, stack: str, attempt: Callable[[], Awaitable[T]]
     return await attempt()
 
 
-def _observe_changes(state: State, stack: str) -> tuple[StackDeploy | None, list[str]]:
+def _observe_changes(state: State, stack: str) -> tuple[StackDeploy | None, set[str]]:
     """Return the newest deploy and the namespace's rollouts, which the leader also begins, as for a new secret."""
-    apps = (state.apps[name] for name in list_keys(state, "apps", stack))
-    return find_newest_deploy(state, stack), [app.rollout for app in apps if app.rollout]
+    apps = (state.apps[name] for name in state.changing_apps)
+    rollouts = {app.rollout for app in apps if app.rollout and app.spec.namespace == stack}
+    return find_newest_deploy(state, stack), rollouts
 
 
 def find_own_deploy(call: Call, stack: str, submission: Submission) -> Deployed | None:
