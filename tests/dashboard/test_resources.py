@@ -159,7 +159,7 @@ def test_users_keys_and_tenants(open_page: Any) -> None:
     row.get_by_role("button", name="Role").click()
     page.get_by_role("dialog").get_by_label("Role").select_option("operator")
     page.get_by_role("dialog").get_by_role("button", name="Role").click()
-    expect(row.get_by_text("operator")).to_be_visible()
+    expect(row.get_by_role("cell", name="operator", exact=True)).to_be_visible()
     page.get_by_role("link", name="API keys").click()
     act(page, "New API key", {"Name": "ci"})
     expect(page.get_by_role("dialog", name="API key ci").locator(".secret")).not_to_be_empty()
