@@ -55,7 +55,7 @@ async def search_templates(call: Call) -> Response:
 
 
 async def get_template(call: Call) -> Response:
-    """Get a template with its variables, its images and the host access that it requires."""
+    """Get a template with its variables and images, and the node access, ports and external volumes it requires."""
     from api.formats.catalog import installing, sources
 
     reference = "/".join(filter(None, (_read_source(call), call.path["template_name"])))

@@ -76,7 +76,7 @@ class _Source(Struct, frozen=True):
 
 
 async def preview_replacement(call: Call) -> Response:
-    """Preview which data a restore, rollback, reset or undo would replace, and whether that data is kept."""
+    """Preview which data a restore, rollback, reset or undo would replace, and whether it is kept. Changes nothing."""
     volume, order = find_local(call), call.query.text("by") or "restore"
     if order not in _ORDERS:
         raise InvalidRequest(f"parameter 'by': expected one of {', '.join(_ORDERS)}, got {order[:20]!r}")

@@ -24,7 +24,7 @@ class AsyncCatalogMethods(AsyncOperations):
         )
 
     async def template(self, name: str, *, source: str | None = None) -> models.TemplateDetail:
-        """Get a template with its variables, its images and the host access that it requires."""
+        """Get a template with its variables and images, and the node access, ports and external volumes it requires."""
         return typed(await self.get(f"/catalog/templates/{path_part(name)}", source=source), models.TemplateDetail)
 
     async def install_template(

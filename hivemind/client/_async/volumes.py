@@ -138,7 +138,9 @@ class AsyncVolumeMethods(AsyncOperations):
         node: str | None = None,
         snapshot: str | None = None,
     ) -> models.Replacement:
-        """Preview which data a restore, rollback, reset or undo would replace, and whether that data is kept."""
+        """Preview which data a restore, rollback, reset or undo would replace, and whether it is kept. Changes
+        nothing.
+        """
         return typed(
             await self.get(
                 f"/volumes/{path_part(name)}/replacement",

@@ -68,7 +68,7 @@ class TemplateDetail(Struct, frozen=True, kw_only=True):
     Attributes:
         images: by service.
         ports: those that it publishes on the nodes; of a range, the first.
-        wants: a description of the host access that it requires beyond that of ordinary containers.
+        wants: the node access, published ports and external volumes that it requires, as text.
     """
 
     id: str
@@ -111,7 +111,7 @@ class Installation(Struct, frozen=True, kw_only=True):
         name: of the stack.
         missing: in a dry run, the variables that need a value, and ``domain`` if that is missing. There is no plan
             until they are given.
-        wants: a description of the host access that the apps require beyond that of ordinary containers.
+        wants: the node access, published ports and external volumes that the apps require, as text.
         protection: the copies and backups that the stack gets, and what they cost.
         diff: for a stack that was installed before, the changes of its files, as a unified diff.
     """

@@ -13,7 +13,7 @@ func (c *Client) SearchTemplates(ctx context.Context) (*types.Templates, error) 
 	return one[types.Templates](ctx, c, get, "/catalog/templates", nil)
 }
 
-// Template gets a template with its variables, its images and the host access that it requires.
+// Template gets a template with its variables and images, and the node access, ports and external volumes it requires.
 func (c *Client) Template(ctx context.Context, name string) (*types.TemplateDetail, error) {
 	return one[types.TemplateDetail](ctx, c, get, "/catalog/templates/"+part(name), nil)
 }

@@ -107,8 +107,8 @@ func (c *Client) CancelVolumeMove(ctx context.Context, name string) (*types.Done
 	return one[types.Done](ctx, c, remove, "/volumes/"+part(name)+"/move", nil)
 }
 
-// PreviewReplacement previews which data a restore, rollback, reset or undo would replace, and whether that data is
-// kept.
+// PreviewReplacement previews which data a restore, rollback, reset or undo would replace, and whether it is kept.
+// Changes nothing.
 func (c *Client) PreviewReplacement(ctx context.Context, name string) (*types.Replacement, error) {
 	return one[types.Replacement](ctx, c, get, "/volumes/"+part(name)+"/replacement", nil)
 }

@@ -54,7 +54,7 @@ type TemplateDetail struct {
 	Images map[string]string `json:"images"`
 	// Ports: those that it publishes on the nodes; of a range, the first.
 	Ports []int `json:"ports"`
-	// Wants: a description of the host access that it requires beyond that of ordinary containers.
+	// Wants: the node access, published ports and external volumes that it requires, as text.
 	Wants        []string `json:"wants"`
 	Instructions string   `json:"instructions"`
 }
@@ -127,7 +127,7 @@ type Installation struct {
 	Addresses    []string           `json:"addresses"`
 	Logins       []TemplateLogin    `json:"logins"`
 	Instructions string             `json:"instructions"`
-	// Wants: a description of the host access that the apps require beyond that of ordinary containers.
+	// Wants: the node access, published ports and external volumes that the apps require, as text.
 	Wants []string `json:"wants"`
 	// Protection: the copies and backups that the stack gets, and what they cost.
 	Protection []string `json:"protection"`
