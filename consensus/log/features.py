@@ -249,8 +249,8 @@ from consensus.model.volume_group import Failover, StoragePoolReport, VolumeGrou
 from consensus.model.wait import AwaitsDevice, AwaitsMove
 from consensus.store.tables import TABLES, find_command_table
 
-LEVEL = 6
-"""The latest release supports level 5. Changes before the next release belong to level 6."""
+LEVEL = 7
+"""The latest release supports level 6. Changes before the next release belong to level 7."""
 NAMES_PER_NAMESPACE = 3
 """From this level on, names are unique in their namespace; before, in the whole cluster. Older versions cannot decode
 references such as ``shop/web``."""

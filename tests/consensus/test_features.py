@@ -140,9 +140,9 @@ def test_an_entry_of_a_newer_version_stops_the_state_machine_with_instructions()
         where: str
 
     fsm = StateMachine()
-    fsm.apply(1, entry(1, Teleport("mars"), 7))
+    fsm.apply(1, entry(1, Teleport("mars"), 99))
     assert fsm.fault is not None
-    assert f"needs feature level 7, and this version knows {features.LEVEL}: upgrade this node" in fsm.fault
+    assert f"needs feature level 99, and this version knows {features.LEVEL}: upgrade this node" in fsm.fault
     assert fsm.index == 0
 
 

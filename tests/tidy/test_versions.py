@@ -28,9 +28,11 @@ def test_the_changelog_begins_with_this_version_and_has_every_level() -> None:
 
 
 def test_each_version_begins_with_five_short_items() -> None:
+    """The version in development may not have five changes yet."""
     for version, text in read_sections().items():
         first = text.strip().partition("\n\n")[0].splitlines()
-        assert [line[:2] for line in first] == ["- "] * 5, version
+        assert {line[:2] for line in first} == {"- "}, version
+        assert len(first) == 5 or (version == VERSION and len(first) < 5), version
 
 
 def test_changes_that_scripts_notice_stand_first() -> None:
