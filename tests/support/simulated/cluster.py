@@ -8,6 +8,10 @@
 
 All parts are real, and talk over loopback: API, Raft, gossip, orchestrator, agent. The engine is not (see `engine`).
 Each node gets the messages of its peers with a delay, so followers are always behind the leader.
+
+With a `seed`, a run is repeatable, and `faults` can be injected. Threads (`lockstep`), random values (`randomness`),
+the network (`network`) and the machines (`kernel`) are then simulated, too. Other processes repeat a run if they also
+have the same order of hashes (`hash_order`).
 """
 
 from __future__ import annotations
@@ -15,12 +19,14 @@ from __future__ import annotations
 import contextvars
 import math
 import os
+import re
 import secrets
 import signal
 import subprocess
 import traceback
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, nullcontext
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -29,6 +35,7 @@ import structlog
 import trio
 from click.testing import CliRunner
 
+from api.auth import passwords
 from consensus import apply
 from consensus.raft import durability
 from consensus.raft.journal import Flush
@@ -42,15 +49,24 @@ from hivemind.node.lockfile import locked
 from hivemind.observability.loop_lag import LoopLag
 from hivemind.peer.tls_stream import TlsStream
 from runtime.data_mounts import memory_folder
+from runtime.volumes import sealing
 from tests.support import waiting
 from tests.support.addresses import free_addresses
 from tests.support.cluster import PROGRAM, Cluster, Node, clean_environment
 from tests.support.pools import remove_pools
 from tests.support.simulated.engine import SimulatedEngine
+from tests.support.simulated.host import Host, current_host
+from tests.support.simulated.kernel import replace_kernel
+from tests.support.simulated.lockstep import LockstepLoop
 from tests.support.simulated.loop import SimulatedLoop, open_loop
+from tests.support.simulated.network import BLOCK, SimulatedNetwork
 from tests.support.simulated.programs import PROGRAMS, Process, Program
+from tests.support.simulated.randomness import seed_randomness
 
 LAG_S = 0.005
+START_S = 1_748_854_800.0
+"""When a cluster with a seed starts: Monday, 2025-06-02, 09:00 UTC. Files keep real times, which must be later, so that
+the product never takes a file for unchanged because of its age."""
 
 current_node = contextvars.ContextVar["SimulatedNode"]("current_node")
 """The node whose daemon runs the calling code. With it, a test's patch can affect one node only."""
@@ -64,6 +80,7 @@ class SimulatedNode(Node):
     """
 
     engine: SimulatedEngine
+    host: Host
     loop: SimulatedLoop
 
     def __init__(self, number: int, name: str, address: str, folder: Path, argv: Sequence[str]) -> None:
@@ -98,6 +115,13 @@ class SimulatedNode(Node):
         self._scope.cancel()
         await self._ended.wait()
 
+    def begin_kill(self) -> None:
+        """In the loop, let the daemon end as by `kill9`, without waiting for it."""
+        self._scope.cancel()
+
+    async def wait_for_end(self) -> None:
+        await self._ended.wait()
+
     def signal(self, number: signal.Signals) -> None:
         actions: dict[int, Callable[[], None]] = {signal.SIGTERM: self._stop.set, signal.SIGKILL: self._scope.cancel}
         self.loop.call(actions[number])
@@ -129,6 +153,7 @@ class SimulatedNode(Node):
 
     async def _run(self) -> None:
         current_node.set(self)
+        current_host.set(self.host)
         try:
             flags = daemon.make_context("daemon", self.argv[self.argv.index("daemon") + 1 :]).params
             path = flags.pop("config")
@@ -139,6 +164,7 @@ class SimulatedNode(Node):
         except Exception as error:
             self.error = error
             is_expected = isinstance(error, ConfigError | StartupError)
+            self.host.note(f"the daemon has failed: {error!r}")
             self.write_log(f"hivemind: {error}" if is_expected else traceback.format_exc())
         finally:
             self._ended.set()
@@ -151,12 +177,35 @@ class SimulatedCluster(Cluster):
     """
 
     loop: SimulatedLoop
+    network: SimulatedNetwork
+    """Only with a seed."""
 
-    def __init__(self, *, programs: Mapping[str, Program] | None = None, **settings: Any) -> None:
-        super().__init__(**settings)
+    def __init__(
+        self, *, programs: Mapping[str, Program] | None = None, seed: int | None = None, nodes: int = 3, **settings: Any
+    ) -> None:
+        if seed is not None:
+            settings["addresses"] = [f"{BLOCK}{number}" for number in range(1, nodes + 1)]
+        with nullcontext() if seed is None else seed_randomness(seed):
+            super().__init__(nodes=nodes, **settings)
+        self.seed = seed
+        self._trace: list[str] = []
         self.programs = {**PROGRAMS, **(programs or {})}
         self._stack = ExitStack()
         self._addresses: set[str] = set()
+
+    @property
+    def trace(self) -> list[str]:
+        """The daemons' logs, the starts and ends of containers, and all notes. The same seed gives the same trace.
+
+        The parent of `data_dir` is written as ``$TMP``. Without a seed it is empty.
+        """
+        folder = str(self.data_dir.parent)
+        return [re.sub(r" at 0x[0-9a-f]+", "", line.replace(folder, "$TMP")) for line in self._trace]
+
+    def note(self, text: str, source: str = "test") -> None:
+        """Add a line to the trace."""
+        if self.seed is not None:
+            self._trace.append(f"{self.loop.elapsed_s():10.4f} {source} {text}")
 
     def make_node(self, number: int, address: str, argv: Sequence[str]) -> Node:
         return SimulatedNode(number, f"node-{number}-{self.name}", address, self.data_dir, argv)
@@ -168,7 +217,7 @@ class SimulatedCluster(Cluster):
 
     def make_newcomer(self, *options: str, name: str | None = None) -> SimulatedNode:
         """Return a daemon with an address of its own, which is neither started nor one of `nodes`."""
-        (address,) = free_addresses(1)
+        (address,) = free_addresses(1) if self.seed is None else [f"{BLOCK}{len(self._addresses) + 1}"]
         argv = [*PROGRAM, "daemon", "--runtime", "process", "--rate-limit", "off", *options]
         folder = self.data_dir / f"newcomer-{secrets.token_hex(3)}"
         folder.mkdir()
@@ -192,18 +241,35 @@ class SimulatedCluster(Cluster):
 
     def open(self) -> None:
         """Begin the simulation, without starting a node."""
-        _replace_machine(self._stack.enter_context(pytest.MonkeyPatch.context()), self.data_dir)
+        patch = self._stack.enter_context(pytest.MonkeyPatch.context())
+        _replace_machine(patch, self.data_dir)
         self._stack.callback(structlog.configure, **structlog.get_config())
         structlog.configure(processors=[structlog.processors.format_exc_info, _log_at_node])
         self._stack.callback(remove_pools, self.data_dir)
-        self.loop = self._stack.enter_context(open_loop(self._addresses))
+        if self.seed is None:
+            _delay_peer_messages(patch)
+            self.loop = self._stack.enter_context(open_loop(self._addresses))
+        else:
+            self._open_repeatably(self.seed)
         for node in self.nodes:
             self._attach(self.node(node.number))
+
+    def _open_repeatably(self, seed: int) -> None:
+        self._stack.enter_context(seed_randomness(seed))
+        # The daemons need these replacements until they have ended with the loop.
+        replacements = self._stack.enter_context(ExitStack())
+        self.loop = loop = LockstepLoop(seed)
+        self._stack.enter_context(open_loop(self._addresses, loop, START_S))
+        self._stack.callback(lambda: self.note(f"schedule {loop.digest_schedule()}"))
+        self.network = SimulatedNetwork(loop, _get_lag_s)
+        self.network.install(replacements.enter_context(pytest.MonkeyPatch.context()))
+        replace_kernel(replacements, loop, lambda: current_node.get().engine)
 
     def _attach(self, node: SimulatedNode) -> None:
         self._addresses.add(node.address)
         node.loop = self.loop
-        node.engine = SimulatedEngine(node.address, self.programs, self.loop.nursery, node.log.with_suffix(".engine"))
+        node.host = Host(node.number, node.address, partial(self.note, source=f"node-{node.number}"))
+        node.engine = SimulatedEngine(node.host, self.programs, self.loop, node.log.with_suffix(".engine"))
         self._stack.callback(self.loop.call, node.engine.kill_all)
         self._stack.callback(node.sigcont)
 
@@ -221,38 +287,72 @@ def _log_at_node(_: object, method: str, event: structlog.typing.EventDict) -> s
     if node is not None and method != "debug":
         name, fields = event.pop("event"), " ".join(f"{key}={value}" for key, value in event.items())
         node.write_log(f"{node.loop.elapsed_s():8.3f} {method} {name} {fields}")
+        node.host.note(f"{method} {name} {fields}")
     raise structlog.DropEvent
 
 
-class _InstantFlushes:
-    """Stands in for Raft's thread of writes, whose pace would be the real disk's."""
+class _SimulatedFlushes:
+    """Stands in for Raft's thread of writes, whose pace would be the real disk's. Only a fault makes them slow."""
 
     def __init__(self, ended: Callable[[Flush, BaseException | None], None]) -> None:
         self._ended = ended
+        self._node = current_node.get()
+        self._context = contextvars.copy_context()
+        self._slow_flushes = 0
+        self._slow_flush_ended = trio.Event()
 
     def submit(self, flush: Flush) -> None:
-        trio.lowlevel.current_trio_token().run_sync_soon(self._ended, *self.run_briefly(flush, 0.0))
+        if self._node.host.fsync_s:
+            self._slow_flushes += 1
+            self._context.copy().run(self._node.loop.nursery.start_soon, self._flush_slowly, flush)
+        else:
+            flush.run()
+            trio.lowlevel.current_trio_token().run_sync_soon(self._context.copy().run, self._ended, flush, None)
 
-    def run_briefly(self, flush: Flush, patience_s: float) -> tuple[Flush, None]:
+    def run_briefly(self, flush: Flush, patience_s: float) -> tuple[Flush, None] | None:
+        if self._node.host.fsync_s:
+            self.submit(flush)
+            return None
         flush.run()
         return flush, None
 
+    async def _flush_slowly(self, flush: Flush) -> None:
+        with trio.CancelScope(shield=True):
+            await trio.sleep(self._node.host.fsync_s)
+        flush.run()
+        self._slow_flushes -= 1
+        self._slow_flush_ended.set()
+        self._slow_flush_ended = trio.Event()
+        self._ended(flush, None)
+
     async def aclose(self) -> None:
-        await trio.lowlevel.cancel_shielded_checkpoint()
+        with trio.CancelScope(shield=True):
+            await trio.lowlevel.checkpoint()
+            while self._slow_flushes:
+                await self._slow_flush_ended.wait()
 
 
-def _replace_machine(patch: pytest.MonkeyPatch, folder: Path) -> None:
-    """Replace the engine and the pace of disk and network. Leave this process's settings and the mounts alone."""
+def _get_lag_s() -> float:
+    # Commands on a node's machine use the peer channel, too.
+    return node.lag_s if (node := current_node.get(None)) else 0
+
+
+def _delay_peer_messages(patch: pytest.MonkeyPatch) -> None:
     read = TlsStream._read
-
-    async def open_engine(*_: object, **__: object) -> SimulatedEngine:
-        return current_node.get().engine
 
     async def read_late(stream: TlsStream, expected_bytes: int = 0) -> bytes:
         await trio.lowlevel.wait_readable(stream.transport_stream.socket)
-        # Commands on a node's machine use the peer channel, too.
-        await trio.sleep(node.lag_s if (node := current_node.get(None)) else 0)
+        await trio.sleep(_get_lag_s())
         return await read(stream)
+
+    patch.setattr(TlsStream, "_read", read_late)
+
+
+def _replace_machine(patch: pytest.MonkeyPatch, folder: Path) -> None:
+    """Replace the engine and the pace of the disk. Leave this process's settings and the mounts alone."""
+
+    async def open_engine(*_: object, **__: object) -> SimulatedEngine:
+        return current_node.get().engine
 
     def open_without_mount(memory: memory_folder.MemoryFolder) -> Path:
         memory.path.mkdir(parents=True, exist_ok=True)
@@ -262,10 +362,12 @@ def _replace_machine(patch: pytest.MonkeyPatch, folder: Path) -> None:
     patch.setattr(engine_choice, "select_engine", open_engine)
     patch.setattr(engine_choice, "open_engine", open_engine)
     patch.setattr(waiting, "PAUSE_SHARE", 0.25)
-    patch.setattr(TlsStream, "_read", read_late)
-    patch.setattr(durability, "FlushThread", _InstantFlushes)
+    patch.setattr(durability, "FlushThread", _SimulatedFlushes)
     patch.setattr(memory_folder, "usual_path", lambda name: folder / "run" / name)
     patch.setattr(process, "_announce", lambda text: current_node.get().write_log(text))
+    # These are expensive on purpose.
+    patch.setattr(sealing, "MEMORY_BYTES", 8192)
+    patch.setattr(passwords, "_MEMORY_BYTES", 8192)
     for name in ("fsync", "fdatasync"):
         patch.setattr(os, name, lambda descriptor: None)
     for name in ("exclude_objects", "tune_garbage_collector"):

@@ -6,47 +6,58 @@ test adds its own to `SimulatedCluster.programs`.
 
 from __future__ import annotations
 
-import contextvars
 import itertools
 import shutil
 import time
-from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
 from pathlib import Path
 
 import trio
 from msgspec.structs import replace
 
+from consensus.model.image import ImageFound
 from runtime.container_access import LogLines
 from runtime.engine.base import (
+    HOLDER_IMAGE,
+    ContainerState,
     CpuTime,
     EngineInfo,
     ExecResult,
+    ImageRef,
     LogFiles,
+    PullPolicy,
+    PullProgress,
     VolumeState,
     find_bound_path,
 )
-from runtime.engine.errors import ContainerNotRunning, InvalidSpec
+from runtime.engine.errors import ContainerNotRunning, ImagePullFailed, InvalidSpec
 from runtime.engine.process.logs import record_of
+from runtime.engine.registry_login import RegistryLogin
 from tests.runtime.fake_engine import FakeEngine
-from tests.support.simulated.programs import Process, Program
+from tests.support.simulated.fence import SimulatedFence
+from tests.support.simulated.host import Host, current_host
+from tests.support.simulated.loop import SimulatedLoop
+from tests.support.simulated.programs import Process, Program, current_process
 
 
 class SimulatedEngine(FakeEngine):
-    """The engine of one node. Its programs run in `nursery`, so they outlive the daemon.
+    """The engine of one node. Its programs run in `loop`, so they outlive the daemon.
 
     `processes` has the latest run of each container. Volumes and the files of logs are in `folder`.
     """
 
-    def __init__(self, address: str, programs: Mapping[str, Program], nursery: trio.Nursery, folder: Path) -> None:
+    def __init__(self, host: Host, programs: Mapping[str, Program], loop: SimulatedLoop, folder: Path) -> None:
         super().__init__()
         self.processes: dict[str, Process] = {}
-        self._address = address
+        self._host = host
         self._programs = programs
-        self._nursery = nursery
+        self._loop = loop
         self._folder = folder
         # Below the ports that the kernel gives to connections.
         self._ports = itertools.count(20_000)
+        self._networks = itertools.count(1)
+        self._pulled = {HOLDER_IMAGE}
 
     def kill_all(self) -> None:
         for engine_id, process in self.processes.items():
@@ -62,14 +73,48 @@ class SimulatedEngine(FakeEngine):
     async def info(self) -> EngineInfo:
         return replace(await super().info(), name="process", memory_bytes=16 << 30)
 
+    async def ensure_image(
+        self,
+        image: str,
+        *,
+        policy: PullPolicy = "missing",
+        login: RegistryLogin | None = None,
+        on_progress: Callable[[PullProgress], None] | None = None,
+        platform: str = "",
+    ) -> ImageRef:
+        found = await super().ensure_image(
+            image, policy=policy, login=login, on_progress=on_progress, platform=platform
+        )
+        if policy == "always" or (policy != "never" and image not in self._pulled):
+            self._reach_registry(image)
+            self._pulled.add(image)
+        return found
+
+    async def look_up(self, image: str, *, login: RegistryLogin | None = None) -> ImageFound | None:
+        found = await super().look_up(image, login=login)
+        self._reach_registry(image)
+        return found
+
+    async def in_registry(self, image: str, *, login: RegistryLogin | None = None) -> bool:
+        is_found = await super().in_registry(image, login=login)
+        self._reach_registry(image)
+        return is_found
+
+    def locate_cgroup(self, container: ContainerState) -> Path:
+        return self._folder / "cgroups" / container.engine_id
+
     async def start(self, engine_id: str) -> None:
         if self._get(engine_id).status == "running":
             return
         spec = self.specs[engine_id]
+        holder = self.processes.get(spec.network_of or "")
         process = Process(
             spec,
             self._programs,
-            address=self._address,
+            node=self._host.number,
+            fence=SimulatedFence(next(self._networks)) if holder is None else holder.fence,
+            loop=self._loop,
+            address=self._host.address,
             port_map={port.container_port: next(self._ports) for port in spec.ports},
             volumes={mount.target: self._find_volume(mount.source) for mount in spec.mounts if mount.kind == "volume"},
         )
@@ -80,8 +125,8 @@ class SimulatedEngine(FakeEngine):
             process.lines = earlier.lines
         self.processes[engine_id] = process
         self._set(engine_id, address=process.address, port_map=process.port_map)
-        # Without the daemon's context, the program goes on while the daemon is paused.
-        contextvars.Context().run(self._nursery.start_soon, self._run, engine_id, process)
+        self._host.note(f"container {spec.name} starts")
+        self._loop.start_detached(self._run, engine_id, process)
 
     async def stop(self, engine_id: str, *, grace_s: float | None = None, signal: str | None = None) -> None:
         await self._call("stop", engine_id)
@@ -99,7 +144,16 @@ class SimulatedEngine(FakeEngine):
     ) -> ExecResult:
         main = await self._get_running("exec", engine_id)
         spec = replace(main.spec, env={**main.env, **(env or {})})
-        process = Process(spec, self._programs, address=main.address, port_map=main.port_map, volumes=main.volumes)
+        process = Process(
+            spec,
+            self._programs,
+            node=main.node,
+            fence=main.fence,
+            loop=self._loop,
+            address=main.address,
+            port_map=main.port_map,
+            volumes=main.volumes,
+        )
         with trio.move_on_after(timeout_s):
             exit_code = await process.execute(command)
             return ExecResult(exit_code, b"".join(line.text + b"\n" for line in process.lines))
@@ -166,6 +220,10 @@ class SimulatedEngine(FakeEngine):
 
         return open_log()
 
+    def _reach_registry(self, image: str) -> None:
+        if self._host.registry_blocks:
+            raise ImagePullFailed(f"{image}: the registry does not respond: no route to host")
+
     def _find_volume(self, name: str) -> Path:
         volume = self.volumes.get(name)
         return Path(volume.path) if volume is not None and volume.is_bound else self._folder / "volumes" / name
@@ -177,6 +235,8 @@ class SimulatedEngine(FakeEngine):
         return self.processes[engine_id]
 
     async def _run(self, engine_id: str, process: Process) -> None:
+        current_host.set(self._host)
+        current_process.set(process)
         exit_code = 143
         with process.scope:
             exit_code = await process.execute(process.argv)
@@ -185,6 +245,7 @@ class SimulatedEngine(FakeEngine):
 
     def _end(self, engine_id: str, exit_code: int) -> None:
         if (process := self.processes.get(engine_id)) is not None:
+            self._host.note(f"container {process.spec.name} exits with {exit_code}")
             _end_process(process)
         super()._end(engine_id, exit_code)
 

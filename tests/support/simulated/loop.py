@@ -26,14 +26,17 @@ import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
 from tests.support.simulated import wall_clock
+from tests.support.simulated.host import current_host
 
 T = TypeVar("T")
+Rule = Callable[[trio.lowlevel.Task], bool]
 
 _BLOCKED_WORK_S = 2.0
 """Work that has taken this much real time may be waiting for a task that sleeps, so the clock takes one step. The step
 is no longer than this, because the machine may only have stalled, and the next deadline may be the test's timeout."""
 _LATE_S = 1e-9
 """Timers end a little late, as real ones do. Code that sleeps until `now > deadline` would otherwise spin for good."""
+_in_worker = contextvars.ContextVar("in_worker", default=False)
 
 
 class SimulatedLoop:
@@ -47,6 +50,8 @@ class SimulatedLoop:
         self._clock.jump = self._jump  # type: ignore[method-assign]
         self._test_waits = False
         self._working = 0
+        self._holder = _Holder()
+        self._test = threading.get_ident()
 
     def elapsed_s(self) -> float:
         return self._clock.current_time()
@@ -92,19 +97,39 @@ class SimulatedLoop:
             self.call(stop.set)
             self.run(ended.wait)
 
-    def hold_tasks(self, is_held: Callable[[trio.lowlevel.Task], bool]) -> Callable[[], None]:
-        """Run no step of the tasks for which `is_held` is true, until the returned function is called."""
-        holder = _Holder(is_held)
+    def start_detached(self, function: Callable[..., Awaitable[object]], *arguments: Any) -> None:
+        """In the loop, start a task that belongs to no daemon or container, and so goes on while they are paused."""
+        contextvars.Context().run(self.nursery.start_soon, function, *arguments)
 
-        async def begin() -> None:
+    def hold(self, is_held: Rule) -> Callable[[], None]:
+        """In the loop, run no step of the tasks for which `is_held` is true, until the returned function is called."""
+        return self._holder.hold(is_held)
+
+    def hold_tasks(self, is_held: Rule) -> Callable[[], None]:
+        """As `hold`, from the test."""
+
+        async def begin() -> Callable[[], None]:
             # The work of a held task would never end, and so stop the clock.
             await wait_all_tasks_blocked()
             while self._working:
                 await wait_all_tasks_blocked(cushion=0.001)
-            holder.begin()
+            return self.hold(is_held)
 
-        self.run(begin)
-        return partial(self.call, holder.end)
+        return partial(self.call, self.run(begin))
+
+    def may_block(self) -> bool:
+        """Return whether the calling code may use `run`, so that its blocking calls can be simulated."""
+        return threading.get_ident() == self._test
+
+    def is_simulated(self) -> bool:
+        """Return whether the calling code reads the simulated clock by `time.monotonic`."""
+        return self.may_block()
+
+    def _sleep(self, seconds: float) -> None:
+        self.run(trio.sleep, seconds)
+
+    def _prepare(self, patch: pytest.MonkeyPatch) -> None:
+        """Called before the loop starts."""
 
     def _jump(self, seconds: float) -> None:
         MockClock.jump(self._clock, (min(seconds, _BLOCKED_WORK_S) if self._working else seconds) + _LATE_S)
@@ -131,21 +156,20 @@ class SimulatedLoop:
         self._adjust_clock()
         self.nursery.cancel_scope.cancel()
 
-    def _hold_clock_for_work(self, patch: pytest.MonkeyPatch) -> None:
-        """Trio takes a task that waits for a thread or a process for idle."""
-        in_worker = contextvars.ContextVar("in_worker", default=False)
-        to_thread, from_thread = trio.to_thread.run_sync, trio.from_thread.run
+    async def _work(self, start: Callable[..., Awaitable[T]], /, *arguments: Any, **options: Any) -> T:
+        """Hold the clock meanwhile, since trio takes a task that waits for a thread or a process for idle."""
+        if trio.lowlevel.current_trio_token() is not self._token:
+            return await start(*arguments, **options)
+        self._count_work(1)
+        mark = _in_worker.set(True)
+        try:
+            return await start(*arguments, **options)
+        finally:
+            _in_worker.reset(mark)
+            self._count_work(-1)
 
-        async def work(start: Callable[..., Awaitable[T]], /, *arguments: Any, **options: Any) -> T:
-            if trio.lowlevel.current_trio_token() is not self._token:
-                return await start(*arguments, **options)
-            self._count_work(1)
-            mark = in_worker.set(True)
-            try:
-                return await start(*arguments, **options)
-            finally:
-                in_worker.reset(mark)
-                self._count_work(-1)
+    def _replace_threads(self, patch: pytest.MonkeyPatch) -> None:
+        to_thread, from_thread = trio.to_thread.run_sync, trio.from_thread.run
 
         def call_back(function: Callable[..., Awaitable[T]], *arguments: Any, **options: Any) -> T:
             async def pause_work() -> T:
@@ -155,19 +179,15 @@ class SimulatedLoop:
                 finally:
                     self._count_work(1)
 
-            return from_thread(pause_work if in_worker.get() else partial(function, *arguments), **options)
+            return from_thread(pause_work if _in_worker.get() else partial(function, *arguments), **options)
 
-        patch.setattr(trio.to_thread, "run_sync", partial(work, to_thread))
-        patch.setattr(trio, "run_process", partial(work, trio.run_process))
+        patch.setattr(trio.to_thread, "run_sync", partial(self._work, to_thread))
         patch.setattr(trio.from_thread, "run", call_back)
 
     def _simulate_waits(self, patch: pytest.MonkeyPatch, addresses: Collection[str]) -> None:
         """Simulate the calling thread's sleeps, monotonic clock and socket timeouts. Its `trio.run` uses this loop."""
-        test = threading.current_thread()
         sleep, monotonic, receive, run = time.sleep, time.monotonic, socket.socket.recv, trio.run
-
-        def is_test() -> bool:
-            return threading.current_thread() is test
+        may_block = self.may_block
 
         async def wait_readable(connection: socket.socket) -> bool:
             with trio.move_on_after(connection.gettimeout() or math.inf):
@@ -176,38 +196,52 @@ class SimulatedLoop:
             return False
 
         def wait_and_receive(connection: socket.socket, *arguments: int) -> bytes:
-            blocks = is_test() and connection.gettimeout() != 0 and not _is_readable(connection)
+            blocks = may_block() and connection.gettimeout() != 0 and not _is_readable(connection)
             if blocks and connection.getpeername()[0] in addresses and not self.run(wait_readable, connection):
                 raise TimeoutError("timed out")
             return receive(connection, *arguments)
 
-        patch.setattr(time, "sleep", lambda wait_s: self.run(trio.sleep, wait_s) if is_test() else sleep(wait_s))
-        patch.setattr(time, "monotonic", lambda: self.elapsed_s() if is_test() else monotonic())
+        patch.setattr(time, "sleep", lambda wait_s: self._sleep(wait_s) if may_block() else sleep(wait_s))
+        patch.setattr(time, "monotonic", lambda: self.elapsed_s() if self.is_simulated() else monotonic())
         patch.setattr(socket.socket, "recv", wait_and_receive)
         patch.setattr(
-            trio, "run", lambda *arguments, **options: (self.run if is_test() else run)(*arguments, **options)
+            trio, "run", lambda *arguments, **options: (self.run if may_block() else run)(*arguments, **options)
         )
 
 
 class _Holder(trio.abc.Instrument):
     """Takes tasks out of trio's queue of runnable tasks, for which trio has no public interface."""
 
-    def __init__(self, is_held: Callable[[trio.lowlevel.Task], bool]) -> None:
-        self._is_held = is_held
+    def __init__(self) -> None:
+        self._rules: dict[object, Rule] = {}
         self._held: list[trio.lowlevel.Task] = []
 
-    def begin(self) -> None:
+    def hold(self, is_held: Rule) -> Callable[[], None]:
         self._queue = trio._core._run.GLOBAL_RUN_CONTEXT.runner.runq
+        self._rules[key := object()] = is_held
         trio.lowlevel.add_instrument(self)
+        for task in list(self._queue):
+            self.task_scheduled(task)
+        return partial(self._release, key)
 
     def task_scheduled(self, task: trio.lowlevel.Task) -> None:
-        if self._is_held(task):
+        if any(is_held(task) for is_held in self._rules.values()):
             self._queue.remove(task)
             self._held.append(task)
 
-    def end(self) -> None:
-        trio.lowlevel.remove_instrument(self)
-        self._queue.extend(self._held)
+    def release_all(self) -> None:
+        for key in list(self._rules):
+            self._release(key)
+
+    def _release(self, key: object) -> None:
+        if self._rules.pop(key, None) is None:
+            return
+        if not self._rules:
+            trio.lowlevel.remove_instrument(self)
+        held, self._held = self._held, []
+        for task in held:
+            self._queue.append(task)
+            self.task_scheduled(task)
 
 
 def _is_readable(connection: socket.socket) -> bool:
@@ -227,9 +261,14 @@ def in_loop(test: Callable[..., Awaitable[None]]) -> Callable[..., None]:
 
 
 @contextmanager
-def open_loop(addresses: Collection[str]) -> Iterator[SimulatedLoop]:
-    """Run a loop whose servers listen at `addresses`. An error of one of its tasks is raised at the end."""
-    loop = SimulatedLoop()
+def open_loop(
+    addresses: Collection[str], loop: SimulatedLoop | None = None, start_s: float | None = None
+) -> Iterator[SimulatedLoop]:
+    """Run a loop whose servers listen at `addresses`. An error of one of its tasks is raised at the end.
+
+    `start_s` is the Unix time at which it starts; by default the present.
+    """
+    loop = loop or SimulatedLoop()
     started, ended = Future[None](), Future[None]()
 
     def serve() -> None:
@@ -240,10 +279,16 @@ def open_loop(addresses: Collection[str]) -> Iterator[SimulatedLoop]:
         else:
             ended.set_result(None)
 
-    with pytest.MonkeyPatch.context() as patch, wall_clock.follow(loop.elapsed_s):
+    def read_wall_clock() -> float:
+        host = current_host.get()
+        return loop.elapsed_s() if host is None else loop.elapsed_s() + sum(host.clock_shifts_s)
+
+    with pytest.MonkeyPatch.context() as patch, wall_clock.follow(read_wall_clock, start_s):
+        loop._prepare(patch)
         threading.Thread(target=serve, name="simulated-loop", daemon=True).start()
         started.result()
-        loop._hold_clock_for_work(patch)
+        loop._replace_threads(patch)
+        patch.setattr(trio, "run_process", partial(loop._work, trio.run_process))
         loop._simulate_waits(patch, addresses)
         try:
             yield loop

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextvars
 import re
 import shlex
 import time
@@ -15,15 +16,20 @@ import trio
 from consensus.model.engine_support import WHOAMI_IMAGE
 from runtime.container_access import LogLine, LogStreamName
 from runtime.engine.base import HOLDER_IMAGE, ContainerSpec
+from tests.support.simulated.fence import SimulatedFence
+from tests.support.simulated.loop import SimulatedLoop
 
 Program = Callable[["Process"], Awaitable[int]]
 """Returns the exit code. Stopping the container cancels it, and waits for its shielded work within the grace period."""
+
+current_process = contextvars.ContextVar["Process"]("current_process")
 
 
 class Process:
     """What a program sees of its container.
 
     Attributes:
+        node: the number of its node.
         port_map: container port → the port to listen on at `address`, as with the process engine.
         volumes: mount path → the volume's directory on this machine.
     """
@@ -36,10 +42,18 @@ class Process:
         address: str,
         port_map: Mapping[int, int],
         volumes: Mapping[str, Path],
+        node: int,
+        fence: SimulatedFence,
+        loop: SimulatedLoop,
     ) -> None:
+        self.node = node
+        self.fence = fence
+        self._loop = loop
+        self._freezes = 0
         self.spec = spec
         self.programs = programs
-        self.argv: Sequence[str] = (*(spec.command or ()), *(spec.args or ())) or (spec.image.split(":")[0],)
+        default = spec.image if spec.image in programs else spec.image.split(":")[0]
+        self.argv: Sequence[str] = (*(spec.command or ()), *(spec.args or ())) or (default,)
         self.env = spec.env
         self.address = address
         self.port_map = port_map
@@ -49,6 +63,26 @@ class Process:
         self.scope = trio.CancelScope()
         self.ended = trio.Event()
         self._cores, self._cpu_s, self._counted_at_s = 0.0, 0.0, time.time()
+
+    @property
+    def is_fenced(self) -> bool:
+        """Whether the kernel drops its packets. It still runs, and can write to its volumes."""
+        return self.fence.is_closed(self._loop.elapsed_s())
+
+    @property
+    def is_frozen(self) -> bool:
+        return bool(self._freezes)
+
+    def freeze(self) -> Callable[[], None]:
+        """In the loop, run none of its tasks until the returned function is called, once."""
+        self._freezes += 1
+        release = self._loop.hold(lambda task: task.context.get(current_process) is self)
+
+        def thaw() -> None:
+            self._freezes -= 1
+            release()
+
+        return thaw
 
     async def execute(self, argv: Sequence[str]) -> int:
         """Run a program in this process, and return its exit code."""
@@ -79,6 +113,7 @@ class Process:
         async def answer(stream: trio.SocketStream) -> None:
             with suppress(trio.BrokenResourceError):
                 if request := await stream.receive_some():
+                    await self.fence.wait_open()
                     status, body = respond(request.split(b" ")[1].decode())
                     head = f"HTTP/1.1 {status} -\r\nConnection: close\r\nContent-Length: {len(body.encode())}\r\n\r\n"
                     await stream.send_all((head + body).encode())

@@ -17,11 +17,11 @@ def _read() -> float:
 
 
 @contextmanager
-def follow(elapsed_s: Callable[[], float]) -> Iterator[None]:
-    """Let `time.time` return the time of this call plus `elapsed_s()`, in all threads."""
+def follow(elapsed_s: Callable[[], float], start_s: float | None = None) -> Iterator[None]:
+    """Let `time.time` return `elapsed_s()` plus `start_s`, or else plus the time of this call, in all threads."""
     global _source
     assert _source is _real_time, "only one simulation can run at a time"
-    began_s = _real_time()
+    began_s = _real_time() if start_s is None else start_s
     _source = lambda: began_s + elapsed_s()  # noqa: E731
     try:
         yield
