@@ -1,0 +1,19 @@
+"""Histories of commands and faults on whole daemons, checked from outside. `scripts/sim histories` runs them.
+
+| module | job |
+| --- | --- |
+| `notation` | the text that replays a history |
+| `generation` | random histories, and each command in each phase |
+| `shrinking` | shortens a failing history |
+| `runner` | runs a history with its closing sequence |
+| `project` | the compose project and its edits |
+| `user`, `commands`, `faults`, `phases` | the steps, through the API |
+| `site` | the programs of the containers, and their client |
+| `record` | what all of these have seen |
+| `versions` | the model: which version the stack may have |
+| `data`, `migrations`, `availability`, `settled` | the invariants |
+| `known_faults` | the violations that are expected until the product is fixed |
+
+The model and the invariants import nothing from the product. To add an operation, add a command with its `Effect`.
+Never weaken an invariant to pass: it may excuse only what the manual says.
+"""

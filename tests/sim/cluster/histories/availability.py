@@ -1,0 +1,112 @@
+"""A serving stack keeps serving, or returns in bounded time wherever the manual promises that."""
+
+from __future__ import annotations
+
+import trio
+
+from tests.sim.cluster.histories.record import Container, Effect, Operation, Record
+from tests.sim.cluster.histories.versions import may_be_mixed
+
+RECOVERY_S = 45.0
+"""Covers a deploy's progress deadline with its rollback, or the detection of a lost node with a failover."""
+_COMMAND_DELAY_S = 10.0
+_INTERRUPTS_WEB = Effect.STOPS | Effect.RESTORES | Effect.LOSES_NODE
+
+
+class Availability:
+    """Follows the outages that the client sees."""
+
+    def __init__(self, record: Record) -> None:
+        self._record = record
+        self._outages: list[tuple[float, float]] = []
+        self._down_since_s: float | None = 0.0
+        self._looked_s = self._unexcused_s = 0.0
+
+    @property
+    def is_serving(self) -> bool:
+        return self._down_since_s is None
+
+    @property
+    def is_recovery_due(self) -> bool:
+        return self._down_since_s is not None and not self._is_excused(self._down_since_s)
+
+    def was_down(self, at_s: float) -> bool:
+        current = [] if self._down_since_s is None else [(self._down_since_s, trio.current_time())]
+        return any(began_s <= at_s <= ended_s for began_s, ended_s in (*self._outages, *current))
+
+    def observe(self, *, is_serving: bool) -> None:
+        now_s = trio.current_time()
+        passed_s, self._looked_s = now_s - self._looked_s, now_s
+        if is_serving:
+            if self._down_since_s is not None:
+                self._record.note("the site serves")
+                self._outages.append((self._down_since_s, now_s))
+            self._down_since_s, self._unexcused_s = None, 0.0
+        elif self._down_since_s is None:
+            self._record.note("the site is down")
+            self._down_since_s = now_s
+        elif not self._is_excused(self._down_since_s):
+            self._unexcused_s += passed_s
+            if self._unexcused_s > RECOVERY_S:
+                running = ", ".join(map(str, self._record.list_running())) or "nothing"
+                message = f"the site has been down for {now_s - self._down_since_s:.0f} s; running: {running}"
+                self._record.fail("site-recovers", message, since_s=self._down_since_s)
+
+    def check_stop(self, web: Container) -> None:
+        """Check a replica of `web` that served until the cluster stopped it."""
+        record, since_s = self._record, trio.current_time() - _COMMAND_DELAY_S
+        if any(each.is_serving for each in record.list_running("web")):
+            return
+        is_immediate = any(not each.is_atomic for each in record.list_operations(Effect.DEPLOYS, since_s))
+        if not (is_immediate or record.list_operations(_INTERRUPTS_WEB, since_s)):
+            record.fail("no-gap", f"{web} is stopped before another replica serves", container=web)
+
+    def _is_excused(self, since_s: float) -> bool:
+        record, now_s = self._record, trio.current_time()
+        if not self._outages:
+            return True
+        recent_s = since_s - _COMMAND_DELAY_S
+        if record.list_operations(Effect.STOPS, recent_s):
+            return True
+        if any(each.allows_outage for each in record.operations if each.is_open):
+            return True
+        deploys = record.list_operations(Effect.DEPLOYS, recent_s)
+        if any(not each.is_atomic and self._is_doomed(each) for each in deploys):
+            return True
+        restores = record.list_operations(Effect.RESTORES, recent_s)
+        if any(self._restores_outage(each) for each in restores):
+            return True
+        # These start `web` only after the migration.
+        is_starting = restores or record.list_operations(Effect.STARTS, recent_s)
+        is_starting = is_starting or any(not each.is_atomic for each in deploys)
+        if is_starting and record.list_running("migrate"):
+            return True
+        is_lost = record.list_operations(Effect.LOSES_NODE, recent_s)
+        return bool(is_lost) and self._is_cordoned(now_s)
+
+    def _is_doomed(self, deploy: Operation) -> bool:
+        return deploy.version is not None and not self._record.projects[deploy.version].can_succeed
+
+    def _restores_outage(self, restore: Operation) -> bool:
+        """Return whether the user has asked for a state in which the stack did not work."""
+        at_s = restore.data_at_s
+        if restore.name == "undo":
+            earlier = [each for each in self._record.list_operations(Effect.RESTORES) if each.began_s < restore.began_s]
+            at_s = next((each.began_s for each in reversed(earlier) if each.is_applied), at_s)
+        if at_s is None:
+            return False
+        was_stopped = self._record.list_operations(Effect.STOPS, at_s - _COMMAND_DELAY_S, at_s + _COMMAND_DELAY_S)
+        return self.was_down(at_s) or bool(was_stopped) or may_be_mixed(self._record, min(at_s, restore.began_s))
+
+    def _is_cordoned(self, now_s: float) -> bool:
+        """Return whether a lost container may have no node: its data's node, or every working one, takes none."""
+        record = self._record
+        cordoned: set[int | None] = set()
+        for each in record.operations:
+            if each.name == "activate" and each.status == "done":
+                cordoned.discard(each.node)
+            elif each.effect & Effect.CORDONS and each.status != "refused":
+                cordoned.add(each.node)
+        lost = {each.node for each in record.list_operations(Effect.LOSES_NODE, now_s)}
+        home = next(each.node for each in reversed(record.containers) if each.role == "db")
+        return home in cordoned or len(cordoned | lost) >= record.history.nodes or (bool(cordoned) and home in lost)

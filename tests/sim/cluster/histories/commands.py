@@ -1,0 +1,413 @@
+"""The user's commands. Each sends its requests, and follows its operation to the end."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+import trio
+
+from tests.sim.cluster.histories.project import STACK
+from tests.sim.cluster.histories.record import Effect, Operation
+from tests.sim.cluster.histories.user import User
+
+CLONE = "staging"
+PASSPHRASE = "correct horse"
+SCHEDULE = "nightly"
+ROLES = ("data", "data", "web", "migration", "leader", "spare")
+
+
+class NotAccepted(Exception):
+    """The cluster has refused a command or not responded, or the command has nothing to act on."""
+
+
+@dataclass(frozen=True)
+class Command:
+    """`routes`: the writes that it sends, in order. `choices`: the arguments that histories draw from."""
+
+    run: Callable[[Call], Awaitable[object]]
+    routes: Sequence[str]
+    effect: Effect
+    choices: Sequence[str]
+
+
+COMMANDS: dict[str, Command] = {}
+
+
+class Call:
+    """One run of a command."""
+
+    def __init__(self, user: User, operation: Operation) -> None:
+        self.user = user
+        self.operation = operation
+        self.arguments = operation.step[1:]
+        self._routes = iter(COMMANDS[operation.name].routes)
+
+    async def send(self, body: Any = None, query: dict[str, Any] | None = None, **variables: object) -> Any:
+        """Send the command's next write, and return the response's data. Raises NotAccepted."""
+        method, template = next(self._routes).split()
+        path = template.format_map({"stack_name": STACK, "volume_name": self.user.project.volume, **variables})
+        response = await self.user.request(method, path, body, query)
+        if not response.is_ok:
+            is_known = 400 <= response.status < 500 and "response" not in response.message
+            self.operation.status = "refused" if is_known else "unknown"
+            raise NotAccepted(f"{response.status} {response.message}")
+        return response.data
+
+    def require(self, value: Any, what: str) -> Any:
+        if not value:
+            self.operation.status = "refused"
+            raise NotAccepted(f"there is no {what}")
+        return value
+
+    async def find_node(self, *, is_departure: bool = False) -> str:
+        """Return the name of the node in the first argument. One node of three may depart."""
+        user = self.user
+        self.operation.node = await user.find_node(self.arguments[0])
+        if is_departure:
+            is_whole = not user.departed and not any(
+                each.is_open and each is not self.operation for each in user.record.list_operations(Effect.LOSES_NODE)
+            )
+            self.require(is_whole and len(user.cluster.nodes) == 3, "node to spare")
+        return user.cluster.node(self.operation.node).name
+
+    async def follow(self, path: str) -> None:
+        """Follow a deploy or restore until it is final, or is deleted with its stack."""
+        operation, created_at = self.operation, None
+
+        def has_ended(data: Any) -> bool:
+            nonlocal created_at
+            if data is None or created_at not in (None, data["created_at"]):
+                operation.status = "removed"
+                return True
+            created_at = data["created_at"]
+            if data["status"] != operation.status:
+                self.user.record.note(f"{operation} is {data['status']}: {data['message']}")
+            operation.status, operation.message = data["status"], data["message"]
+            operation.is_applied, operation.warnings = data.get("applied", False), data["warnings"]
+            return bool(data["is_final"])
+
+        await self.user.watch(path, has_ended)
+
+    async def follow_deploy(self, response: Any) -> None:
+        self.operation.number = self.require(response["deploy"], "change")
+        await self.follow(f"/stacks/{STACK}/deploys/{response['deploy']}")
+
+    async def follow_restore(self, response: Any) -> None:
+        self.operation.number = response["number"]
+        self.operation.data_at_s = self.user.read_time(response["data_at"])
+        await self.follow(f"/stacks/{response['stack']}/restores/{response['number']}")
+
+
+_Run = Callable[[Call], Awaitable[object]]
+
+
+def _command(
+    name: str, *routes: str, effect: Effect = Effect.NONE, choices: Sequence[str] = ("",)
+) -> Callable[[_Run], _Run]:
+    def register(run: _Run) -> _Run:
+        COMMANDS[name] = Command(run, routes, effect, choices)
+        return run
+
+    return register
+
+
+def _add_request(name: str, route: str, /, body: Any = None, effect: Effect = Effect.NONE, **variables: str) -> None:
+    """Add a command that is one constant request."""
+    _command(name, route, effect=effect)(lambda call: call.send(body, None, **variables))
+
+
+# Stacks
+
+_STACK = "/stacks/{stack_name}"
+
+
+@_command("deploy", f"POST {_STACK}/compose", f"PUT {_STACK}", effect=Effect.DEPLOYS)
+async def _deploy(call: Call) -> None:
+    """The arguments are edits of the project, and `now` for an immediate deploy."""
+    user, operation = call.user, call.operation
+    project = user.project = user.project.edit(each for each in call.arguments if each != "now")
+    user.record.projects[project.version] = project
+    operation.version, operation.is_atomic = project.version, "now" not in call.arguments
+    read = await call.send(project.make_files())
+    body = {"compose": read["compose"], "source": read["source"], "atomic": operation.is_atomic}
+    await call.follow_deploy(await call.send(body))
+
+
+@_command("rollback", f"POST {_STACK}/revert", effect=Effect.DEPLOYS)
+async def _roll_back(call: Call) -> None:
+    call.operation.is_atomic = False
+    await call.follow_deploy(await call.send())
+
+
+@_command(
+    "redeploy", f"POST {_STACK}/deploys/{{number}}/redeploy", effect=Effect.DEPLOYS, choices=("first", "previous")
+)
+async def _redeploy(call: Call) -> None:
+    """`stack rollback --to` the first or the previous successful deploy."""
+    operations = call.user.record.operations
+    removed_s = max((each.began_s for each in operations if each.name == "rm" and each.status == "done"), default=0)
+    good = [each for each in operations if (each.name, each.status) == ("deploy", "succeeded")]
+    good = call.require([each for each in good if each.began_s > removed_s], "successful deploy")
+    target = good[0] if call.arguments == ("first",) else good[-2:][0]
+    call.operation.version = target.version
+    await call.follow_deploy(await call.send(number=target.number))
+
+
+@_command("cancel", f"POST {_STACK}/deploys/{{number}}/cancel")
+async def _cancel(call: Call) -> None:
+    stack = await call.user.get(f"/stacks/{STACK}") or {}
+    await call.send(number=call.require(stack.get("last_deploy"), "deploy")["number"])
+
+
+@_command("rollback-data", f"POST {_STACK}/rollback-data", effect=Effect.RESTORES)
+async def _roll_back_data(call: Call) -> None:
+    await call.follow_restore(await call.send())
+
+
+@_command("rm", f"DELETE {_STACK}", effect=Effect.STOPS, choices=("", "volumes"))
+async def _remove(call: Call) -> None:
+    if "volumes" in call.arguments:
+        call.operation.effect |= Effect.REPLACES_DATA
+    await call.send(query={"volumes": "volumes" in call.arguments})
+
+
+@_command("clone", f"POST {_STACK}/clone")
+async def _clone(call: Call) -> None:
+    await call.follow_restore(await call.send({"target": CLONE}))
+
+
+_add_request("stop", f"POST {_STACK}/stop", effect=Effect.STOPS)
+_add_request("start", f"POST {_STACK}/start", effect=Effect.STARTS)
+_add_request("restart", f"POST {_STACK}/restart", effect=Effect.STARTS | Effect.RESTARTS)
+
+
+# Secrets
+
+_SECRET = "/security/secrets/{secret_name}"
+
+
+@_command("secret-update", f"PUT {_SECRET}", effect=Effect.CHANGES_SECRET)
+async def _update_secret(call: Call) -> None:
+    await call.send({"value": f"manual-{len(call.user.record.operations)}"}, secret_name="password")
+
+
+_add_request("secret-rm", f"DELETE {_SECRET}", secret_name="password")
+_add_request(
+    "secret-create",
+    "POST /security/secrets/create",
+    {"name": "password", "namespace": STACK, "value": "manual-0"},
+    Effect.CHANGES_SECRET,
+)
+
+
+# Backups
+
+
+@_command("backup", "POST /backups/run")
+async def _back_up(call: Call) -> None:
+    number = (await call.send({"stacks": [STACK]}))["numbers"][STACK]
+
+    def has_ended(data: Any) -> bool:
+        last = data and data["last"]
+        if last and last["number"] >= number:
+            call.operation.status, call.operation.message = last["status"], last["message"]
+            return True
+        return data is None or data["status"] not in ("waiting", "queued", "running")
+
+    await call.user.watch(f"/backups/stacks/{STACK}", has_ended)
+
+
+@_command("restore", f"POST {_STACK}/restores", effect=Effect.RESTORES, choices=("", "", "first"))
+async def _restore(call: Call) -> None:
+    """Restore the default recovery point, or the `first` or `last` one."""
+    body = {}
+    if call.arguments:
+        points = call.require(await call.user.list("/backups/points", stack=STACK), "recovery point")
+        points = sorted(points, key=lambda each: each["created_at"])
+        body = {"point": points[0 if call.arguments == ("first",) else -1]["id"]}
+    await call.follow_restore(await call.send(body))
+
+
+@_command("undo", f"POST {_STACK}/restores/undo", effect=Effect.RESTORES)
+async def _undo(call: Call) -> None:
+    response = await call.send()
+    if response["action"] == "restore":
+        await call.follow_restore(response)
+    else:
+        call.operation.effect = Effect.NONE
+
+
+@_command("verify", "POST /backups/verify")
+async def _verify(call: Call) -> None:
+    await call.send({"stacks": [STACK]})
+
+    def has_ended(data: Any) -> bool:
+        call.operation.status = data["restore_test"]["status"] if data else "removed"
+        return call.operation.status not in ("queued", "running")
+
+    await call.user.watch(f"/backups/stacks/{STACK}", has_ended)
+
+
+@_command("backup-rm", f"DELETE /backups{_STACK}/points/{{point_id}}")
+async def _remove_point(call: Call) -> None:
+    points = call.require(await call.user.list("/backups/points", stack=STACK), "recovery point")
+    await call.send(point_id=points[0]["id"])
+
+
+@_command("backup-init", "PUT /backups/policy")
+async def _set_up_backups(call: Call) -> None:
+    target = {"type": "directory", "path": str(call.user.cluster.data_dir.parent / "target")}
+    await call.send({"target": target, "passphrase": PASSPHRASE, "schedule": "off", "verify_schedule": "off"})
+
+
+_add_request("backup-disable", "DELETE /backups/policy")
+_add_request("backup-keep-one", "PATCH /backups/policy", {"keep": {"last": 1, "daily": 0, "weekly": 0, "monthly": 0}})
+_add_request("backup-passphrase", "POST /backups/passphrase", {"passphrase": PASSPHRASE})
+_add_request("backup-set", f"PUT /backups{_STACK}", {"max_freeze": "5s"})
+
+
+# Volumes
+
+_VOLUME = "/volumes/{volume_name}"
+_REPLACES = Effect.REPLACES_DATA
+
+
+@_command("move", f"POST {_VOLUME}/move", effect=Effect.MOVES, choices=("spare", "web"))
+async def _move(call: Call) -> None:
+    await call.send({"node": await call.find_node()})
+
+
+@_command("copies", f"PATCH {_VOLUME}", effect=Effect.MOVES, choices=("1", "2", "3"))
+async def _set_copies(call: Call) -> None:
+    await call.send({"copies": int(call.arguments[0])})
+
+
+@_command("volume-rm", f"DELETE {_VOLUME}", effect=_REPLACES, choices=("", "", "force"))
+async def _remove_volume(call: Call) -> None:
+    """Without `force`, the cluster must refuse while the stack needs the volume."""
+    user = call.user
+    if "force" in call.arguments:
+        call.operation.effect |= Effect.STOPS
+    elif user.record.list_running("db") or user.record.list_operations(Effect.RESTORES, trio.current_time()):
+        call.operation.effect = Effect.NONE
+    await call.send(query={"force": "force" in call.arguments})
+
+
+@_command("volume-rollback", f"POST {_VOLUME}/rollback", effect=_REPLACES)
+async def _roll_back_volume(call: Call) -> None:
+    await call.send({"snapshot": "saved"})
+
+
+@_command("volume-upload", f"PUT {_VOLUME}/restore", effect=_REPLACES)
+async def _restore_volume(call: Call) -> None:
+    """Download the volume, and restore it from that file."""
+    await call.send(call.require(await call.user.get(f"/volumes/{call.user.project.volume}/backup"), "archive"))
+
+
+@_command("schedule", "POST /backup-schedules")
+async def _create_schedule(call: Call) -> None:
+    target = {"type": "directory", "path": str(call.user.cluster.data_dir.parent / "archives")}
+    body = {"name": SCHEDULE, "volume": call.user.project.volume, "schedule": "0 0 29 2 *", "target": target}
+    await call.send(body | {"run_now": True})
+
+
+def _add_kept_command(name: str, route: str, effect: Effect = Effect.NONE) -> None:
+    @_command(name, route, effect=effect)
+    async def run(call: Call) -> None:
+        kept = call.require(await call.user.list("/kept-copies"), "retained data")
+        await call.send(None if route.startswith("DELETE") else {}, copy_id=kept[0]["id"])
+
+
+_add_request("move-cancel", f"DELETE {_VOLUME}/move")
+_add_request("promote", f"POST {_VOLUME}/promote", {}, _REPLACES)
+_add_request("snapshot", f"POST {_VOLUME}/snapshots", {"name": "saved"})
+_add_request("volume-clone", f"POST {_VOLUME}/clone", {"name": "duplicate"})
+_add_request("volume-create", "POST /volumes/create", {"name": "data2", "namespace": STACK})
+_add_request("volume-reset", f"POST {_VOLUME}/reset", effect=_REPLACES)
+_add_request("volume-undo", f"POST {_VOLUME}/undo", {}, _REPLACES | Effect.RESTARTS)
+_add_request("volume-restore", f"POST {_VOLUME}/restore", {"schedule": SCHEDULE}, _REPLACES)
+_add_request("schedule-run", "POST /backup-schedules/{name}/run", name=SCHEDULE)
+_add_request("schedule-verify", "POST /backup-schedules/{name}/verify", name=SCHEDULE)
+_add_request("schedule-rm", "DELETE /backup-schedules/{name}", name=SCHEDULE)
+_add_kept_command("kept-restore", "POST /kept-copies/{copy_id}/restore", _REPLACES | Effect.RESTARTS)
+_add_kept_command("kept-recover", "POST /kept-copies/{copy_id}/recover", _REPLACES)
+_add_kept_command("kept-rm", "DELETE /kept-copies/{copy_id}")
+
+
+# Nodes
+
+_NODE = "/nodes/{node_id}"
+
+
+@_command("drain", f"POST {_NODE}/maintenance", effect=Effect.CORDONS | Effect.MOVES, choices=ROLES)
+async def _drain(call: Call) -> None:
+    name = await call.find_node()
+    await call.send({"enable": True, "drain": True}, node_id=name)
+
+    def has_ended(node: Any) -> bool:
+        remaining = node["drain"]["remaining"] if node and node["drain"] else []
+        call.operation.message = "; ".join(f"{each['id']}: {each['message']}" for each in remaining)
+        return all(each["blocked"] or each["pinned"] for each in remaining)
+
+    await call.user.watch(f"/nodes/{name}", has_ended)
+
+
+@_command("cordon", f"POST {_NODE}/maintenance", effect=Effect.CORDONS, choices=ROLES)
+async def _cordon(call: Call) -> None:
+    await call.send({"enable": True}, node_id=await call.find_node())
+
+
+@_command("activate", f"POST {_NODE}/maintenance", choices=("1", "2", "3", "data"))
+async def _activate(call: Call) -> None:
+    await call.send({"enable": False}, node_id=await call.find_node())
+
+
+@_command("label", f"PATCH {_NODE}/labels", choices=ROLES)
+async def _label(call: Call) -> None:
+    await call.send({"labels": {"rack": str(len(call.user.record.operations))}}, node_id=await call.find_node())
+
+
+@_command("leave", f"POST {_NODE}/leave", effect=Effect.CORDONS | Effect.MOVES, choices=ROLES)
+async def _leave(call: Call) -> None:
+    name, user = await call.find_node(is_departure=True), call.user
+    response = await call.send(node_id=name)
+    user.departed.add(call.operation.node or 0)
+    if response.get("warnings"):
+        # They name the volumes that stay on the machine.
+        call.operation.effect |= Effect.STOPS | Effect.REPLACES_DATA
+    await user.watch(f"/nodes/{name}", lambda node: node is None or node["status"] == "left" or not node["maintenance"])
+
+
+@_command("node-rm", f"DELETE {_NODE}", choices=ROLES)
+async def _remove_node(call: Call) -> None:
+    """Without force, so that it must not cost anything."""
+    await call.send(node_id=await call.find_node(is_departure=True))
+    call.user.departed.add(call.operation.node or 0)
+
+
+@_command("reboot", "POST /cluster/reboot", effect=Effect.MOVES, choices=ROLES)
+async def _reboot(call: Call) -> None:
+    await call.send({"nodes": [await call.find_node()], "timeout": "100s"})
+
+    def has_ended(data: Any) -> bool:
+        call.operation.status, call.operation.message = data["reboot"]["status"], data["reboot"]["message"]
+        return call.operation.status != "running"
+
+    await call.user.watch("/cluster/reboot", has_ended)
+
+
+_add_request("reboot-cancel", "POST /cluster/reboot/cancel")
+
+
+async def run_command(user: User, operation: Operation) -> None:
+    user.record.note(f"{operation} is sent")
+    try:
+        await COMMANDS[operation.name].run(Call(user, operation))
+    except NotAccepted as error:
+        operation.message = str(error)
+    if operation.status == "sent":
+        operation.status = "done"
+    operation.ended_s = trio.current_time()
+    user.record.note(f"{operation} has ended: {operation.status} {operation.message}")

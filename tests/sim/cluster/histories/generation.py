@@ -1,0 +1,117 @@
+"""Histories to run: random ones from a seed, and each command in each phase and leftover state."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Iterator, Mapping
+
+from tests.sim.cluster.histories.commands import COMMANDS, ROLES
+from tests.sim.cluster.histories.faults import FAULTS
+from tests.sim.cluster.histories.notation import VOLUME_KINDS, History, Step, parse_history, parse_steps
+from tests.sim.cluster.histories.project import EDITS, MIGRATION_S, Project
+
+_WEIGHTS = {"deploy": 30, "restore": 14, "undo": 16, "rollback": 8, "drain": 7, "backup": 4, "rollback-data": 6}
+_WEIGHTS |= {"cancel": 6, "move": 3, "redeploy": 4, "restart": 2, "cordon": 2, "reboot": 2, "stop": 2, "start": 6}
+"""Commands that start long operations, or undo them, are drawn more often. All others have the weight 1."""
+_EDIT_WEIGHTS = {"migration": 3, "slow-migration": 3, "bad-migration": 2, "broken": 2, "secret": 3, "db": 2}
+_RESTORES = ("restore", "rollback-data", "undo")
+_PREREQUISITES = {
+    **dict.fromkeys(("rollback", "rollback-data", "redeploy", "cancel"), ("deploy",)),
+    **dict.fromkeys(("undo", "volume-undo", "kept-restore", "kept-recover", "kept-rm"), _RESTORES),
+    **dict.fromkeys(("volume-restore", "schedule-run", "schedule-verify", "schedule-rm"), ("schedule",)),
+    "start": ("stop",),
+    "activate": ("drain", "cordon", "leave"),
+    "volume-rollback": ("snapshot",),
+    "move-cancel": ("move", "drain"),
+    "reboot-cancel": ("reboot",),
+    "promote": ("power-off", "isolate"),
+    "backup-init": ("backup-disable",),
+}
+"""Without one of these steps before it, a command is mostly refused, and so is rarely drawn."""
+_NEEDS_NODES = ("move", "move-cancel", "promote", "leave", "node-rm", "reboot", "reboot-cancel", "copies")
+
+SITUATIONS: Mapping[str, str] = {
+    "migrating": "3 copies+; deploy; until migrating",
+    "long-migration": "3 plain+; deploy slow-migration; until migrating",
+    "first-migration": "1 plain; deploy migration secret; until migrating",
+    "rolling-back": "1 pooled+; deploy broken db; until rolling-back",
+    "fetching": "3 copies+; restore; until fetching",
+    "stopping": "3 copies+; restore; until stopping",
+    "moving": "3 copies+; move spare; until moving",
+    "rolled-back": "1 pooled+; deploy bad-migration; settle",
+    "restored": "1 pooled+; deploy secret; settle; restore; settle",
+    "drained": "3 plain+; drain data; settle",
+}
+"""The history that leads to each phase or leftover state."""
+
+
+def draw_history(seed: int, nodes: int | None = None) -> History:
+    rng = random.Random(seed)
+    drawn = rng.choice((1, 1, 1, 3, 3))
+    nodes, has_migration = nodes or drawn, rng.random() < 0.5
+    volume = rng.choice(VOLUME_KINDS[:2] if nodes == 1 else (*VOLUME_KINDS, "copies"))
+    project = Project(migration_s=MIGRATION_S * has_migration)
+    steps: list[Step] = []
+    for _ in range(rng.randint(3, 8)):
+        is_in_phase = bool(steps) and steps[-1][0] == "until"
+        is_fault = rng.random() < (0.08 if nodes == 1 else 0.4 if is_in_phase else 0.15)
+        step = _draw_fault(rng, nodes) if is_fault else _draw_command(rng, nodes, steps)
+        if step[0] == "deploy":
+            project = project.edit(word for word in step[1:] if word in EDITS)
+        steps += [step, *_draw_pause(rng, step, _list_phases(step[0], project, nodes))]
+    return History(nodes, volume, has_migration, tuple(steps), seed)
+
+
+def list_overlaps() -> Iterator[tuple[str, History]]:
+    """Yield each command and fault in each situation, with the situation's name."""
+    steps = [f"{name} {each}" for name, command in COMMANDS.items() for each in dict.fromkeys(command.choices[:2])]
+    steps += ["deploy now", "deploy broken", "deploy secret"]
+    steps += [f"{name} {role}; wait 15" for name in FAULTS for role in ("data", "web")]
+    for name, text in SITUATIONS.items():
+        start = parse_history(text)
+        for each in map(parse_steps, steps):
+            if _fits(each[0][0], start.nodes):
+                yield name, History(start.nodes, start.volume, start.has_migration, start.steps + each)
+
+
+def _fits(name: str, nodes: int) -> bool:
+    return nodes >= (FAULTS[name].min_nodes if name in FAULTS else 3 if name in _NEEDS_NODES else 1)
+
+
+def _draw_command(rng: random.Random, nodes: int, earlier: list[Step]) -> Step:
+    def weigh(name: str) -> float:
+        if name not in _PREREQUISITES:
+            return _WEIGHTS.get(name, 1)
+        return _WEIGHTS.get(name, 2) if any(step[0] in _PREREQUISITES[name] for step in earlier) else 0.2
+
+    names = [name for name in COMMANDS if _fits(name, nodes)]
+    (name,) = rng.choices(names, list(map(weigh, names)))
+    if name != "deploy":
+        return (name, *rng.choice(COMMANDS[name].choices).split())
+    edits = rng.choices(list(EDITS), [_EDIT_WEIGHTS.get(each, 1) for each in EDITS], k=rng.randint(1, 2))
+    return (name, *dict.fromkeys(edits), *["now"] * (rng.random() < 0.1))
+
+
+def _draw_fault(rng: random.Random, nodes: int) -> Step:
+    names = [name for name in FAULTS if _fits(name, nodes)]
+    return (*rng.choices(names, [5 if each == "power-off" else 1 for each in names]), rng.choice((*ROLES, "web")))
+
+
+def _list_phases(name: str, project: Project, nodes: int) -> list[str]:
+    """Return the phases that a command may lead to."""
+    if name in ("deploy", "redeploy"):
+        return ["migrating"] * 3 * bool(project.migration_s) + ["finishing" if project.can_succeed else "rolling-back"]
+    if name in _RESTORES:
+        return ["fetching", "stopping", "starting"]
+    if name in ("drain", "move", "leave", "reboot") and nodes > 1:
+        return ["moving"]
+    return ["rolling-back"] * (name == "cancel")
+
+
+def _draw_pause(rng: random.Random, step: Step, phases: list[str]) -> list[Step]:
+    wait = ("wait", str(rng.choice((1, 3, 8, 15))))
+    if step[0] in FAULTS:
+        return rng.choice(([], [wait], [wait, ("heal",)], [("wait", "15"), ("heal",)]))
+    if phases and rng.random() < 0.6:
+        return [("until", rng.choice(phases))]
+    return rng.choice(([], [wait], [("settle",)]))

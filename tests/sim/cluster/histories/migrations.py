@@ -1,0 +1,55 @@
+"""A migration is not killed, cut off from its database, doubled, or run from a rejected version."""
+
+from __future__ import annotations
+
+from tests.sim.cluster.histories.record import Container, Effect, Record
+from tests.sim.cluster.histories.versions import list_possible_versions
+
+_INTERRUPTS = Effect.STOPS | Effect.RESTORES | Effect.RESTARTS | Effect.LOSES_NODE
+_COMMAND_DELAY_S = 5.0
+"""Containers stop a little after the response to their command."""
+
+
+def check_start(record: Record, migration: Container) -> None:
+    now_s = migration.started_s
+    for other in record.list_running("migrate"):
+        if other is not migration and not _is_lost(record, other):
+            message = f"{migration} starts while {other} runs"
+            record.fail("one-migration", message, since_s=other.started_s, container=other)
+    if migration.version not in (versions := list_possible_versions(record, now_s)):
+        message = f"{migration} runs, although the stack has version {sorted(versions)}"
+        record.fail("no-rejected-migration", message, container=migration)
+    runs = [each for each in record.containers if (each.role, each.namespace) == ("migrate", migration.namespace)]
+    earlier = [each for each in runs if each.version == migration.version and each is not migration]
+    if earlier and not _is_requested_again(record, earlier[-1]):
+        message = f"{migration} runs again without a request"
+        record.fail("migration-runs-once", message, since_s=earlier[-1].started_s, container=migration)
+
+
+def check_stop(record: Record, container: Container) -> None:
+    """Check a container that the cluster stops."""
+    for migration in [container] if container.role == "migrate" else record.list_running("migrate"):
+        if record.list_operations(_INTERRUPTS, migration.started_s - _COMMAND_DELAY_S):
+            continue
+        if container is migration:
+            record.fail(
+                "migration-finishes", f"{migration} is killed", since_s=migration.started_s, container=migration
+            )
+        elif container.role == "db":
+            message = f"{container} is stopped under {migration}"
+            record.fail("migration-keeps-database", message, since_s=migration.started_s, container=migration)
+
+
+def _is_lost(record: Record, migration: Container) -> bool:
+    return any(each.node == migration.node for each in record.list_operations(Effect.LOSES_NODE, migration.started_s))
+
+
+def _is_requested_again(record: Record, last: Container) -> bool:
+    """A rollback does not count: the manual says that the old version does not run again."""
+    since_s = last.started_s - _COMMAND_DELAY_S
+    if last.exit_code is None and record.list_operations(Effect.LOSES_NODE, last.started_s, last.ended_s):
+        return True
+    if record.list_operations(Effect.STARTS | Effect.RESTORES, since_s):
+        return True
+    deploys = [each for each in record.list_operations(Effect.DEPLOYS) if each.began_s > last.started_s]
+    return any(each.name == "redeploy" and each.version in (None, last.version) for each in deploys)

@@ -1,0 +1,176 @@
+"""What the user, the containers and the client have seen in a history. Times are simulated seconds."""
+
+from __future__ import annotations
+
+import enum
+import math
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+import trio
+
+from tests.sim.cluster.histories.notation import History, Step
+from tests.sim.cluster.histories.project import STACK, Project
+from tests.support.simulated.programs import Process
+
+Rows = tuple[int, ...]
+"""The contents of a volume. No row number is used twice."""
+
+
+class Effect(enum.Flag):
+    """What the manual lets an operation do."""
+
+    NONE = 0
+    DEPLOYS = enum.auto()
+    RESTORES = enum.auto()
+    """Stops the stack, and replaces its code and data."""
+    STOPS = enum.auto()
+    """The stack may be down until another command starts it."""
+    STARTS = enum.auto()
+    """Runs the current migration again."""
+    RESTARTS = enum.auto()
+    """Replaces the containers without a deploy."""
+    REPLACES_DATA = enum.auto()
+    LOSES_NODE = enum.auto()
+    CORDONS = enum.auto()
+    MOVES = enum.auto()
+    CHANGES_SECRET = enum.auto()
+
+
+@dataclass(eq=False)
+class Operation:
+    """A command or a fault.
+
+    Attributes:
+        status: `sent`, `refused`, `unknown` if the response was lost, `done`, or the status that the cluster reports.
+        number: of its deploy or restore.
+        version: the one that a deploy installs, if the user knows it.
+        data_at_s: the reported time of the data that it restores.
+        is_applied: whether a restore has reported that it replaced the stack.
+        allows_outage: whether the manual promises no recovery until this fault heals.
+    """
+
+    step: Step
+    effect: Effect
+    began_s: float
+    ended_s: float = math.inf
+    status: str = "sent"
+    message: str = ""
+    warnings: list[str] = field(default_factory=list)
+    number: int | None = None
+    version: int | None = None
+    is_atomic: bool = True
+    data_at_s: float | None = None
+    is_applied: bool = False
+    node: int | None = None
+    allows_outage: bool = False
+
+    @property
+    def name(self) -> str:
+        return self.step[0]
+
+    @property
+    def is_open(self) -> bool:
+        return self.ended_s == math.inf
+
+    @property
+    def is_aborted_by_restore(self) -> bool:
+        return self.status == "failed" and self.message.startswith("superseded by restore")
+
+    def __str__(self) -> str:
+        return f"`{' '.join(self.step)}`"
+
+
+@dataclass(eq=False)
+class Container:
+    """One run of `db`, `migrate` or `web`. `volume` is that of `db`; `exit_code` is None if it was stopped."""
+
+    role: str
+    version: int
+    namespace: str
+    service: str
+    node: int
+    password: str
+    volume: str
+    process: Process
+    started_s: float
+    ended_s: float = math.inf
+    is_serving: bool = False
+    exit_code: int | None = None
+
+    @property
+    def is_running(self) -> bool:
+        return self.ended_s == math.inf and not self.process.ended.is_set()
+
+    @property
+    def responds(self) -> bool:
+        return self.is_running and self.is_serving and not (self.process.is_fenced or self.process.is_frozen)
+
+    def __str__(self) -> str:
+        return f"{self.service} of version {self.version} on node {self.node}"
+
+
+@dataclass(frozen=True)
+class Violation:
+    """`since_s` is when the trouble began, such as the start of an outage or of a killed migration.
+
+    `running` has the migrations that ran at that moment, and the servers that responded.
+    """
+
+    invariant: str
+    message: str
+    at_s: float
+    since_s: float
+    container: Container | None
+    running: list[Container]
+
+    def __str__(self) -> str:
+        return f"{self.invariant} at {self.at_s:.1f} s: {self.message}"
+
+
+@dataclass
+class Record:
+    """`on_violation` is called for the first violation. Later ones are its consequences, and are dropped.
+
+    `closing_s` is the start of the closing sequence. Once `is_over`, containers end because the simulation does.
+    """
+
+    history: History
+    on_violation: Callable[[], None] = lambda: None
+    projects: dict[int, Project] = field(default_factory=dict)
+    operations: list[Operation] = field(default_factory=list)
+    containers: list[Container] = field(default_factory=list)
+    violation: Violation | None = None
+    lines: list[str] = field(default_factory=list)
+    closing_s: float = math.inf
+    is_over: bool = False
+
+    def note(self, text: str) -> None:
+        if not self.is_over:
+            self.lines.append(f"{trio.current_time():8.2f} {text}")
+
+    def fail(
+        self, invariant: str, message: str, *, since_s: float | None = None, container: Container | None = None
+    ) -> None:
+        if self.violation is None and not self.is_over:
+            now_s = trio.current_time()
+            since_s = now_s if since_s is None else since_s
+            responding = [each for each in self.list_running() if each.responds or each.role == "migrate"]
+            self.violation = Violation(invariant, message, now_s, since_s, container, responding)
+            self.note(f"VIOLATION {invariant}: {message}")
+            self.on_violation()
+
+    def list_operations(self, effect: Effect, since_s: float = 0.0, until_s: float = math.inf) -> list[Operation]:
+        """Return the operations with one of these effects that were in progress in this period, unless refused."""
+        return [
+            each
+            for each in self.operations
+            if each.effect & effect and each.status != "refused" and each.began_s <= until_s and each.ended_s >= since_s
+        ]
+
+    def list_running(self, role: str | None = None, namespace: str = STACK) -> list[Container]:
+        return [
+            each
+            for each in self.containers
+            if each.is_running and each.namespace == namespace and role in (None, each.role)
+        ]

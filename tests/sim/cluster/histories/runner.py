@@ -1,0 +1,284 @@
+"""Runs one history on a new cluster: its first deploy and backup, its steps, and its closing sequence."""
+
+from __future__ import annotations
+
+import tempfile
+import time
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+
+from hivemind.reboots import machine
+from runtime.backups.repository.repository import Repository
+from tests.sim.cluster.histories.commands import COMMANDS, ROLES, SCHEDULE, run_command
+from tests.sim.cluster.histories.faults import FAULTS, begin_fault, heal_faults
+from tests.sim.cluster.histories.notation import History, Step, parse_steps
+from tests.sim.cluster.histories.phases import PHASES
+from tests.sim.cluster.histories.project import EDITS, SLOW_MIGRATION_S, STACK
+from tests.sim.cluster.histories.record import Effect, Operation, Record
+from tests.sim.cluster.histories.settled import Complaint, find_leftover, find_untruth
+from tests.sim.cluster.histories.site import Site
+from tests.sim.cluster.histories.user import User, log_in
+from tests.sim.cluster.histories.versions import may_be_mixed
+from tests.support.leaders import wait_all_voting
+from tests.support.simulated.cluster import SimulatedCluster, current_node
+from tests.support.simulated.faults import Faults
+
+_OPERATION_S = 2 * SLOW_MIGRATION_S + 90
+"""Every operation ends within this time of the last command or fault."""
+_CONVERGENCE_S = 70
+_RESPONSE_S = 1.0
+"""The next step follows the response to a command, or else this time."""
+_FETCH_S = 3.0
+_REBOOT_S = 5.0
+
+
+@dataclass(frozen=True)
+class Result:
+    """`missed` has the phases that an `until` has waited for in vain. `trace` is the simulator's."""
+
+    record: Record
+    missed: list[str]
+    trace: list[str]
+    cpu_s: float
+
+
+def check_steps(history: History) -> None:
+    """Raises ValueError for a step that does not exist."""
+    arguments = {"until": list(PHASES), "deploy": [*EDITS, "now"], "settle": [], "heal": []}
+    arguments |= {name: [*ROLES, "1", "2", "3"] for name in FAULTS}
+    for name, *words in history.steps:
+        if name not in (names := [*arguments, *COMMANDS, "wait"]):
+            raise ValueError(f"expected one of the steps {', '.join(sorted(set(names)))}, got {name!r}")
+        if name in arguments and (wrong := [word for word in words if word not in arguments[name]]):
+            raise ValueError(f"{name}: expected {', '.join(arguments[name]) or 'no argument'}, got {wrong[0]!r}")
+
+
+def run_history(history: History, *, closes: bool = True) -> Result:
+    """Run until the first violation. Without `closes`, the history ends once its steps have settled."""
+    began_s, record = time.process_time(), Record(history)
+    with tempfile.TemporaryDirectory(prefix="history-") as folder, pytest.MonkeyPatch.context() as patch:
+        for name in ("target", "archives"):
+            (Path(folder) / name).mkdir()
+        settings = {"nodes": history.nodes, "seed": history.seed, "options": ["--reboot-command", "true"]}
+        cluster = SimulatedCluster(data_dir=Path(folder) / "cluster", **settings)
+        run = _Run(cluster, record, patch)
+        with cluster:
+            if history.nodes > 1:
+                wait_all_voting(cluster)
+            cluster.loop.run(run.run, closes)
+            trace = list(cluster.trace)
+    return Result(record, run.missed, trace, time.process_time() - began_s)
+
+
+class _Run:
+    _user: User
+    _faults: Faults
+    _nursery: trio.Nursery
+
+    def __init__(self, cluster: SimulatedCluster, record: Record, patch: pytest.MonkeyPatch) -> None:
+        self.missed: list[str] = []
+        self._cluster = cluster
+        self._record = record
+        self._site = Site(record, lambda one, other: one == other or self._faults.can_reach(one, other))
+        cluster.programs.update(self._site.programs)
+        restore_files = Repository.restore_files
+
+        async def fetch_slowly(*arguments: Any, **options: Any) -> Any:
+            await trio.sleep(_FETCH_S if trio.current_time() < record.closing_s else 0)
+            return await restore_files(*arguments, **options)
+
+        patch.setattr(Repository, "restore_files", fetch_slowly)
+        patch.setattr(machine, "run_command", self._order_reboot)
+
+    async def run(self, closes: bool) -> None:
+        self._faults = Faults(self._cluster)
+        async with log_in(self._cluster, self._record) as self._user, trio.open_nursery() as self._nursery:
+            self._record.on_violation = self._nursery.cancel_scope.cancel
+            self._nursery.start_soon(self._site.keep_writing)
+            self._nursery.start_soon(self._check_losses)
+            await self._open()
+            for step in self._record.history.steps:
+                await self._take(step)
+            await self._heal()
+            await self._settle()
+            if closes:
+                await self._close()
+            self._nursery.cancel_scope.cancel()
+        self._record.is_over = True
+        self._faults.heal_all()
+
+    async def _take(self, step: Step) -> None:
+        match step:
+            case ("wait", seconds):
+                await trio.sleep(float(seconds))
+            case ("until", phase):
+                await self._await_phase(phase)
+            case ("settle",):
+                await self._settle()
+            case ("heal",):
+                await self._heal()
+            case (name, *_) if name in FAULTS:
+                await begin_fault(self._user, self._faults, Operation(step, FAULTS[name].effect, 0.0))
+            case _:
+                operation = self._send(step)
+                await _wait(lambda: operation.status != "sent", _RESPONSE_S, 0.05)
+
+    def _send(self, step: Step) -> Operation:
+        operation = Operation(step, COMMANDS[step[0]].effect, trio.current_time())
+        self._record.operations.append(operation)
+        self._nursery.start_soon(run_command, self._user, operation)
+        return operation
+
+    async def _expect(self, invariant: str, text: str) -> None:
+        """Run commands that must succeed, one after the other."""
+        for step in parse_steps(text):
+            operation = self._send(step)
+            await self._await_operations()
+            if operation.status not in ("succeeded", "done"):
+                message = f"{operation} is {operation.status}: {operation.message}"
+                self._record.fail(invariant, message, since_s=operation.began_s)
+                await trio.lowlevel.checkpoint()
+
+    def _list_open(self) -> list[Operation]:
+        return [each for each in self._record.operations if each.is_open and each.name not in FAULTS]
+
+    async def _await_phase(self, phase: str) -> None:
+        with trio.move_on_after(_OPERATION_S):
+            while self._list_open():
+                if await PHASES[phase](self._user):
+                    self._record.note(f"the phase is {phase}")
+                    return
+                await trio.sleep(0.1)
+        self.missed.append(phase)
+
+    async def _await_operations(self) -> None:
+        if not await _wait(lambda: not self._list_open(), _OPERATION_S):
+            stuck = self._list_open()[0]
+            self._record.fail("operation-ends", f"{stuck} is {stuck.status}: {stuck.message}", since_s=stuck.began_s)
+            await trio.lowlevel.checkpoint()
+
+    async def _heal(self) -> None:
+        """Heal the faults, but only after the recovery that is promised while they last."""
+        if any(each.is_open for each in self._record.operations if each.name in FAULTS):
+            await trio.sleep(1)
+            await self._await_recovery()
+            heal_faults(self._user, self._faults)
+
+    async def _await_recovery(self) -> None:
+        """The client's check ends the history if this takes too long."""
+        await _wait(lambda: not self._site.availability.is_recovery_due, float("inf"))
+
+    async def _settle(self) -> None:
+        await self._heal()
+        await self._await_operations()
+        await trio.sleep(2)
+        await _wait(lambda: not self._record.list_running("migrate"), _OPERATION_S)
+        await self._await_recovery()
+        await self._converge(find_untruth)
+        self._record.note("settled")
+
+    async def _converge(self, find: Callable[[User], Awaitable[Complaint | None]]) -> None:
+        """Commands without a result of their own, such as `stop`, take effect after their response."""
+        began_s = trio.current_time()
+        while (complaint := await find(self._user)) is not None:
+            if trio.current_time() > began_s + _CONVERGENCE_S and not self._record.list_running("migrate"):
+                self._record.fail(*complaint, since_s=began_s)
+            await trio.sleep(2)
+
+    async def _check_losses(self) -> None:
+        """Compare the rows that are missing after a fault with the cluster's report of a failover."""
+        losses = self._site.ledger.losses
+        while await _wait(lambda: bool(losses), float("inf"), 1):
+            loss = losses.pop(0)
+            volume = await self._user.get(f"/volumes/{loss.volume}", consistent="true")
+            failover = ((volume or {}).get("replication") or {}).get("last_failover")
+            if not (failover and loss.is_within(failover["most_lost_s"])):
+                message = f"{len(loss.rows)} rows of {loss.last_s - loss.first_s:.1f} s are lost; reported: {failover}"
+                self._record.fail("data-stays", message, since_s=loss.first_s)
+
+    async def _open(self) -> None:
+        await self._expect("first-deploy", "backup-init; deploy")
+        if self._record.history.volume == "copies" and self._record.history.nodes > 1:
+            await self._converge(_find_missing_copy)
+        await trio.sleep(1)
+        await self._expect("first-deploy", "backup")
+        await trio.sleep(_RESPONSE_S)
+
+    async def _close(self) -> None:
+        record, user = self._record, self._user
+        record.note("closing")
+        record.closing_s = trio.current_time()
+        if record.list_operations(Effect.CORDONS) or any(each.name == "reboot" for each in record.operations):
+            for number in sorted({node.number for node in self._cluster.nodes} - user.departed):
+                await self._expect("can-be-restored", f"activate {number}")
+            self._send(("reboot-cancel",))
+        if any(each.name == "backup-disable" for each in record.operations):
+            await self._expect("can-be-restored", "backup-init")
+        if not self._site.availability.is_serving or may_be_mixed(record, trio.current_time()):
+            await self._repair()
+        await self._expect("can-be-restored", "backup; rm volumes")
+        await _wait(lambda: not record.list_running(), _CONVERGENCE_S)
+        await self._expect("can-be-restored", "restore last")
+        self._site.send_request()
+        if not self._site.availability.is_serving:
+            record.fail("can-be-restored", "the restore has succeeded, but the site is down")
+        self._site.ledger.check_restored(record.operations[-1], record.list_running("db"))
+        await self._converge(find_untruth)
+        await self._expect("can-be-restored", "deploy")
+        await self._converge(find_untruth)
+        await self._remove_all()
+        await self._converge(find_leftover)
+
+    async def _repair(self) -> None:
+        """Deploy a stack that the user has stopped or broken. If its data has left with a node, start without."""
+        if any(each.name in ("leave", "volume-rm") for each in self._record.list_operations(Effect.STOPS)):
+            self._send(("rm", "volumes"))
+            await self._settle()
+            for volume in await self._user.list("/volumes"):
+                await self._user.request("DELETE", f"/volumes/{volume['name']}", query={"force": True})
+        await self._expect("deploy-repairs", "deploy")
+        await self._settle()
+
+    async def _remove_all(self) -> None:
+        user = self._user
+        await self._expect("nothing-is-left", "rm volumes")
+        await user.request("DELETE", f"/backup-schedules/{SCHEDULE}")
+        for stack in await user.list("/stacks"):
+            await user.request("DELETE", f"/stacks/{stack['name']}", query={"volumes": True})
+        await _wait(lambda: not any(each.is_running for each in self._record.containers), _CONVERGENCE_S)
+        # The manual says that these stay. Whatever else is left, such as a frozen container, is a fault.
+        for path in ("/volumes", "/kept-copies", "/security/secrets"):
+            for row in await user.list(path, namespace=None):
+                name = row["id"] if path == "/kept-copies" else row["name"]
+                await user.request("DELETE", f"{path}/{name}", query={"namespace": row["namespace"]})
+
+    async def _order_reboot(self, _command: object) -> str:
+        self._nursery.start_soon(self._reboot, current_node.get().number)
+        return ""
+
+    async def _reboot(self, number: int) -> None:
+        node = self._cluster.node(number)
+        self._record.note(f"node {number} reboots")
+        await node.shut_down()
+        power_cut = self._faults.power_off(number)
+        await trio.sleep(_REBOOT_S)
+        power_cut.heal()
+        node.start_in_loop()
+
+
+async def _find_missing_copy(user: User) -> Complaint | None:
+    replication = (await user.get(f"/volumes/{user.project.volume}"))["replication"]
+    is_ready = replication and replication["ready"] == 2 and replication["auto_failover"]
+    return None if is_ready else ("first-deploy", f"the volume of {STACK} is not replicated: {replication}")
+
+
+async def _wait(condition: Callable[[], bool], timeout_s: float, pause_s: float = 0.25) -> bool:
+    with trio.move_on_after(timeout_s):
+        while not condition():  # noqa: ASYNC110
+            await trio.sleep(pause_s)
+    return condition()

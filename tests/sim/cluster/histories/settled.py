@@ -1,0 +1,95 @@
+"""Once all operations have ended, their results and the stack's status are true, and a removal leaves nothing."""
+
+from __future__ import annotations
+
+import itertools
+import math
+
+import trio
+
+from tests.sim.cluster.histories.project import STACK, Project
+from tests.sim.cluster.histories.record import Container, Effect, Operation, Record
+from tests.sim.cluster.histories.user import User
+from tests.sim.cluster.histories.versions import list_possible_versions, may_be_mixed
+
+Complaint = tuple[str, str]
+"""An invariant, and how it is broken."""
+
+
+async def find_untruth(user: User) -> Complaint | None:
+    record = user.record
+    running = record.list_running()
+    servers = [each for each in running if each.role != "migrate"]
+    is_up = {"db", "web"} <= {each.role for each in servers if each.is_serving}
+    described = ", ".join(f"{each} with {each.password}" for each in running) or "nothing"
+    if not is_up and (promise := _find_promise(record)) is not None:
+        return "result-is-true", f"{promise} is {promise.status}, but the site is down; running: {described}"
+    if (failed := _find_half_deploy(record)) is not None:
+        return "deploy-is-atomic", f"{failed} has failed without a rollback: {failed.message}"
+    stack = await user.get(f"/stacks/{STACK}", consistent="true")
+    if stack is None:
+        return ("status-is-true", f"there is no stack, but it runs {described}") if running else None
+    if stack["status"] == "running" and not is_up and stack["apps"] > 1:
+        return "status-is-true", f"the stack is running, but only with {described}"
+    if stack["status"] == "scaled_down" and servers:
+        return "status-is-true", f"the stack is stopped, but runs {described}"
+    if not is_up or may_be_mixed(record, trio.current_time()):
+        return None
+    possible = list_possible_versions(record, trio.current_time())
+    matching = {version for version in possible if _matches(record, record.projects[version], servers)}
+    if not matching:
+        return "one-version", f"the stack should have version {sorted(possible)}, but runs {described}"
+    current = [each["number"] for each in await user.list(f"/stacks/{STACK}/deploys") if each["current"]]
+    deploys = [each for each in record.list_operations(Effect.DEPLOYS) if each.number in current]
+    if deploys and deploys[-1].version not in (None, *matching):
+        return "status-is-true", f"{deploys[-1]} of version {deploys[-1].version} is current, but it runs {described}"
+    return None
+
+
+def _find_promise(record: Record) -> Operation | None:
+    """Return the last operation that has reported a serving stack, unless something may have stopped it since."""
+    for operation in reversed(record.list_operations(Effect.DEPLOYS)):
+        if operation.status == "succeeded" and operation.name != "rollback":
+            later = record.list_operations(Effect.STOPS | Effect.RESTORES | Effect.DEPLOYS, operation.began_s)
+            faults = record.list_operations(Effect.LOSES_NODE | Effect.RESTARTS, operation.began_s)
+            return operation if later == [operation] and not faults else None
+    return None
+
+
+def _find_half_deploy(record: Record) -> Operation | None:
+    """Return an atomic deploy that has failed although nothing disturbed it, and a working version preceded it."""
+    others = [each for each in record.operations if each.status != "refused" and Effect.DEPLOYS not in each.effect]
+    disturbed_s = min((each.began_s for each in others if each.effect or each.node), default=math.inf)
+    for earlier, deploy in itertools.pairwise(record.list_operations(Effect.DEPLOYS)):
+        has_target = earlier.status in ("succeeded", "rolled_back")
+        if deploy.is_atomic and deploy.status == "failed" and has_target and deploy.ended_s < disturbed_s:
+            return deploy
+    return None
+
+
+def _matches(record: Record, project: Project, servers: list[Container]) -> bool:
+    databases = [(each.service, each.version, each.volume) for each in servers if each.role == "db"]
+    webs = {(each.service, each.version) for each in servers if each.role == "web"}
+    passwords = {each.password for each in servers}
+    is_manual = bool(record.list_operations(Effect.CHANGES_SECRET))
+    return (
+        databases == [(project.db, project.db_version, project.volume)]
+        and webs == {(project.web, project.version)}
+        and len(passwords) == 1
+        and (passwords == {project.password} or (is_manual and passwords.pop().startswith("manual")))
+    )
+
+
+async def find_leftover(user: User) -> Complaint | None:
+    left = []
+    for number in range(1, len(user.cluster.nodes) + 1):
+        if number not in user.departed:
+            engine = user.cluster.node(number).engine
+            left += [f"container {each.name} on node {number}" for each in engine.containers.values()]
+            left += [f"volume {name} on node {number}" for name in engine.volumes]
+    for path in ("/stacks", "/apps", "/containers", "/volumes", "/kept-copies", "/security/secrets"):
+        left += [f"{path}/{each.get('name') or each['id']}" for each in await user.list(path, namespace=None)]
+    # After a departure, the cluster rightly warns that it is smaller.
+    alerts = [each for each in await user.list("/alerts") if each["namespace"] or not user.departed]
+    left += [f"alert {each['id']}: {each['message']}" for each in alerts if each["status"] != "resolved"]
+    return ("nothing-is-left", ", ".join(left)) if left else None

@@ -1,0 +1,122 @@
+"""The programs of the stack's containers, and the client that writes through them. Both report to the checks."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import trio
+
+from runtime import labels
+from tests.sim.cluster.histories import migrations
+from tests.sim.cluster.histories.availability import Availability
+from tests.sim.cluster.histories.data import Ledger, check_writers
+from tests.sim.cluster.histories.project import STACK
+from tests.sim.cluster.histories.record import Container, Record
+from tests.support.simulated.programs import Process, Program
+
+_SHUTDOWN_S = 1.0
+"""A server takes this long to end, so a successor that does not wait for it overlaps with it."""
+_REQUEST_PAUSE_S = 0.5
+_NO_OP_S = 1.5
+"""A migration with nothing left to do. Simulated time costs CPU."""
+
+
+class Site:
+    """`can_reach` tells whether two nodes are connected."""
+
+    def __init__(self, record: Record, can_reach: Callable[[int, int], bool]) -> None:
+        self.ledger = Ledger(record)
+        self.availability = Availability(record)
+        self._record = record
+        self._can_reach = can_reach
+
+    @property
+    def programs(self) -> dict[str, Program]:
+        return {"db": self._run_db, "web": self._run_web, "migrate": self._run_migration}
+
+    async def keep_writing(self) -> None:
+        while True:
+            self.send_request()
+            await trio.sleep(_REQUEST_PAUSE_S)
+
+    def send_request(self) -> None:
+        self._check_writers()
+        webs = [each for each in self._record.list_running("web") if each.responds]
+        databases = [each for each in self._record.list_running("db") if each.responds]
+        reached = [db for db in databases if any(self._can_reach(web.node, db.node) for web in webs)]
+        if reached:
+            self.ledger.write(reached[-1])
+        self.availability.observe(is_serving=bool(reached))
+
+    def _check_writers(self) -> None:
+        running = [each for each in self._record.containers if each.role == "db" and each.is_running]
+        check_writers(self._record, [db for db in running if not (db.process.is_fenced or db.process.is_frozen)])
+
+    async def _run_db(self, process: Process) -> int:
+        async with self._track(process) as db:
+            self._check_writers()
+            if db.namespace == STACK:
+                self.ledger.read(db)
+            db.is_serving = True
+            await trio.sleep_forever()
+        return 0
+
+    async def _run_web(self, process: Process) -> int:
+        async with self._track(process) as web:
+            if process.argv[2] == "broken":
+                web.exit_code = 1
+                return 1
+            web.is_serving = True
+            await trio.sleep_forever()
+        return 0
+
+    async def _run_migration(self, process: Process) -> int:
+        async with self._track(process) as migration:
+            if migration.namespace == STACK:
+                migrations.check_start(self._record, migration)
+            runs = [each for each in self._record.containers if each.role == "migrate"]
+            is_applied = any((each.version, each.exit_code) == (migration.version, 0) for each in runs)
+            is_brief = is_applied or migration.version == 1 or trio.current_time() > self._record.closing_s
+            await trio.sleep(_NO_OP_S if is_brief else float(process.argv[2]))
+            migration.exit_code = int(process.argv[3])
+        return migration.exit_code
+
+    @asynccontextmanager
+    async def _track(self, process: Process) -> AsyncIterator[Container]:
+        record, container = self._record, _identify(process)
+        record.containers.append(container)
+        record.note(f"{container.namespace}: {container} starts")
+        try:
+            yield container
+        finally:
+            was_serving, container.is_serving = container.is_serving, False
+            if container.exit_code is None and container.namespace == STACK:
+                migrations.check_stop(record, container)
+                if container.role == "web" and was_serving:
+                    self.availability.check_stop(container)
+            if container.exit_code is None and not process.ended.is_set():
+                with trio.move_on_after(_SHUTDOWN_S) as shutdown:
+                    shutdown.shield = True
+                    await process.ended.wait()
+            container.ended_s = trio.current_time()
+            result = "is stopped" if container.exit_code is None else f"exits with {container.exit_code}"
+            record.note(f"{container.namespace}: {container} {result}")
+
+
+def _identify(process: Process) -> Container:
+    role, version, *arguments = process.argv
+    namespace, _, service = process.spec.labels[labels.APP].partition("/")
+    (secret,) = (Path(mount.source) for mount in process.spec.mounts if mount.target.startswith("/run/secrets"))
+    return Container(
+        role=role,
+        version=int(version),
+        namespace=namespace,
+        service=service,
+        node=process.node,
+        password=(secret / "password" if secret.is_dir() else secret).read_text(),
+        volume=arguments[0] if role == "db" else "",
+        process=process,
+        started_s=trio.current_time(),
+    )

@@ -1,0 +1,75 @@
+"""The invariants can fail: each of the product's guards is disabled in turn, and a history must notice."""
+
+from __future__ import annotations
+
+import pkgutil
+
+import pytest
+
+from tests.sim.cluster.histories.known_faults import find_known_fault
+from tests.sim.cluster.histories.notation import parse_history
+from tests.sim.cluster.histories.runner import run_history
+from tests.sim.cluster.histories.test_histories import describe
+
+pytestmark = pytest.mark.soak
+
+
+def nothing(*_, **__):
+    return None
+
+
+def empty(*_, **__):
+    return ()
+
+
+def true(*_, **__):
+    return True
+
+
+GUARDS = {
+    "consensus.apply.stack_rollouts:_list_migrations": (
+        empty,
+        "migration-keeps-database",
+        "1 plain+; deploy slow-migration; until migrating; deploy db",
+    ),
+    "consensus.queries.drain:awaits_migration": (
+        nothing,
+        "migration-finishes",
+        "3 plain+; deploy; until migrating; drain migration",
+    ),
+    "api.formats.apply.restoring:_has_completed": (
+        nothing,
+        "migration-runs-once",
+        "1 plain+; deploy; settle; rollback",
+    ),
+    "api.formats.apply.stages:hold_back": (nothing, "no-gap", "1 plain; deploy rename broken"),
+    "api.formats.apply.stages:_may_stay": (true, "one-writer", "1 plain; deploy rename-db"),
+    "consensus.apply.volume:used_by": (nothing, "data-stays", "1 plain; volume-rm; wait 5; restart"),
+    "hivemind.orchestrator.stack_deploys:_may_roll_back": (nothing, "deploy-is-atomic", "1 plain; deploy broken db"),
+    "consensus.queries.stack_backups:explain_delay": (
+        nothing,
+        "one-version",
+        "1 plain; deploy migration db; until migrating; backup; settle; restore",
+    ),
+    "consensus.queries.endings:_is_restored": (
+        nothing,
+        "site-recovers",
+        "3 plain+; deploy bad-migration; settle; power-off web",
+    ),
+    "consensus.queries.restores:list_running_tasks": (empty, "one-writer", "1 plain; restore"),
+}
+"""Each guard with its replacement, the invariant that this breaks, and a history that shows it."""
+
+
+@pytest.mark.parametrize("guard", GUARDS)
+def test_a_history_fails_without_the_guard(guard, monkeypatch):
+    replacement, invariant, text = GUARDS[guard]
+    history = parse_history(text)
+    control = run_history(history, closes=False)
+    assert control.record.violation is None, describe(control)
+
+    # Other modules have imported the function, so its code is replaced.
+    monkeypatch.setattr(pkgutil.resolve_name(guard), "__code__", replacement.__code__)
+    result = run_history(history, closes=False)
+    assert result.record.violation is not None, describe(result)
+    assert (result.record.violation.invariant, find_known_fault(result.record)) == (invariant, None), describe(result)

@@ -1,0 +1,81 @@
+"""Shrunken histories that have found faults, and a few random ones. `scripts/sim histories` runs more."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.sim.cluster.histories.generation import SITUATIONS, draw_history, list_overlaps
+from tests.sim.cluster.histories.known_faults import KNOWN_FAULTS, find_known_fault
+from tests.sim.cluster.histories.notation import parse_history
+from tests.sim.cluster.histories.runner import Result, run_history
+
+pytestmark = pytest.mark.slow
+
+REGRESSIONS = ["3 copies+; power-off data; wait 15"]
+SEEDS = [2, 8]
+
+
+class KnownViolation(Exception):
+    pass
+
+
+def describe(result: Result) -> str:
+    record = result.record
+    return "\n".join([str(record.violation), f"./scripts/sim histories --replay '{record.history}'", *record.lines])
+
+
+def check_for_new_fault(result: Result) -> None:
+    assert result.record.violation is None or find_known_fault(result.record), describe(result)
+
+
+def expect_failure(fault, example):
+    reason = f"{fault.invariants[0]}: {fault.cause}"
+    return pytest.param(
+        fault, example, id=example, marks=pytest.mark.xfail(reason=reason, raises=KnownViolation, strict=True)
+    )
+
+
+@pytest.mark.parametrize(
+    ("fault", "example"), [expect_failure(fault, example) for fault in KNOWN_FAULTS for example in fault.examples]
+)
+def test_known_fault(fault, example):
+    result = run_history(parse_history(example), closes=False)
+    assert not result.missed, describe(result)
+    if result.record.violation is not None:
+        assert find_known_fault(result.record) is fault, describe(result)
+        raise KnownViolation(result.record.violation)
+
+
+@pytest.mark.parametrize("text", REGRESSIONS)
+def test_regression(text):
+    result = run_history(parse_history(text), closes=False)
+    assert (result.record.violation, result.missed) == (None, []), describe(result)
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_random_history(seed):
+    check_for_new_fault(run_history(draw_history(seed)))
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("first", range(0, 500, 50))
+def test_many_random_histories(first):
+    for seed in range(first, first + 50):
+        check_for_new_fault(run_history(draw_history(seed)))
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("situation", SITUATIONS)
+def test_each_command_in_each_situation(situation):
+    for history in (history for name, history in list_overlaps() if name == situation):
+        result = run_history(history)
+        assert not result.missed, describe(result)
+        check_for_new_fault(result)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_a_seed_repeats_its_trace(nodes):
+    for seed in range(20):
+        first, second = (run_history(draw_history(seed, nodes)) for _ in range(2))
+        assert (first.trace, first.record.lines) == (second.trace, second.record.lines), first.record.history
