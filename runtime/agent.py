@@ -23,6 +23,7 @@ from consensus.model.service import ServiceCheck
 from consensus.model.task import Task, TaskStatus
 from consensus.queries.awaited_ports import find_awaited_ports
 from consensus.queries.endings import must_complete
+from consensus.queries.expected_ports import find_expected_ports
 from consensus.queries.singletons import needs_listener_check
 from consensus.queries.volume_groups import find_policy, list_task_groups
 from consensus.queries.writers import find_contested_volume, follows_when_ready
@@ -373,6 +374,7 @@ class Agent:
                     has_mirrors=_may_have_mirrors(state, task),
                     reports_listening=needs_listener_check(state, task),
                     must_complete=app is not None and must_complete(state, app),
+                    expected_ports=find_expected_ports(state, task),
                 )
                 self._known[task_id] = task
                 tasks.feed(task_id, desired)

@@ -27,6 +27,8 @@ SECRET_VARIABLES = "hivemind.secret-variables"
 """The path of the file with the values for the references in the container's checks; set if it has references."""
 IMAGE_CHECK = "hivemind.image-check"
 """The health check of the container's image as JSON; set if the container is probed by it."""
+IMAGE_PORTS = "hivemind.image-ports"
+"""The ports that the container's image exposes, separated by commas; set if the container runs the image's server."""
 
 
 def own_labels(cluster_id: str, node_id: str) -> dict[str, str]:

@@ -17,7 +17,7 @@ from msgspec import Struct
 from consensus.encoding.timestamp import format_utc
 from consensus.log.entry import CommandId
 from consensus.log.features import ENDING_APPS
-from consensus.model.app import App, StoppedApp
+from consensus.model.app import App, ObservedPorts, StoppedApp
 from consensus.model.app_spec import AppSpec
 from consensus.model.audit import REMEMBERED, AuditNote, AuditRecord
 from consensus.model.cluster import Cluster
@@ -357,6 +357,8 @@ class Draft:
         self._delete("apps", app.name, apps_by_service=by_service, changing_apps=changing, **published, **routed)
         if app.name in self.state.stopped_apps:
             self.delete(StoppedApp, app.name)
+        if app.name in self.state.observed_ports:
+            self.delete(ObservedPorts, app.name)
         self._forget_image_check(app)
         if app.name in self.state.image_rollbacks:
             self.delete(RolledBackImages, app.name)

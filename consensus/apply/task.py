@@ -11,7 +11,7 @@ from consensus.apply.draft import Draft
 from consensus.apply.volume import bind_first
 from consensus.commands import CreateTasks, PlaceTasks, RemoveTasks, ReportTasks, RescheduleTasks
 from consensus.log.features import AWAITED_REPLICAS, NAMES_PER_NAMESPACE, PATIENT_ROLLOUTS
-from consensus.model.app import App
+from consensus.model.app import App, ObservedPorts
 from consensus.model.devices import choose_devices
 from consensus.model.event import EventType
 from consensus.model.namespace import short
@@ -19,11 +19,12 @@ from consensus.model.node import Node, NodeStatus
 from consensus.model.task import DesiredState, Health, Task, TaskState, TaskStatus
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, not_found
 from consensus.queries.devices import map_device_holders
+from consensus.queries.expected_ports import collect_declared_ports
 from consensus.queries.lost_replicas import is_on_lost_node
 from consensus.queries.restores import is_task_held
 from consensus.queries.volume_groups import may_mount_on
 from consensus.queries.volume_moves import find_resuming_node
-from consensus.queries.writers import waits_for_node
+from consensus.queries.writers import is_of_app, waits_for_node
 
 
 def mint_task(draft: Draft, app: App, slot: int, revision: int = 0) -> Task:
@@ -254,8 +255,20 @@ def _change_status(draft: Draft, old: Task, task: Task) -> None:
         _note_architecture(draft, task)
     if status.started_at_s not in (None, before.started_at_s):
         versions.note_access(draft, task)
+    if task.serving and (status.ports != before.ports or not old.serving):
+        _note_ports(draft, task)
     if task.run:
         run.note_change(draft, old, task)
+
+
+def _note_ports(draft: Draft, task: Task) -> None:
+    """Keep the ports of a serving replica for its successors, which may start after it is gone."""
+    app, ports = draft.state.apps.get(task.app), task.status.ports
+    if ports is not None and app is not None and is_of_app(app, task):
+        declared = collect_declared_ports(draft.state.specs[task.app, task.revision]).intersection(ports)
+        observed = ObservedPorts(app=app.name, ports=ports, declared=tuple(sorted(declared)))
+        if draft.state.observed_ports.get(app.name) != observed:
+            draft.put(observed)
 
 
 def _emit_run(draft: Draft, before: TaskStatus, task: Task) -> None:

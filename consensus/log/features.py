@@ -223,6 +223,7 @@ from consensus.model.copy_record import FoundCopy
 from consensus.model.dependency import Dependency
 from consensus.model.deployment import Change
 from consensus.model.devices import is_cdi_name
+from consensus.model.findings import TaskFinding
 from consensus.model.health_check import HealthCheck, HttpProbe, TcpProbe
 from consensus.model.hook import Hook
 from consensus.model.http_route import HttpRoute
@@ -307,6 +308,8 @@ GIT_STACKS = 4
 PATIENT_ROLLOUTS = 6
 """Rollouts record the progress that their deadline needs, hooks have no default timeout, and the single replica of a
 compose service that listens on no port stops before its successor starts."""
+INFERRED_PORTS = 7
+"""Replicas report their ports, and wait for those that they declare or that their predecessors have listened on."""
 BUILD_AFFINITY = 6
 """Images record the node that built them, which then builds their next version."""
 SUBMITTED_BUILDS = 6
@@ -709,6 +712,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (TaskStatus, "findings"): FINDINGS,
     (TaskStatus, "excused_restarts"): 6,
     (TaskStatus, "listens"): PATIENT_ROLLOUTS,
+    (TaskStatus, "ports"): INFERRED_PORTS,
     (FinishFailover, "whole_databases"): OBSERVED_DATABASES,
     (FinishFailover, "snapshots"): COMPARED_FAILOVERS,
     (VolumePolicy, "auto_copies"): GROWING_PROTECTION,
@@ -789,6 +793,7 @@ ALERT_KINDS_SINCE: Mapping[str, int] = {
 VALUES_SINCE: Mapping[tuple[type[Struct], str], Mapping[str, int]] = {
     (Dependency, "condition"): {"completed": 3},
     (Volume, "type"): {"folder": 5},
+    (TaskFinding, "kind"): {"inferred_port": INFERRED_PORTS},
     (FoundCopy, "reason"): {"newer": COMPARED_AGES},
     (Alert, "kind"): ALERT_KINDS_SINCE,
     (Silence, "kind"): ALERT_KINDS_SINCE,

@@ -18,6 +18,11 @@ class Revision(Struct, frozen=True):
     reason: str = ""
 
 
+def find_entry_index(revision: int) -> int:
+    """Return the log index at which a spec was stored. See `Draft.put_spec` for negative revisions."""
+    return revision if revision > 0 else -revision // 64
+
+
 class Standby(Struct, frozen=True):
     """The second, complete set of replicas of a blue-green deployment, which gets no requests.
 
@@ -40,6 +45,17 @@ class StoppedApp(Struct, frozen=True, kw_only=True):
     app: str
     replicas: int
     by_spec: bool = False
+
+
+class ObservedPorts(Struct, frozen=True, kw_only=True):
+    """The TCP ports on which a serving replica of an app has listened last. Its successors wait for them.
+
+    `declared` are those among them that the replica's spec named.
+    """
+
+    app: str
+    ports: tuple[int, ...]
+    declared: tuple[int, ...] = ()
 
 
 class App(Struct, frozen=True, kw_only=True, omit_defaults=True):

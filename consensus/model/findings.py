@@ -18,6 +18,7 @@ class FindingKind(enum.StrEnum):
     CLOSED_PORT: nothing listens on an awaited port, and the program is not known to listen on another one.
     SLOW_START: the port is still awaited, and the node has looked at what the program listens on meanwhile.
     WRONG_PORT: the program has started, and listens elsewhere.
+    INFERRED_PORT: the replica waits, for a limited time, for a port that it declares or has listened on before.
     CRASH_LOOP: the container runs between two crashes.
     FENCED: the kernel drops the replica's packets, because a lease on its volumes has ended.
     PENDING_CHECK: a check or `post_start` has not passed yet, or fails.
@@ -27,13 +28,16 @@ class FindingKind(enum.StrEnum):
     CLOSED_PORT = "closed_port"
     SLOW_START = "slow_start"
     WRONG_PORT = "wrong_port"
+    INFERRED_PORT = "inferred_port"
     CRASH_LOOP = "crash_loop"
     FENCED = "fenced"
     PENDING_CHECK = "pending_check"
     AWAITS_CONTAINER = "awaits_container"
 
 
-ABOUT_PORTS = frozenset({FindingKind.CLOSED_PORT, FindingKind.SLOW_START, FindingKind.WRONG_PORT})
+ABOUT_PORTS = frozenset(
+    {FindingKind.CLOSED_PORT, FindingKind.SLOW_START, FindingKind.WRONG_PORT, FindingKind.INFERRED_PORT}
+)
 
 
 class TaskFinding(Struct, frozen=True, omit_defaults=True):

@@ -93,6 +93,8 @@ class TaskStatus(Struct, frozen=True, kw_only=True, omit_defaults=True):
             after a steady run. Restarts up to this one do not count as failures. 0 below feature level 6.
         listens: whether the replica has listened on a port that other containers can reach. None if it was not checked
             (consensus/queries/singletons.py).
+        ports: the first TCP ports on which other containers can reach it. None if they were not checked
+            (consensus/queries/expected_ports.py).
     """
 
     state: TaskState = TaskState.PENDING
@@ -113,6 +115,7 @@ class TaskStatus(Struct, frozen=True, kw_only=True, omit_defaults=True):
     findings: Findings | None = None
     excused_restarts: int = 0
     listens: bool | None = None
+    ports: tuple[int, ...] | None = None
 
     @property
     def unexpected_restarts(self) -> int:

@@ -259,6 +259,9 @@ class WorkloadSpec(ContainerSettings, frozen=True, kw_only=True, forbid_unknown_
         """The image reference for the engine, with the digest."""
         return pinned(self.image, self.image_digest)
 
+    def has_command_of(self, other: WorkloadSpec) -> bool:
+        return (self.entrypoint, self.command, self.args) == (other.entrypoint, other.command, other.args)
+
     def _pre_stop_problems(self) -> Iterator[tuple[str, str]]:
         for prefix, container in self.containers:
             timeout = None if container.pre_stop is None else container.pre_stop.timeout

@@ -3,6 +3,7 @@
 addresses.py        which addresses may float, and which nodes may hold them
 alerts.py           the commands that make the stored alerts equal the observed problems
 awaited_ports.py    the ports on which a replica must listen before it gets requests
+expected_ports.py   the further ports on which it will probably listen, and for which it waits a limited time
 certificates.py     which certificate serves a domain
 clones.py           whether the namespace of a clone is in use, and when restore tests are due
 confinement.py      keeps what users of single namespaces write off the process engine, where it would run as the
@@ -61,6 +62,7 @@ databases.py        which node has all commits of a database, and which image it
 durable_responses.py  which volumes durable responses wait for, and which mirrors have their writes
 volume_moves.py     what a node that is drained, removed or deleted still has of volumes with copies
 writers.py          which tasks may write to a volume at the same time
+volume_sharing.py   whether two apps were declared to share a volume, or one has taken it over from the other
 domain_health.py    which domains fail, and since which deployment
 protection.py       whether copies or backups protect the data of apps
 stack_backups.py    what the backup policy covers, when each stack is due, and which data has no backup

@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from consensus.log.features import MEASURED_STATES
+from consensus.model.app import find_entry_index
 from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import short
 from consensus.model.stack_checkpoint import ComingPorts
@@ -42,9 +43,7 @@ def find_awaited_ports(state: State, task: Task) -> AwaitedPorts | None:
     if not spec.ports or (spec.health_check is not None and spec.health_check.disable):
         return None
     upgrade = state.upgrades.get(str(MEASURED_STATES))
-    # Further specs of one entry have negative revisions, see `Draft.put_spec`.
-    index = task.revision if task.revision > 0 else -task.revision // 64
-    holds_traffic = upgrade is None or index > upgrade.index
+    holds_traffic = upgrade is None or find_entry_index(task.revision) > upgrade.index
     checkpoint = state.last_deploys.get(spec.namespace)
     coming = _NONE if checkpoint is None else checkpoint.coming_ports.get(short(task.app), _NONE)
     if routed := spec.routed_ports.union(coming.routed):

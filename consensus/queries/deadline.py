@@ -1,7 +1,8 @@
 """When a rollout fails for lack of progress. Work that the user has allowed to take long does not count as a lack.
 
 Such work is a running migration, the stop of a replica within its grace period, and the rollout of an awaited
-dependency, which has a deadline of its own. The clock starts again when the work ends.
+dependency, which has a deadline of its own. Neither does a node's limited wait for inferred ports count. The clock
+starts again when the work ends.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from consensus.model.quantity import duration_s
 from consensus.model.strategy import BaseStrategy, RollingUpdate
 from consensus.model.task import Task, TaskState
 from consensus.queries.endings import list_awaited_apps, list_dependency_replicas, must_complete
+from consensus.queries.expected_ports import awaits_inferred_port
 from consensus.queries.migrations import find_lost_node
 from consensus.queries.pool_moves import find_move_failed_at_s, rollout_awaits_move
 from consensus.queries.stack_deploys import find_open_deploy
@@ -54,7 +56,10 @@ def find_deadline_s(
     awaited = list_awaited_apps(state, app, revision)
     lost_nodes = filter(None, (find_lost_node(state, each) for each in (app, *awaited)))
     moved_at_s = max([moved_at_s, find_move_failed_at_s(state, app), *(node.status_since_s for node in lost_nodes)])
-    if awaits_work(state, app, awaited):
+    starting = (*tasks, *(task for each in awaited for task in state.list_app_tasks(each.name)))
+    if awaits_work(state, app, awaited) or any(
+        awaits_inferred_port(task) and may_run(state, task) for task in starting
+    ):
         moved_at_s = max(moved_at_s, wall_s)
     elif stops_s := list(_list_longest_stops_s(state, app)):
         # An old replica is told to stop in the wake of the last progress.
@@ -62,7 +67,6 @@ def find_deadline_s(
     deadline_s = moved_at_s + find_patience_s(state, app, strategy)
     if strategy.has_own_deadline:
         return deadline_s
-    starting = (*tasks, *(task for each in awaited for task in state.list_app_tasks(each.name)))
     return max([deadline_s, *(_find_start_limit_s(state, task, wall_s) for task in starting)])
 
 

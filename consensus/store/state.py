@@ -18,7 +18,7 @@ from consensus.model.address import FloatingAddress
 from consensus.model.alert import Alert, AlertKind
 from consensus.model.alert_receiver import AlertReceiver, SentAlert, Silence
 from consensus.model.anonymous_volume import AppVolumes, TaskVolumes, VolumeAdoption, with_mounts
-from consensus.model.app import App, StoppedApp
+from consensus.model.app import App, ObservedPorts, StoppedApp
 from consensus.model.app_spec import AppSpec
 from consensus.model.audit import AuditRecord, ExportMark
 from consensus.model.backup import BackupSchedule
@@ -225,6 +225,7 @@ class State(Struct, frozen=True, kw_only=True):
     responses: Annotated[Map[str, StoredResponse], Table(key="key", level=6)] = Map()
     restores: Annotated[Map[str, Restore], Table(key="id", level=6)] = Map()
     stack_deploys: Annotated[Map[str, StackDeploy], Table(key="id", level=6)] = Map()
+    observed_ports: Annotated[Map[str, ObservedPorts], Table(key="app", level=7)] = Map()
 
     specs: Map[tuple[str, int], AppSpec] = Map()
     task_ids_by_app: Map[str, Keys] = Map()

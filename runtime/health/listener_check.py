@@ -1,4 +1,4 @@
-"""Watches whether a container without routes or published ports is a server."""
+"""Watches where a container listens: whether it is a server, and whether its inferred ports are open."""
 
 from __future__ import annotations
 
@@ -7,24 +7,60 @@ from collections.abc import Callable
 import trio
 
 from runtime.engine.base import ContainerState
-from runtime.health import sockets
+from runtime.health import postgres_ping, sockets
+from runtime.health.checkup import Verdict
+from runtime.health.inferred_ports import Listening, PortWait
 
-_SHORTEST_PAUSE_S, _LONGEST_PAUSE_S = 0.25, 15.0
-_PAUSE_SHARE = 0.1
-"""The pause between two checks as a share of the time so far: most servers listen soon after their start."""
+_MAX_PAUSE_S = 15.0
+_WAITING, _SILENT, _LISTENING = (0.1, 0.04), (0.25, 0.1), (1.0, 0.25)
+"""The shortest pause between two checks, and the pause as a share of the time so far."""
+_SETTLED_AFTER_S = 120.0
+"""A server that has kept its ports for this long is not watched any more."""
+_MAX_BLIND_CHECKS = 3
+_MAX_PORTS = 16
 
 
-async def watch_listeners(container: ContainerState, changed: Callable[[bool], None]) -> None:
-    """Call `changed` with whether the container listens, and return once it does.
-
-    It is not called while this daemon cannot see the container's sockets.
-    """
+async def watch_listeners(
+    container: ContainerState, wait: PortWait | None, *, age_s: float, changed: Callable[[Listening], None]
+) -> None:
+    """Call `changed` with each new result, until the ports have settled. `age_s`: how long the container has run."""
     began_at_s = trio.current_time()
-    told: bool | None = None
-    while not told:
-        listens = await trio.to_thread.run_sync(sockets.is_listening, container, abandon_on_cancel=True)
-        if listens is not None and listens != told:
-            told = listens
-            changed(listens)
-        age_s = trio.current_time() - began_at_s
-        await trio.sleep(min(_LONGEST_PAUSE_S, max(_SHORTEST_PAUSE_S, _PAUSE_SHARE * age_s)))
+    started_at_s = changed_at_s = began_at_s - max(0.0, age_s)
+    container_ports = {port: container_port for container_port, port in container.port_map.items()}
+    told: Listening | None = None
+    ports: frozenset[int] = frozenset()
+    blind_checks = 0
+    while blind_checks < _MAX_BLIND_CHECKS:
+        found = await trio.to_thread.run_sync(sockets.list_reachable, container, abandon_on_cancel=True)
+        now_s, before = trio.current_time(), ports
+        blind_checks = blind_checks + 1 if found is None else 0
+        ports = frozenset(container_ports.get(each.port, each.port) for each in found or () if each.protocol == "tcp")
+        if ports != before and (told is not None or wait is not None):
+            changed_at_s = now_s
+        waiting = None
+        if wait is not None and found is not None and now_s - started_at_s < wait.limit_s:
+            waiting = await _judge(wait, container, ports, now_s - changed_at_s)
+        if waiting is None:
+            wait = None
+        result = Listening(None if found is None else bool(found), tuple(sorted(ports)[:_MAX_PORTS]), waiting)
+        if result != told:
+            told = result
+            changed(result)
+        if found and wait is None and now_s - changed_at_s >= _SETTLED_AFTER_S:
+            return
+        shortest_s, share = _WAITING if wait is not None else _LISTENING if found else _SILENT
+        await trio.sleep(min(_MAX_PAUSE_S, max(shortest_s, share * (now_s - began_at_s))))
+
+
+async def _judge(
+    wait: PortWait, container: ContainerState, ports: frozenset[int], unchanged_s: float
+) -> Verdict | None:
+    """Return why the container still waits; None if it is ready."""
+    if not wait.is_listening(ports, unchanged_s):
+        return wait.describe(ports)
+    for port in wait.list_postgres_ports(ports):
+        if container.address and await postgres_ping.is_rejecting(
+            container.address, container.port_map.get(port, port)
+        ):
+            return wait.describe(ports, is_rejecting=True)
+    return None

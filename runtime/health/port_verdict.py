@@ -53,11 +53,11 @@ class PortTarget(Struct, frozen=True):
 
 def await_first_probe(ports: AwaitedPorts) -> Verdict:
     """Return the verdict on a container whose ports were not probed yet."""
-    message = _describe_closed(ports.replica, ports.tcp, is_late=False)
+    message = describe_closed(ports.replica, ports.tcp, is_late=False)
     return Verdict(Health.STARTING, message, (TaskFinding(FindingKind.CLOSED_PORT, tuple(number_ranges(ports.tcp))),))
 
 
-def _describe_closed(replica: str, ports: Iterable[int], *, is_late: bool) -> str:
+def describe_closed(replica: str, ports: Iterable[int], *, is_late: bool) -> str:
     """`is_late`: the container has had its time to start. Older nodes parse these messages below feature level 5."""
     ranges = [str(first) if first == last else f"{first}-{last}" for first, last in number_ranges(ports)]
     return f"nothing listens on {_join(ranges)} in {replica}{'' if is_late else ' yet'}"
@@ -124,7 +124,7 @@ class PortJudge:
         health = Health.DEGRADED if self._serves else Health.UNREADY if is_late else Health.STARTING
         kind, message = (
             FindingKind.CLOSED_PORT,
-            _describe_closed(self._target.ports.replica, self.closed, is_late=is_late),
+            describe_closed(self._target.ports.replica, self.closed, is_late=is_late),
         )
         if self._others:
             kind = FindingKind.WRONG_PORT if is_late else FindingKind.SLOW_START

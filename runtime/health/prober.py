@@ -11,6 +11,7 @@ from consensus.model.task import Health
 from runtime.container_access import HealthRecord, HealthReport
 from runtime.engine.base import ContainerState, Engine
 from runtime.health.checkup import HISTORY_LENGTH, CheckName, Checkup, Verdict
+from runtime.health.inferred_ports import Listening, PortWait
 from runtime.health.listener_check import watch_listeners
 from runtime.health.plan import Checks
 from runtime.health.port_check import check_ports
@@ -125,15 +126,33 @@ class Prober:
             scope.cancel()
 
     def start_listener_check(
-        self, nursery: trio.Nursery, task_id: str, container: ContainerState, changed: Callable[[bool], None]
+        self,
+        nursery: trio.Nursery,
+        task_id: str,
+        container: ContainerState,
+        wait: PortWait | None,
+        changed: Callable[[Listening], None],
     ) -> None:
-        """Watch in `nursery` whether a container listens on any port, until it does, or until `stop`."""
+        """Watch in `nursery` where a container listens, until its ports have settled, or until `stop`."""
         self._stop_listener_check(task_id)
         scope = self._listener_scopes[task_id] = trio.CancelScope()
+        noted = None if wait is None else wait.describe()
+
+        def tell(result: Listening) -> None:
+            nonlocal noted
+            if not scope.cancel_called:
+                if result.waiting != noted and task_id not in self._checkups:
+                    noted = result.waiting
+                    self.note(task_id, noted.health if noted else Health.NONE, noted.message if noted else NO_CHECK)
+                changed(result)
+
+        async def watch() -> None:
+            age_s = 0.0 if container.started_at_s is None else self._now_s() - container.started_at_s
+            await watch_listeners(container, wait, age_s=age_s, changed=tell)
 
         async def check() -> None:
             with scope:
-                await keep_running(f"container {task_id}", partial(watch_listeners, container, changed))
+                await keep_running(f"container {task_id}", watch)
 
         nursery.start_soon(check)
 

@@ -12,14 +12,13 @@ from pathlib import Path
 import psutil
 
 from runtime.engine.base import ContainerState
+from runtime.health.inferred_ports import FIRST_EPHEMERAL_PORT
 from runtime.health.port_verdict import Listener, Sighting
 from runtime.network.proc_net import list_listeners
 
 _DOCKER_DNS = IPv4Address("127.0.0.11")
 """Docker's resolver listens in the network of each container."""
 _SAME_START_S = 60.0
-_FIRST_EPHEMERAL_PORT = 32768
-"""UDP clients, such as those of DNS and StatsD, get a port from here on, and look like servers otherwise."""
 
 
 def inspect_sockets(container: ContainerState) -> Sighting | None:
@@ -45,8 +44,8 @@ def inspect_sockets(container: ContainerState) -> Sighting | None:
         return None
 
 
-def is_listening(container: ContainerState) -> bool | None:
-    """Return whether other containers can reach a socket of the replica; None if this daemon cannot tell. Blocks."""
+def list_reachable(container: ContainerState) -> frozenset[Listener] | None:
+    """Return the replica's sockets that other containers can reach; None if this daemon cannot tell. Blocks."""
     if container.pid is None:
         return None
     try:
@@ -56,12 +55,13 @@ def is_listening(container: ContainerState) -> bool | None:
         # In a network of the replica's own, the sockets of its sidecars count too.
         is_shared = container.address is not None and _is_own_address(container.address)
         inodes = frozenset(_list_inodes([main, *main.children(recursive=True)])) if is_shared else None
-        return any(
-            (inodes is None or inode in inodes)
-            and (is_shared or not address.is_loopback)
-            and (protocol == "tcp" or port < _FIRST_EPHEMERAL_PORT)
+        return frozenset(
+            Listener(protocol, address, port)
             for protocol in ("tcp", "udp")
             for address, port, inode in list_listeners(_read_tables(container.pid, protocol), protocol)
+            if (inodes is None or inode in inodes) and (is_shared or not address.is_loopback)
+            # UDP clients, such as those of DNS and StatsD, look like servers otherwise.
+            if protocol == "tcp" or port < FIRST_EPHEMERAL_PORT
         )
     except (psutil.Error, OSError):
         # The container has just ended, or its processes are another user's.

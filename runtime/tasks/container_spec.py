@@ -32,6 +32,7 @@ from runtime.engine.base import (
     PortProtocol,
 )
 from runtime.engine.errors import InvalidSpec
+from runtime.health.inferred_ports import list_image_ports
 from runtime.network.overlay.attachment import Attachment
 from runtime.volumes.mounts import container_mounts
 
@@ -85,6 +86,8 @@ def container_spec(
     check = None if image is None or container.health_check is not None or task.run else image.health_check
     facts = {**replica.service_links, **_facts_env(replica, container)}
     command, args = command_line(container)
+    is_replica = container is spec and not task.run
+    image_ports = list_image_ports(image, command, args) if image is not None and is_replica else ()
     resources = container.resources
     name = labels.container_name(task.id)
     own = ContainerSpec(
@@ -100,6 +103,7 @@ def container_spec(
             labels.APP: task.app,
             labels.TASK: task.id,
             **({} if check is None else {labels.IMAGE_CHECK: msgspec.json.encode(check).decode()}),
+            **({labels.IMAGE_PORTS: ",".join(map(str, image_ports))} if image_ports else {}),
         },
         cpu_cores=resources.cpu or None,
         cpu_limit_cores=resources.cpu_limit,
@@ -202,6 +206,11 @@ def _connected(container: ContainerSpec, replica: Replica) -> ContainerSpec:
         extra_hosts=spec.extra_hosts,
         hostname=spec.hostname or spec.stable_name(replica.task.slot),
     )
+
+
+def read_image_ports(container_labels: Mapping[str, str]) -> frozenset[int]:
+    """Return the image's ports that `container_spec` stored in the labels."""
+    return frozenset(map(int, re.findall(r"\b[0-9]{1,5}\b", container_labels.get(labels.IMAGE_PORTS, ""))))
 
 
 def image_check(container_labels: Mapping[str, str]) -> ImageCheck | None:

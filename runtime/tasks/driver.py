@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Awaitable, Callable, Iterator
 from typing import assert_never
 
@@ -65,6 +66,7 @@ log = structlog.get_logger()
 
 LEAST_GRACE_S = 2.0
 """The time between the stop signal and the kill if `pre_stop` has used up the grace period, as in Kubernetes."""
+_RECHECK_WRITERS_S = 5.0
 RETRY_AFTER_ERROR_S = 5.0
 """The pause before a lifecycle that has raised an error gets another try."""
 
@@ -210,9 +212,13 @@ class TaskDriver:
                 self._start_probes(lifecycle, effect)
             case StartPortCheck():
                 self._start_port_check(lifecycle, effect)
-            case StartListenerCheck(container):
+            case StartListenerCheck(container, wait):
                 self._prober.start_listener_check(
-                    self._nursery, task_id, container, lambda listens: self._feed(lifecycle, ListenersChecked(listens))
+                    self._nursery,
+                    task_id,
+                    container,
+                    wait,
+                    lambda result: self._feed(lifecycle, ListenersChecked(result)),
                 )
             case StopPortCheck():
                 self._prober.stop_port_check(task_id)
@@ -307,7 +313,9 @@ class TaskDriver:
         while lifecycle.wanted and (other := self._turns.before(lifecycle, self._possible_writers())) is not None:
             wait = AwaitsWriter(labels.replica_of(other.task_id))
             self._feed(lifecycle, Progressed(number, sentence(wait), wait))
-            await self._unwanted_changed.wait()
+            # A later deploy may allow two wanted tasks to share the volume, which changes neither of them.
+            with trio.move_on_after(_RECHECK_WRITERS_S if other.wanted else math.inf):
+                await self._unwanted_changed.wait()
         self._awaiting_volume.discard(lifecycle.task_id)
         return lifecycle.wanted
 

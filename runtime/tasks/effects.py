@@ -10,6 +10,7 @@ from consensus.model.namespace import DEFAULT
 from consensus.model.task import Health, Task, TaskStatus
 from consensus.model.wait import AwaitsWriter
 from runtime.engine.base import ContainerState, PullPolicy
+from runtime.health.inferred_ports import PortWait
 from runtime.health.plan import Action, Checks
 from runtime.health.port_verdict import PortTarget
 from runtime.logs.former_container import FormerContainer
@@ -117,9 +118,10 @@ class StopPortCheck(Struct, frozen=True):
 
 
 class StartListenerCheck(Struct, frozen=True):
-    """Watch whether the container listens on any port, until it does."""
+    """Watch where the container listens. `wait` is set while it waits for inferred ports."""
 
     container: ContainerState
+    wait: PortWait | None = None
 
 
 class StopProbes(Struct, frozen=True):

@@ -12,7 +12,9 @@ from consensus.model.service import ServiceCheck
 from consensus.model.task import Health, Task
 from consensus.model.wait import AwaitsWriter
 from consensus.queries.awaited_ports import AwaitedPorts
+from consensus.queries.expected_ports import ExpectedPorts
 from runtime.engine.base import ContainerState
+from runtime.health.inferred_ports import Listening
 
 
 class Desired(Struct, frozen=True):
@@ -21,7 +23,7 @@ class Desired(Struct, frozen=True):
     `service_checks` are the health checks of the services of the task's app; "" is its own service. `is_observed` and
     `awaited_ports` are as `is_enabled` and `awaited` of `Observations`. `has_mirrors`: other nodes have copies of the
     task's volumes, and may have taken them over. `reports_listening`: the cluster needs `TaskStatus.listens`.
-    `must_complete`: another app waits for the task's end.
+    `must_complete`: another app waits for the task's end. `expected_ports` are `Observations.expected`.
     """
 
     task: Task
@@ -32,6 +34,7 @@ class Desired(Struct, frozen=True):
     has_mirrors: bool = False
     reports_listening: bool = False
     must_complete: bool = False
+    expected_ports: ExpectedPorts | None = None
 
 
 class Unassigned(Struct, frozen=True):
@@ -153,9 +156,9 @@ class PortsProbed(Struct, frozen=True):
 
 
 class ListenersChecked(Struct, frozen=True):
-    """Whether the container listens on a port that other containers can reach."""
+    """Where the container listens."""
 
-    listens: bool
+    result: Listening
 
 
 class Due(Struct, frozen=True):

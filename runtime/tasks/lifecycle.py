@@ -217,8 +217,8 @@ class TaskLifecycle:
                 self._observations.note_ports(Verdict(item.health, item.message, item.findings))
                 if self.status.state is TaskState.RUNNING and not task_status.is_interrupted(self.status):
                     self._update(health=self._combine(now_s).health)
-            case ListenersChecked(listens):
-                self._update(listens=listens)
+            case ListenersChecked(result):
+                self.status = self._observations.note_listeners(self.status, result)
             case Succeeded() | Failed() | Cancelled() | Progressed() | Probed() | PortsProbed() | Due():
                 pass
             case _:
@@ -243,6 +243,7 @@ class TaskLifecycle:
         self._last_task, self._has_mirrors = task, desired.has_mirrors
         self._observations.is_enabled, self._observations.awaited = desired.is_observed, desired.awaited_ports
         self._observations.reports_listening, self._must_complete = desired.reports_listening, desired.must_complete
+        self._observations.expected = desired.expected_ports
         if self._restarts is None:
             self._restarts = Restarts(RestartPolicy(policy="no") if self._runs_once else desired.spec.restart)
 
@@ -439,7 +440,7 @@ class TaskLifecycle:
             self._update(service_health=task_status.joined(results))
         run = self.status.restart_count
         self._effects += self._observations.follow(self._verdict, checks, container, run)
-        self._effects += self._observations.follow_listeners(self.status, container)
+        self._effects += self._observations.follow_listeners(self.status, self._spec, checks, container)
         verdict = self._combine(now_s)
         if self._restarts_enabled:
             self._effects += self._grace.update(self._verdict, self._spec, container, now_s)

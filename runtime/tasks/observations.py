@@ -2,13 +2,19 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
+from consensus.model.app_spec import AppSpec
 from consensus.model.findings import ABOUT_PORTS, FindingKind, TaskFinding
 from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.queries.awaited_ports import AwaitedPorts
+from consensus.queries.expected_ports import ExpectedPorts
 from runtime.engine.base import ContainerState
 from runtime.health.checkup import Verdict, adopt_verdict
+from runtime.health.inferred_ports import Listening, plan_wait
 from runtime.health.plan import Checks
 from runtime.health.port_verdict import LISTENS, PortTarget, await_first_probe
+from runtime.tasks.container_spec import read_image_ports
 from runtime.tasks.effects import Effect, RetryAt, StartListenerCheck, StartPortCheck, StopPortCheck
 from runtime.tasks.restarts import STEADY_AFTER_S
 
@@ -31,6 +37,7 @@ class Observations:
         awaited: the ports that the cluster's state names.
         is_fenced: whether the kernel drops the replica's packets, because a lease on its volumes has ended.
         reports_listening: whether the cluster needs to know if the container listens on any port.
+        expected: what is known about its other ports; None unless the cluster needs `TaskStatus.ports`.
     """
 
     def __init__(self) -> None:
@@ -38,7 +45,12 @@ class Observations:
         self.awaited: AwaitedPorts | None = None
         self.is_fenced = False
         self.reports_listening = False
-        self._checks_listeners = False
+        self.expected: ExpectedPorts | None = None
+        # Whether the running check of the listeners reports their ports; None if there is no check.
+        self._checks_listeners: bool | None = None
+        # Whether this run is past its wait for inferred ports, and the verdict during that wait.
+        self._has_waited = False
+        self._inferred: Verdict | None = None
         # None until the first result in this run.
         self._ports: Verdict | None = None
         self._probed: PortTarget | None = None
@@ -56,6 +68,10 @@ class Observations:
         if ports != self._ports:
             # The probes begin again, because they may have ended with another verdict.
             self._ports, self._probed = ports, None
+        if runs and status.health.serves:
+            self._has_waited, self._inferred = True, None
+        elif self._checks_listeners is None:
+            self._has_waited = False
         is_doubted = runs and status.find(FindingKind.CRASH_LOOP, FindingKind.FENCED) is not None
         if is_closed or status.health is Health.NONE or is_doubted:
             return Verdict(Health.HEALTHY)
@@ -68,7 +84,7 @@ class Observations:
         """Begin a run. In a crash loop it is doubted until it has lasted twice as long as the one before."""
         crash, self._crash, self._loops_until_s = self._crash, None, 0.0
         self._ports = self._probed = None
-        self._checks_listeners = False
+        self._checks_listeners, self._has_waited, self._inferred = None, False, None
         if crash is None or restart_count < _LOOPS_FROM or not self.is_enabled:
             return []
         reason, ran_s = crash
@@ -80,14 +96,41 @@ class Observations:
         self._ports = verdict
 
     def note_probes_stopped(self) -> None:
-        self._probed, self._checks_listeners = None, False
+        self._probed, self._checks_listeners = None, None
 
-    def follow_listeners(self, status: TaskStatus, container: ContainerState) -> list[Effect]:
-        """Watch each run until the container listens. A replica that has listened once stays a server."""
-        if not self.reports_listening or self._checks_listeners or status.listens:
+    def note_listeners(self, status: TaskStatus, result: Listening) -> TaskStatus:
+        """Return `status` with the result. A replica that has listened once stays a server."""
+        self._inferred = None if self._has_waited else result.waiting
+        self._has_waited = self._inferred is None
+        if result.listens is None:
+            return status
+        return replace(
+            status,
+            listens=(status.listens or result.listens) if self.reports_listening else status.listens,
+            ports=status.ports if self.expected is None else result.ports,
+        )
+
+    def follow_listeners(
+        self, status: TaskStatus, spec: AppSpec, checks: Checks | None, container: ContainerState
+    ) -> list[Effect]:
+        """Watch where each run listens, if the cluster needs to know, and begin its wait for inferred ports."""
+        expected, wait = self.expected, None
+        reports_ports = expected is not None
+        if self._checks_listeners == reports_ports:
             return []
-        self._checks_listeners = True
-        return [StartListenerCheck(container)]
+        if expected is not None and not self._has_waited:
+            is_disabled = spec.health_check is not None and spec.health_check.disable
+            wait = plan_wait(
+                expected,
+                read_image_ports(container.labels),
+                has_check=is_disabled or _has_check(checks),
+                has_awaited=self.awaited is not None,
+            )
+        self._has_waited, self._inferred = wait is None, None if wait is None else wait.describe()
+        if not reports_ports and (not self.reports_listening or status.listens):
+            return []
+        self._checks_listeners = reports_ports
+        return [StartListenerCheck(container, wait)]
 
     def follow(self, own: Verdict, checks: Checks | None, container: ContainerState, run: int) -> list[Effect]:
         """Probe the awaited ports from the time at which the container's checks let it serve."""
@@ -106,6 +149,8 @@ class Observations:
         if not self.is_enabled or not own.health.serves:
             return own
         ports = self._judge_ports(self._find_target(checks, container))
+        if self._inferred is not None and ports.health.serves:
+            ports = self._inferred
         if self.is_fenced and ports.health.serves:
             # It stays among the endpoints, so that its clients only wait if the lease is late.
             return FENCED
@@ -125,10 +170,14 @@ class Observations:
     def _find_target(self, checks: Checks | None, container: ContainerState) -> PortTarget | None:
         """A check decides instead of the published ports. It says nothing about the port of a route."""
         awaited = self.awaited
-        has_check = _is_checked(checks) or (checks is not None and checks.startup is not None)
-        if awaited is None or container.address is None or (has_check and not awaited.is_routed):
+        if awaited is None or container.address is None or (_has_check(checks) and not awaited.is_routed):
             return None
         return PortTarget(awaited, container.address, container.port_map)
+
+
+def _has_check(checks: Checks | None) -> bool:
+    """Return whether a check decides when the container is ready."""
+    return _is_checked(checks) or (checks is not None and checks.startup is not None)
 
 
 def _is_checked(checks: Checks | None) -> bool:

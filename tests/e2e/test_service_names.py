@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import re
+import threading
+from collections import Counter
 
 import httpx2
 import pytest
@@ -40,6 +42,19 @@ services:
     image: busybox:local
     command: sh -c 'until wget -q -O /dev/null http://front/cgi-bin/seed; do sleep 0.2; done; exec sleep 3600'
     stop_grace_period: 0s
+"""
+SLOW_COMPOSE = """
+services:
+  api:
+    image: busybox:local
+    expose: [3000]
+    command: [sh, -c, "mkdir /w; echo RELEASE > /w/index.html; sleep START; exec httpd -f -p 3000 -h /w"]
+    stop_grace_period: 0s
+  front:
+    image: nginx:local
+    ports: ["80"]
+    depends_on: [api]
+    volumes: ["./nginx.conf:/etc/nginx/nginx.conf:ro"]
 """
 MANIFESTS = f"""
 kind: ConfigMap
@@ -107,3 +122,41 @@ def test_nginx_reaches_its_upstream_from_its_start_and_after_an_update(cluster, 
         containers = cluster.get(1, "/containers", limit=100)["containers"]
         fronts |= {(port, each["engine_id"], each["restart_count"]) for each in containers if each["app"] == "front"}
     assert [restarts for _, _, restarts in fronts] == [0], "one container at one port has served both releases"
+
+
+@pytest.mark.parametrize("start_s", [5, pytest.param(15, marks=pytest.mark.soak)])
+def test_an_update_of_a_slow_app_behind_nginx_fails_no_request(cluster, tmp_path, start_s):
+    """The app has no health check. The update drops `expose`, so only the predecessor's port is known."""
+    (tmp_path / "nginx.conf").write_text(NGINX)
+    path, compose = tmp_path / "compose.yaml", SLOW_COMPOSE.replace("START", str(start_s))
+    responses, has_ended = Counter(), threading.Event()
+
+    def deploy(text):
+        path.write_text(text)
+        deployed = command_line(cluster, 2)("stack", "deploy", "shop", "-f", str(path))
+        assert deployed.exit_code == 0, deployed.output
+        return deployed.output
+
+    def request():
+        try:
+            response = httpx2.get(url, timeout=30, verify=False, trust_env=False)
+        except httpx2.HTTPError as error:
+            return repr(error)
+        return response.text.strip() if response.is_success else str(response.status_code)
+
+    def keep_requesting():
+        while not has_ended.wait(0.05):
+            responses[request()] += 1
+
+    port = re.search(r"80\s+at\s+(\d+)/tcp", deploy(compose.replace("RELEASE", "old")))[1]
+    url = f"http://{cluster.node(2).address}:{port}/"
+    assert request() == "old", "the first deploy has waited for the declared port"
+    (client := threading.Thread(target=keep_requesting)).start()
+    try:
+        deploy(compose.replace("RELEASE", "new").replace("expose: [3000]", ""))
+    finally:
+        has_ended.set()
+        client.join()
+    responses[request()] += 1
+    print(f"responses during the update: {dict(responses)}")
+    assert responses.keys() == {"old", "new"}, responses

@@ -166,8 +166,8 @@ class Finding(Struct, frozen=True, kw_only=True):
     """Something that a node has found in a container.
 
     Attributes:
-        kind: ``closed_port``, ``slow_start``, ``wrong_port``, ``crash_loop``, ``fenced``, ``pending_check`` or
-            ``awaits_container``. Later versions may add kinds.
+        kind: ``closed_port``, ``slow_start``, ``wrong_port``, ``inferred_port``, ``crash_loop``, ``fenced``,
+            ``pending_check`` or ``awaits_container``. Later versions may add kinds.
         ports: the awaited ports on which nothing listens.
         listening: up to eight TCP ports on which the program listens instead.
         check: for ``pending_check``, the field of the spec: ``post_start``, ``startup_check``, ``health_check`` or

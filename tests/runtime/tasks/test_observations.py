@@ -7,10 +7,12 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.log.features import LEVEL
-from consensus.model.app_spec import Port
+from consensus.model.app import ObservedPorts
+from consensus.model.app_spec import STACK_LABEL, Port
 from consensus.model.health_check import HealthCheck
 from consensus.model.task import Health
 from consensus.queries.awaited_ports import AwaitedPorts, find_awaited_ports
+from consensus.queries.expected_ports import find_expected_ports
 from runtime.tasks.effects import StartPortCheck
 from runtime.tasks.inputs import Desired, Permitted, PortsProbed, Seen
 from tests.consensus.making import Feed, spec
@@ -39,6 +41,22 @@ def test_only_apps_of_this_version_are_held_for_a_published_tcp_port():
         publish(feed, "disabled", 8003, health_check=HealthCheck(disable=True)),
     ]
     assert [find_awaited_ports(feed.state, task) for task in free] == [None] * 3
+
+
+@pytest.mark.parametrize(("declared", "previous"), [([80], {80, 90}), ([], {80, 81, 90}), ([80, 81], {80, 81, 90})])
+def test_a_successor_expects_the_former_ports_except_those_that_the_spec_has_dropped(declared, previous):
+    feed, labels = Feed(), {STACK_LABEL: "default"}
+    feed.accepted(c.DeployApp(spec("web", labels=labels, ports=[Port(80), Port(81)])))
+    observed = ObservedPorts(app="web", ports=(80, 81, 90), declared=(80, 81))
+    (task,) = feed.tasks("web")
+    changed = replace(feed.state.specs["web", task.revision], ports=list(map(Port, declared)))
+    state = replace(
+        feed.state,
+        observed_ports=feed.state.observed_ports.set("web", observed),
+        specs=feed.state.specs.set(("web", task.revision), changed),
+    )
+    assert find_expected_ports(state, task).previous == previous
+    assert find_expected_ports(replace(state, cluster=replace(state.cluster, feature_level=6)), task) is None
 
 
 def follow(ports, status=None):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from ipaddress import IPv4Address
 
 import pytest
 import trio
@@ -10,12 +11,14 @@ import yaml
 
 from runtime.engine.errors import EngineError
 from runtime.health import sockets
+from runtime.health.port_verdict import Listener
 from runtime.tasks import restart_grace
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
 SLOW_S = 40
+WEB_SOCKETS = [Listener("tcp", IPv4Address("0.0.0.0"), 80)]
 HURRIED = {"x-hivemind": {"progress_deadline": "15s"}}
 AFTER_MIGRATION = {"depends_on": {"migrate": {"condition": "service_completed_successfully"}}}
 
@@ -26,7 +29,7 @@ class Shop:
     def __init__(self, simulate, folder, monkeypatch):
         self.story, self.ready, self.file = [], set(), folder / "compose.yaml"
         self.cluster = simulate(nodes=1, programs={"work": self.work, "check": self.check})
-        monkeypatch.setattr(sockets, "is_listening", lambda container: "web" in container.name)
+        monkeypatch.setattr(sockets, "list_reachable", lambda container: WEB_SOCKETS if "web" in container.name else ())
 
     async def work(self, process):
         name = process.env["NAME"]

@@ -1011,8 +1011,8 @@ type AppContainer struct {
 
 // Finding is part of what GET /apps/{app_name} returns. Something that a node has found in a container.
 type Finding struct {
-	// Kind: closed_port, slow_start, wrong_port, crash_loop, fenced, pending_check or awaits_container. Later versions
-	// may add kinds.
+	// Kind: closed_port, slow_start, wrong_port, inferred_port, crash_loop, fenced, pending_check or awaits_container.
+	// Later versions may add kinds.
 	Kind string `json:"kind"`
 	// Ports: the awaited ports on which nothing listens.
 	Ports []ClosedPorts `json:"ports"`

@@ -1,0 +1,82 @@
+"""The ports on which a service will probably listen, although no route or published port says so.
+
+Other containers use them, such as the stack's own nginx or the clients of a database. They are inferred, so they only
+delay a replica's readiness for a limited time. `awaited_ports` has the ports that must listen.
+"""
+
+from __future__ import annotations
+
+import math
+
+from msgspec import Struct
+
+from consensus.log.features import INFERRED_PORTS
+from consensus.model.app_spec import STACK_LABEL, AppSpec
+from consensus.model.findings import FindingKind
+from consensus.model.task import Task, TaskState
+from consensus.queries.stack_deploys import find_open_deploy
+from consensus.store import lookups
+from consensus.store.state import State
+
+
+class ExpectedPorts(Struct, frozen=True, kw_only=True):
+    """What the cluster knows about the TCP ports of a replica.
+
+    Attributes:
+        replica: the name of the replica, for messages.
+        previous: the ports on which the app has listened last; None at its first start.
+        declared: the container ports of the spec, including those of routes.
+        may_use_image: whether `EXPOSE` of the image may stand for a first start's ports.
+        is_postgres: whether the app is a managed PostgreSQL.
+        max_wait_s: a further limit of the wait, from the timeout of the deploy.
+    """
+
+    replica: str
+    previous: frozenset[int] | None = None
+    declared: frozenset[int] = frozenset()
+    may_use_image: bool = False
+    is_postgres: bool = False
+    max_wait_s: float = math.inf
+
+
+def collect_declared_ports(spec: AppSpec) -> frozenset[int]:
+    return spec.routed_ports.union(port.container_port for port in spec.ports if port.protocol == "tcp")
+
+
+def find_expected_ports(state: State, task: Task) -> ExpectedPorts | None:
+    """Return what is known about the task's ports; None if its node neither reports them nor waits for them."""
+    spec = state.specs[task.app, task.revision]
+    if task.run or state.feature_level < INFERRED_PORTS or not (STACK_LABEL in spec.labels or spec.database):
+        return None
+    observed, deploy = state.observed_ports.get(task.app), find_open_deploy(state, spec.namespace)
+    declared, previous = collect_declared_ports(spec), None
+    if observed is not None:
+        # A port that was taken off the list has probably gone. Without any list, that says nothing.
+        withdrawn = set(observed.declared) - declared if declared else set()
+        previous = frozenset(observed.ports).difference(withdrawn) or frozenset(observed.ports)
+    return ExpectedPorts(
+        replica=task.name,
+        previous=previous,
+        declared=declared,
+        may_use_image=observed is None and not declared and not _may_be_worker(state, spec),
+        is_postgres=spec.database is not None,
+        max_wait_s=deploy.timeout_s / 2 if deploy is not None and deploy.timeout_s else math.inf,
+    )
+
+
+def awaits_inferred_port(task: Task) -> bool:
+    """Return whether only the node's limited wait for a port keeps the first run of a replica from serving."""
+    status = task.status
+    is_first_run = task.wanted and status.state is TaskState.RUNNING and not status.restart_count
+    return is_first_run and status.find(FindingKind.INFERRED_PORT) is not None
+
+
+def _may_be_worker(state: State, spec: AppSpec) -> bool:
+    """Return whether no app depends on the service, and another one has the same image and command.
+
+    Such images choose their role by a variable.
+    """
+    if state.get_members(lookups.APPS_BY_DEPENDENCY, spec.name):
+        return False
+    others = (state.apps[key].spec for key in state.get_members(lookups.APPS_BY_STACK, spec.namespace))
+    return any(each.name != spec.name and each.image == spec.image and each.has_command_of(spec) for each in others)

@@ -1,0 +1,151 @@
+"""Decides for which inferred ports a new container waits, and when it has waited enough. Pure."""
+
+from __future__ import annotations
+
+import posixpath
+import re
+from collections.abc import Sequence
+from typing import Literal
+
+from msgspec import Struct
+
+from consensus.model.findings import FindingKind, TaskFinding
+from consensus.model.published_port import number_ranges
+from consensus.model.task import Health
+from consensus.queries.expected_ports import ExpectedPorts
+from runtime.engine.base import ImageRef
+from runtime.health.checkup import Verdict
+from runtime.health.port_verdict import describe_closed
+
+POSTGRES_PORT = 5432
+FIRST_EPHEMERAL_PORT = 32768
+KNOWN_LIMIT_S, GUESSED_LIMIT_S = 240.0, 60.0
+"""The longest wait for ports on which the app has listened before, and for those that are only declared.
+Both are below the default `--timeout` of commands."""
+_OTHER_PORTS_S = 10.0
+"""A program that has listened on unexpected ports for this long is configured to use those."""
+_FEWER_PORTS_S = 60.0
+"""Programs often open a metrics or cluster port long before the main one. But a new version may also drop a port."""
+_SHELLS = ("sh", "ash", "bash", "dash")
+_PREFIXES = ("exec", "docker-entrypoint.sh")
+
+
+class Listening(Struct, frozen=True):
+    """The result of a check of a container's sockets.
+
+    Attributes:
+        listens: whether other containers can reach any socket; None if this daemon cannot see them.
+        ports: the first TCP container ports among these.
+        waiting: the verdict for as long as the container waits for its inferred ports.
+    """
+
+    listens: bool | None
+    ports: tuple[int, ...] = ()
+    waiting: Verdict | None = None
+
+
+class PortWait(Struct, frozen=True, kw_only=True):
+    """The wait of one run of a container.
+
+    Attributes:
+        source: the predecessor's `ports` and the declared ones are all awaited. Of an image's, one is enough, because
+            images expose ports for optional features.
+        alternatives: declared ports that the predecessor did not use. The service may have moved to one of them.
+        is_postgres: whether any port is that of a PostgreSQL.
+        limit_s: since the container's start.
+    """
+
+    replica: str
+    ports: frozenset[int]
+    source: Literal["predecessor", "declared", "image"]
+    limit_s: float
+    alternatives: frozenset[int] = frozenset()
+    is_postgres: bool = False
+
+    def is_listening(self, seen: frozenset[int], unchanged_s: float) -> bool:
+        """Return whether `seen`, on which the container has listened for `unchanged_s`, are all that it will open."""
+        missing, others = self.ports - seen, seen - self.ports
+        if not seen:
+            return False
+        if self.is_postgres or not self.alternatives.isdisjoint(seen):
+            return True
+        if self.source == "image" and missing != self.ports:
+            return True
+        # The kernel chooses another number at each start for a program that binds port 0.
+        random = [port for port in others if port >= FIRST_EPHEMERAL_PORT]
+        if len(missing) <= len(random) and all(port >= FIRST_EPHEMERAL_PORT for port in missing):
+            return True
+        is_partial = self.source == "predecessor" and len(others) == len(random)
+        return unchanged_s >= (_FEWER_PORTS_S if is_partial else _OTHER_PORTS_S)
+
+    def list_postgres_ports(self, seen: frozenset[int]) -> list[int]:
+        """Return the ports that may be open while their server still rejects all clients."""
+        return sorted(seen if self.is_postgres else seen & {POSTGRES_PORT})
+
+    def describe(self, seen: frozenset[int] = frozenset(), *, is_rejecting: bool = False) -> Verdict:
+        """Return the verdict during the wait. `is_rejecting`: whether a PostgreSQL listens, but is still starting."""
+        closed = self.list_postgres_ports(seen) if is_rejecting else self.ports - seen
+        reason = describe_closed(self.replica, closed, is_late=False)
+        if is_rejecting:
+            reason = f"PostgreSQL in {self.replica} does not accept connections yet"
+        finding = TaskFinding(FindingKind.INFERRED_PORT, tuple(number_ranges(closed)))
+        return Verdict(Health.STARTING, f"{reason}; waiting up to {self.limit_s:.0f} s", (finding,))
+
+
+def plan_wait(
+    expected: ExpectedPorts, image_ports: frozenset[int], *, has_check: bool, has_awaited: bool
+) -> PortWait | None:
+    """Return the wait of a container that has just started; None if it has none.
+
+    Args:
+        has_check: whether a check decides about its readiness, or the user has disabled checks.
+        has_awaited: whether it waits for routed or published ports, which then stand for the declared ones.
+    """
+    if has_check and not expected.is_postgres:
+        return None
+    source: Literal["predecessor", "declared", "image"]
+    if expected.previous is not None:
+        source, ports = "predecessor", expected.previous
+    elif expected.is_postgres:
+        source, ports = "declared", expected.declared or frozenset([POSTGRES_PORT])
+    elif has_awaited:
+        return None
+    elif expected.may_use_image:
+        source, ports = "image", image_ports
+    else:
+        source, ports = "declared", expected.declared
+    if not ports:
+        return None
+    limit_s = KNOWN_LIMIT_S if source == "predecessor" or expected.is_postgres else GUESSED_LIMIT_S
+    return PortWait(
+        replica=expected.replica,
+        ports=ports,
+        source=source,
+        limit_s=min(limit_s, expected.max_wait_s),
+        alternatives=expected.declared if expected.declared.isdisjoint(ports) else frozenset(),
+        is_postgres=expected.is_postgres,
+    )
+
+
+def list_image_ports(image: ImageRef, entrypoint: Sequence[str] | None, args: Sequence[str] | None) -> tuple[int, ...]:
+    """Return the ports of `EXPOSE`, if the container runs the image's server and not a worker or a script.
+
+    `entrypoint` and `args` replace those of the image, unless they are None.
+    """
+    if entrypoint is None and (not args or args[0].startswith("-")):
+        return image.ports
+    words = _find_last_command([*(entrypoint or ()), *(args or ())])
+    own = _find_last_command(image.command or image.entrypoint)
+    if own and words[: len(own)] == own and (image.command or not words[len(own) :] or words[len(own)].startswith("-")):
+        return image.ports
+    bound = re.findall(r"(?:0\.0\.0\.0:|\[::\]:|[ =]:|--port[ =])(\d{1,5})\b", " ".join(words))
+    return tuple(port for port in image.ports if str(port) in bound)
+
+
+def _find_last_command(words: Sequence[str]) -> list[str]:
+    """Return the words of the command that keeps running, with the program's name instead of its path."""
+    if len(words) >= 3 and posixpath.basename(words[0]) in _SHELLS and re.fullmatch(r"-[a-z]*c", words[1]):
+        words = re.split(r"&&|;|\n", words[2].replace("\\\n", " ").strip())[-1].split()
+    while words and posixpath.basename(words[0]) in _PREFIXES:
+        words = words[1:]
+    return [posixpath.basename(words[0]), *words[1:]] if words else []
