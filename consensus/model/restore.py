@@ -109,7 +109,7 @@ class Restore(Struct, frozen=True, kw_only=True, omit_defaults=True):
         created: the apps and jobs that the swap has created. They are the `removes` of its undo.
         is_automatic: whether it is the undo of a restore whose dump did not load.
         is_swapping: true only within the log entry of the swap.
-        opens_early: whether the domains are open although a service is still starting.
+        opens_early: whether the domains are open before the restore has ended.
         step_at_s: when the present stage began.
         swapped_at_s: None as long as nothing has changed.
         failures: the services that did not start on the restored data.

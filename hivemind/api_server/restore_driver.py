@@ -42,10 +42,19 @@ _THREAD_FROM_APPS = 20
 
 
 class RestoreDriver:
-    """`proposer` submits to this node's Raft only. The swap goes through the API's `services`."""
+    """`proposer` submits to this node's Raft only. The swap goes through the API's `services`.
+
+    `sync_proxies` returns when the proxies of all nodes have applied the present state.
+    """
 
     def __init__(
-        self, node_id: str, services: Services, proposer: Proposer, raft: RaftView, load_images: LoadImages
+        self,
+        node_id: str,
+        services: Services,
+        proposer: Proposer,
+        raft: RaftView,
+        load_images: LoadImages,
+        sync_proxies: Callable[[], Awaitable[None]],
     ) -> None:
         self._node_id = node_id
         self._services = services
@@ -54,6 +63,7 @@ class RestoreDriver:
         self._proposer = proposer
         self._raft = raft
         self._load_images = load_images
+        self._sync_proxies = sync_proxies
 
     async def run(self) -> None:
         """Run until cancelled."""
@@ -92,6 +102,8 @@ class RestoreDriver:
                 images,
                 lambda lost: self._load_images(row.source.access, lost),
             )
+        if isinstance(decision, AdvanceRestore) and decision.status is RestoreStatus.SUCCEEDED:
+            await self._sync_proxies()
         await (self._try_step(row, decision) if isinstance(decision, Step) else self._propose(decision))
         return None
 

@@ -61,6 +61,7 @@ from runtime.agent_config import AgentConfig, starts_for
 from runtime.backups.images import load_images, store_images
 from runtime.gateway.client import ContainerGateway
 from runtime.outgoing_tls import PRIVATE_CAS, PrivateCas
+from runtime.proxy.sync import sync_proxies
 from runtime.supervision.supervisor import Part
 from runtime.user_urls import UserUrls
 
@@ -197,6 +198,7 @@ class Parts:
             lambda access, versions: load_images(
                 self.containers.repositories.open(access), self.images.content, versions
             ),
+            lambda: sync_proxies(core.nodes, core.fsm.state),
         )
         self._verify_driver = VerifyDriver(self.api.services, core.leader_proposer, LeaderRaft(core.raft))
         self._deploy_driver = DeployDriver(

@@ -21,6 +21,7 @@ from runtime.proxy.driver import ProxyDriver
 from runtime.proxy.gate import ResponseGate
 from runtime.proxy.observer import DomainObserver
 from runtime.proxy.prober import Prober
+from runtime.proxy.sync import SYNC_PROXY
 from runtime.supervision.supervisor import Part
 from runtime.volumes.mirrors.barrier import Barrier
 
@@ -68,6 +69,7 @@ class ProxyParts:
         self._observer = DomainObserver(node_id, core.fsm, core.proposer, self.driver, prober, caught_up)
         self._log = AccessLog(requests)
         core.nodes.serve(READ_REQUESTS, lambda query: trio.to_thread.run_sync(self._log.read, query))
+        core.nodes.serve(SYNC_PROXY, lambda _: self.driver.sync())
         self.figures = self.driver.figures
         """Of the requests to apps."""
         self.drain = RequestDrain(core.nodes, lambda: core.fsm.state, self.driver.find_busy, self.driver.may_choose)

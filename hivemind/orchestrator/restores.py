@@ -102,6 +102,7 @@ def _decide_started(state: State, row: Restore, now_s: float) -> Decision:
     if row.status is RestoreStatus.LOADING:
         return Wait(min(due_s, default=math.inf))
     if not due_s:
-        return AdvanceRestore(row.id, row.version, RestoreStatus.SUCCEEDED)
+        # The domains open first, so that the proxies can follow before anybody is told of the success.
+        return AdvanceRestore(row.id, row.version, RestoreStatus.SUCCEEDED if row.opens_early else row.status)
     opens_at_s = math.inf if row.opens_early else row.step_at_s + CLOSED_LIMIT_S
     return Wait(min(opens_at_s, *due_s)) if now_s < opens_at_s else AdvanceRestore(row.id, row.version, row.status)

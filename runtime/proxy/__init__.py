@@ -29,6 +29,7 @@ haproxy    the process: starts, reloads and commands it
 workers    asks single workers about their connections
 old_workers  limits the workers that reloads leave behind
 drain      waits for the requests that a leaving replica has through any node
+sync       waits until the proxies of all nodes have applied the state
 figures    how many requests each app got
 observer   reports whether routes work; `prober` requests them, and `route_watch` (pure) judges the responses
 pages      pure: what visitors get in place of an app

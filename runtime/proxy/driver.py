@@ -64,6 +64,7 @@ _DONE = ("New server registered", "IP changed", "port changed", "no need to chan
 """How HAProxy answers commands that it has followed, if it says anything."""
 _MAX_MESSAGE = 1000
 _CATCH_UP_S = 1.0
+_SYNC_S = 8.0
 _TARGET_INPUTS = ("apps", "specs", "tasks", "services", "deployments", "nodes", "cluster", "restores", "volume_groups")
 _CONFIG_INPUTS = ("network_policies", "certificates", "settings", "tenants", "addresses")
 _LOGIN_INPUTS = ("users", "groups", "revoked_tokens", "second_factors", "cluster")
@@ -183,6 +184,8 @@ class ProxyDriver:
         self._is_removed = self._wants_reload = False
         self._round_ended = trio.Event()
         self._is_in_round = False
+        self._applied_index = -1
+        """The log index of the last state that was applied without putting off a reload."""
         self._is_taken_over = False
         """True once no proxy runs by an earlier daemon's configuration, or the attempt to replace it has failed."""
         self._waiting = trio.CancelScope()
@@ -237,7 +240,7 @@ class ProxyDriver:
 
     async def _follow(self, nursery: trio.Nursery) -> None:
         while True:
-            state, self._is_in_round = self._fsm.state, True
+            state, index, self._is_in_round = self._fsm.state, self._fsm.watch.index, True
             self._waiting = trio.CancelScope()
             if self._wants_reload:
                 self._wants_reload, self._serving, self._again_at_s = False, None, -math.inf
@@ -250,6 +253,8 @@ class ProxyDriver:
                     if not (is_small and await self._change_servers(changes.targets)):
                         await self._update(state, nursery)
             self._is_taken_over, self._is_in_round = True, False
+            if self._again_at_s > self._reload_after_s:
+                self._applied_index = index
             self._round_ended.set()
             self._round_ended = trio.Event()
             self._haproxy.limit_messages()
@@ -393,6 +398,18 @@ class ProxyDriver:
         for worker in () if processes is None else processes.workers:
             busy.update(await count_requests(self._haproxy, worker))
         return sorted(busy.intersection(task_ids))
+
+    async def sync(self) -> bool:
+        """Wait briefly until the proxy has applied the present state, with any reload, and return whether it has."""
+        index = self._fsm.watch.index
+        if not self._fsm.state.apps_by_domain:
+            return True
+        with trio.move_on_after(_SYNC_S):
+            # The last entries may concern no route, and then begin no round.
+            self._waiting.cancel()
+            while self._applied_index < index:
+                await self._round_ended.wait()
+        return self._applied_index >= index
 
     async def _catch_up(self) -> bool:
         """Wait briefly until the proxy follows the current tasks, and return whether it does."""

@@ -102,12 +102,13 @@ def test_a_replicated_stack_is_restored_in_place_and_undone(tmp_path):
         wait_for_stage("loading", "starting", "failed")
         shop.wait_for(lambda: "maintenance" in visit(shop), "the closed domain")
         wait_for_stage("succeeded", "failed")
+        assert visit(shop) == "old", "the domain is open as soon as the restore has ended"
         assert "succeeded" in shop.type("hivemind backup restores shop")
         assert read_versions(shop) == ("old", {"old"})
-        shop.wait_for(lambda: visit(shop) == "old", "the open domain")
         shop.wait_for(lambda: shop.read("/databases/db")["protection"] == "synchronous", "the replica")
 
         shop.type("hivemind backup undo shop")
+        assert visit(shop) == "new"
         assert read_versions(shop) == ("new", {"new"})
         shop.wait_for(lambda: shop.read("/databases/db")["protection"] == "synchronous", "the replica")
         assert not {"copy-kept", "volume-missing", "part-failing"} & shop.map_alerts().keys()

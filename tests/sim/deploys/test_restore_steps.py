@@ -38,7 +38,12 @@ DUMP = VolumeRestore(name="rows", source="dump", app="db")
 class Restores:
     def __init__(self, world):
         self.world, self.services = world, world.api.app.dispatcher.services
-        world.nursery.start_soon(RestoreDriver("", self.services, world.api.proposer, world.raft, None).run)
+        self.closed_at_sync = []
+        driver = RestoreDriver("", self.services, world.api.proposer, world.raft, None, self.sync_proxies)
+        world.nursery.start_soon(driver.run)
+
+    async def sync_proxies(self):
+        self.closed_at_sync.append((self.row.closes_domains, self.row.status))
 
     @property
     def row(self):
@@ -117,6 +122,7 @@ async def test_the_domain_opens_last_unless_a_service_takes_long(clock, world, s
     await restores.wait(lambda: not app_targets(world.fsm.state, world.app("web"))[0].page.maintenance)
     assert trio.current_time() - began_s == pytest.approx(min(start_s, CLOSED_LIMIT_S), abs=10)
     await restores.reach("succeeded")
+    assert restores.closed_at_sync == [(False, "starting")], "the proxies open the domain before the restore ends"
 
 
 async def test_a_deploy_in_progress_does_not_continue_on_the_restored_data(clock, world):
