@@ -17,6 +17,7 @@ from api.dispatch.batch import Operation, rehearse, run_atomically
 from api.dispatch.call import Call
 from api.formats.apply.changes import Planned, plan_changes
 from api.formats.apply.execution import list_steps
+from api.formats.apply.second_writers import check_writers
 from api.formats.apply.wanted import Wanted
 from api.http.errors import Conflict, translate_refusal
 from api.restores.contents import collect_contents
@@ -130,7 +131,9 @@ class _Planner:
             pins=True,
         )
         changes = [*deletions, *self._plan_volumes(), *values.changes, *self._plan_own_services()]
-        for each in plan_changes(self._state, self._stack, wanted):
+        planned = list(plan_changes(self._state, self._stack, wanted))
+        self._warnings += check_writers(self._call.state, self._stack, [*deletions, *planned])
+        for each in planned:
             if (each.kind, each.verb) == ("app", "none") and values.renews(wanted.apps[each.name]):
                 update = self._request("PUT", f"/apps/{each.name}", wanted.apps[each.name])
                 changes.append(Planned("app", each.name, "update", update))

@@ -11,6 +11,7 @@ from api.deps import PlannedReplica
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.events.feed import Filter, all_remembered
+from api.formats.apply.second_writers import warn_of_second_writer
 from api.http.errors import Conflict, InternalError, PermissionDenied, translate_refusal
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
@@ -129,6 +130,8 @@ async def deploy(call: Call) -> Response:
         spec, pins = await pin_images(call, spec, before.spec)
     warnings = [*pins.warnings, *list_engine_warnings(call, spec)]
     warnings += await warn_of_loss(call, call.state, [spec])
+    if call.reach.holds(spec.namespace):
+        warnings += warn_of_second_writer(call.state, spec)
     if call.query.boolean(_DRY_RUN.name):
         return await _dry_run(call, spec, warnings, updates=updates)
     outcome = await call.propose(DeployApp(spec=spec))

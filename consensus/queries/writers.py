@@ -3,7 +3,8 @@
 Two programs that write to the same files without knowing of each other destroy them: for example PostgreSQL's, after an
 update in which the old and the new replica ran together for a while. Therefore the old replica of an app with one
 replica must end before its successor starts. Tasks may write together if their app has several replicas, if they belong
-to different apps that are wanted at the same time, or if their mounts say `shared`.
+to different apps that are wanted at the same time, or if their mounts say `shared`. An app that has taken a volume over
+from another one is its successor, too (`volume_sharing`).
 """
 
 from __future__ import annotations
@@ -19,22 +20,23 @@ from consensus.model.strategy import RollingUpdate, Strategy, amount
 from consensus.model.task import Task
 from consensus.model.volume import Volume
 from consensus.model.wait import AwaitsDevice, AwaitsPort, AwaitsWriter
+from consensus.queries.volume_sharing import are_successive_writers
 from consensus.store.state import State
 
 
 def find_contested_volume(state: State, task: Task, other: Task) -> str:
     """Return the volume that keeps `task` from starting, because `other` may still write to it; "" if there is none.
 
-    Wanted tasks of different apps, jobs or runs may write together, because users have configured them so.
+    Wanted tasks of different apps, jobs or runs may write together, unless one app is the other's successor.
     """
     one, two = state.resolve_spec(task).written_volumes, state.resolve_spec(other).written_volumes
     if not one or not two or other.is_ended_attempt:
         return ""
     app = state.apps.get(task.app)
     of_one_app = app is not None and other.app == task.app and (other.wanted or is_of_app(app, other))
-    if other.wanted and not of_one_app:
-        return ""
     for name in sorted(one.keys() & two.keys()):
+        if other.wanted and not of_one_app and not are_successive_writers(state, task, other, name):
+            continue
         volume = _find_volume(state, name)
         if (volume is not None and not volume.is_writable_by_several) or _are_apart(volume, task, other):
             continue
@@ -97,6 +99,13 @@ def awaits_end_of(task: Task, other: Task) -> bool:
     """Return whether `task` only waits for the end of `other` before it starts or gets a node."""
     wait = task.wait
     return isinstance(wait, AwaitsWriter | AwaitsPort | AwaitsDevice) and wait.task_id == other.id
+
+
+def blocks_other_app(state: State, task: Task) -> bool:
+    """Return whether a replica of another app only waits until `task` has stopped writing to a volume."""
+    keys = state.find_mounting("specs", state.resolve_spec(task).written_volumes)
+    others = (other for app in {app for app, _ in keys} - {task.app} for other in state.list_app_tasks(app))
+    return any(other.wanted and awaits_end_of(other, task) for other in others)
 
 
 def follows_when_ready(state: State) -> bool:

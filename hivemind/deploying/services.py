@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
-from api.formats.compose.unselected import outline_services
+from api.formats.compose.unselected import list_written_paths, outline_services
 from hivemind.deploying.errors import InvalidInput
 
 if TYPE_CHECKING:
@@ -23,7 +23,8 @@ def select_services(project: Project, names: Sequence[str], *, with_needed: bool
     _require(services, names)
     kept = set(list_needed(services, names)) if with_needed else set(names)
     others = {name: service for name, service in services.items() if name not in kept}
-    project = replace(project, inactive=(*project.inactive, *others))
+    paths = {name: list_written_paths(service) for name, service in others.items()}
+    project = replace(project, inactive={**project.inactive, **paths})
     if outlines := outline_services(others):
         project = replace(project, document={**project.document, "x-hivemind-unselected": outlines})
     return _replace_services(project, {name: service for name, service in services.items() if name in kept})

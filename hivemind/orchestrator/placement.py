@@ -43,7 +43,7 @@ def basis(state: State) -> tuple[Any, ...]:
     """The parts of the state that placement depends on. While they are the same objects, its decisions are the same."""
     anonymous = state.app_volumes, state.task_volumes
     data = state.volumes, state.backup_schedules, state.volume_groups, state.volume_policies, state.storage_pools
-    rules = state.restores, state.settings, state.network_policies, state.tenants
+    rules = state.restores, state.stack_deploys, state.settings, state.network_policies, state.tenants
     return (state.nodes, state.task_ids_by_node, state.unplaced_task_ids, *data, *rules, *anonymous)
 
 

@@ -18,10 +18,11 @@ from consensus.commands import CreateTasks, RemoveTasks
 from consensus.model.app import App
 from consensus.model.deployment import DeploymentStatus
 from consensus.model.task import Task
+from consensus.model.wait import AwaitsApps, AwaitsWriter
 from consensus.queries.drain import awaits_migration, is_held, waits_for_handover
 from consensus.queries.endings import list_awaited
 from consensus.queries.pool_moves import rollout_awaits_move
-from consensus.queries.writers import awaits_end_of
+from consensus.queries.writers import awaits_end_of, blocks_other_app
 from consensus.store.state import State
 from hivemind.orchestrator.batches import batched
 from hivemind.orchestrator.limits import Limits, limits_of
@@ -54,8 +55,10 @@ def list_dependent_rollouts(state: State) -> list[str]:
         deployment = state.find_deployment(state.apps[name])
         if deployment is None:
             return []
-        may_await_move = state.volume_policies and state.apps[name].spec.all_volumes
-        return [name] if may_await_move or state.specs[name, deployment.new_revision].depends_on else []
+        old, new = state.apps[name].spec, state.specs[name, deployment.new_revision]
+        may_await_move = state.volume_policies and old.all_volumes
+        changes_volumes = old.written_volumes.keys() != new.written_volumes.keys()
+        return [name] if may_await_move or new.depends_on or changes_volumes else []
 
     return collect("app", state.changing_apps, select)
 
@@ -131,7 +134,7 @@ def _look(state: State, app: App, replica_set: ReplicaSet, limits: Limits, spare
         elif lacks_place and (limits.give_way or (spare > 0 and all(task.revision == revision for task in old))):
             turnover.finished += old
             spare -= 1
-        elif any(awaits_end_of(task, other) for task in new for other in old):
+        elif any(awaits_end_of(task, other) or _waits_in_cycle(state, task, other) for task in new for other in old):
             turnover.under_way += 1
             if any(map(state.serves, old)):
                 turnover.awaited.append(old)
@@ -146,6 +149,17 @@ def _look(state: State, app: App, replica_set: ReplicaSet, limits: Limits, spare
         else:
             turnover.candidates += old
     return turnover
+
+
+def _waits_in_cycle(state: State, new: Task, old: Task) -> bool:
+    """Whether `new` waits for other apps, while one of them may wait for a volume that only `old` has.
+
+    This happens if two apps swap their volumes, or if an app gives one to its new dependency.
+    """
+    if not isinstance(new.wait, AwaitsApps | AwaitsWriter):
+        return False
+    gives_up = state.resolve_spec(old).written_volumes.keys() - state.resolve_spec(new).written_volumes.keys()
+    return bool(gives_up) and blocks_other_app(state, old)
 
 
 def _may_serve(state: State, task: Task) -> bool:

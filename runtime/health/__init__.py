@@ -8,7 +8,8 @@ grpc_health   pure: the messages of the gRPC health service
 port_verdict  pure: whether a container listens on the ports of its routes or the published ones, or has the wrong port
 port_check    probes these ports until they listen
 inferred_ports   pure: for which other ports a new container waits, and for how long
-listener_check   watches where a container listens, and ends that wait; postgres_ping asks a PostgreSQL for its state
+listener_check   watches where a container listens, and ends that wait
+postgres_ping    asks a PostgreSQL whether it accepts connections
 sockets    reads where a container's processes listen
 prober     runs the checks of this node's containers periodically, and stores their results
 

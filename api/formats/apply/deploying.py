@@ -22,6 +22,7 @@ from api.formats.apply.notes import Note
 from api.formats.apply.older_mounts import downgrade_mounts
 from api.formats.apply.outdated_jobs import note_outdated_jobs
 from api.formats.apply.previews import adapt_to_preview
+from api.formats.apply.second_writers import check_writers
 from api.formats.apply.secret_rows import find_secret
 from api.formats.apply.stages import Plan
 from api.formats.apply.submission import UNRECORDED, Submission, must_queue, submit
@@ -100,7 +101,10 @@ async def deploy(
     state, wanted, planned = whole.state, whole.wanted, whole.changes
     is_of_stack = owner is not None and (owner.label == STACK_LABEL or call.identity.run is not None)
     if dry_run:
+        # First, because a caller may only want to know whether the user has the permissions.
         await rehearse_plan(call, planned, more, applied=not (follows_hooks or must_queue(whole, submission)))
+    of_writers = await trio.to_thread.run_sync(check_writers, state, namespace, planned, wanted.project)
+    if dry_run:
         fields = await _prepare_fields(call, state, namespace, wanted, planned)
         objects = await trio.to_thread.run_sync(lambda: [_describe_plan(each, fields) for each in planned])
         done = Deployed(objects, [])
@@ -120,7 +124,7 @@ async def deploy(
     of_images = [*image_warnings, *call.image_warnings]
     outdated = note_outdated_jobs(state, namespace, planned, call.identity.reach(get_read_need("jobs")).holds)
     notes = [*note_takeovers(namespace, planned), *wanted.notes, *outdated]
-    return replace(done, warnings=[*map(str, notes), *done.warnings, *of_images, *ignored])
+    return replace(done, warnings=[*map(str, notes), *of_writers, *done.warnings, *of_images, *ignored])
 
 
 async def prepare(

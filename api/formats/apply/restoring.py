@@ -8,6 +8,7 @@ from typing import Any, TypeVar
 from msgspec.structs import replace
 
 from api.formats.apply.changes import Planned, name_old_versions, plan_changes, plan_deletions
+from api.formats.apply.second_writers import check_writers
 from api.formats.apply.stages import Plan
 from api.formats.apply.wanted import Wanted
 from consensus.apply.naming import as_written
@@ -24,7 +25,11 @@ T = TypeVar("T")
 def plan_objects(
     state: State, stack: str, objects: ReplacedObjects, *, dismisses: bool = False, **options: Any
 ) -> Plan:
-    """Plan the changes that lead to `objects`, in which None means deleted. `options` are fields of `Wanted`."""
+    """Plan the changes that lead to `objects`, in which None means deleted. `options` are fields of `Wanted`.
+
+    Raises:
+        Conflict: a volume would get a second writer.
+    """
     tables = objects.apps, objects.jobs, objects.policies
     wanted = _want(*({name: row for name, row in rows.items() if row is not None} for rows in tables))
     unwanted = _want(*({name: None for name in rows if rows[name] is None} for rows in tables))
@@ -43,7 +48,8 @@ def plan_objects(
             ),
         ]
 
-    return Plan(state, stack, wanted, replan(wanted), replan)
+    changes = replan(wanted)
+    return Plan(state, stack, wanted, changes, replan, check_writers(state, stack, changes))
 
 
 def plan_rollback(
@@ -80,7 +86,8 @@ def plan_rollback(
             warnings.append(f"job {name} is not run again: what it has done, such as a migration, is not rolled back")
             del jobs[name]
     apps = {name: spec and name_old_versions(state, spec) for name, spec in apps.items()}
-    return plan_objects(state, stack, replace(replaced, apps=apps, jobs=jobs), pins=True, unsized=unsized), warnings
+    plan = plan_objects(state, stack, replace(replaced, apps=apps, jobs=jobs), pins=True, unsized=unsized)
+    return plan, [*warnings, *plan.warnings]
 
 
 def omit_objects(objects: ReplacedObjects, names: Collection[str]) -> ReplacedObjects:

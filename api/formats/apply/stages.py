@@ -19,6 +19,7 @@ from consensus.apply.naming import as_written
 from consensus.model.app_spec import AppSpec
 from consensus.model.stack_checkpoint import ComingPorts
 from consensus.queries.namespaces import map_namespaces
+from consensus.queries.volume_sharing import accepts_writer, map_written, recall_sharing
 from consensus.store.names import find_key
 from consensus.store.state import State
 
@@ -33,6 +34,7 @@ class Plan(Struct, frozen=True):
     wanted: Wanted
     changes: list[Planned]
     replan: Callable[[Wanted], list[Planned]]
+    warnings: Sequence[str] = ()
 
 
 class FirstStage(Struct, frozen=True):
@@ -56,7 +58,7 @@ def hold_back(state: State, namespace: str, wanted: Wanted, planned: Sequence[Pl
     changing = {name: spec for name, spec in wanted.apps.items() if name in keys}
     # A successor of the other kind needs the name at once.
     names = wanted.apps.keys() | wanted.jobs.keys()
-    leaving = {name for name, old in present.items() if name not in names and _may_stay(old, changing, present)}
+    leaving = {name for name, old in present.items() if name not in names and _may_stay(state, old, changing, present)}
     apps, held = dict(wanted.apps), Entrances.of(*(present[name] for name in leaving))
     for name, moving in list_moving(present, changing).items():
         if name not in changing:
@@ -83,14 +85,17 @@ def hold_back(state: State, namespace: str, wanted: Wanted, planned: Sequence[Pl
     return FirstStage(replace(wanted, apps=apps, spared=wanted.spared | spared), deferred, coming)
 
 
-def _may_stay(old: AppSpec, changing: Mapping[str, AppSpec], present: Mapping[str, AppSpec]) -> bool:
+def _may_stay(state: State, old: AppSpec, changing: Mapping[str, AppSpec], present: Mapping[str, AppSpec]) -> bool:
     """Return whether an app can run beside its successors. Two databases on one volume would destroy it."""
     for name, new in changing.items():
         had = present.get(name)
         if old.bound_ports & new.bound_ports or (old.devices and new.devices and not (had and had.devices)):
             return False
-        for volume in (old.written_volumes.keys() & new.written_volumes) - set(had.written_volumes if had else ()):
-            shared = old.written_volumes[volume], new.written_volumes[volume]
-            if shared != (True, True) and (False in shared or old.most_replicas < 2 or old.is_global):
+        for volume in map_written(old).keys() & map_written(new):
+            is_successor = (
+                volume not in map_written(had)
+                or recall_sharing(state, old.namespace, old.name, name, volume) == "apart"
+            )
+            if is_successor and not accepts_writer(old, new, volume):
                 return False
     return True

@@ -24,6 +24,10 @@ OWNER = RELEASE_LABEL
 """Label of the objects that a release created; its value is the release's name."""
 HOOK = HOOK_LABEL
 """Label of the apps and jobs that a hook of a Helm release created, which its deploys leave alone."""
+PROJECT_LABEL = "hivemind.project"
+"""Label that tells apart the projects in one stack. The first project has none."""
+MountPaths = Mapping[str, frozenset[str] | None]
+"""By service, the container paths of its writable mounts; None if the client has not sent them."""
 Texts = dict[str, str | None]
 T = TypeVar("T")
 W = TypeVar("W", bound=WorkloadSpec | NetworkPolicy)
@@ -80,6 +84,7 @@ class Wanted(Struct, frozen=True, kw_only=True):
         unnumbered_ports: by app, the ports that the deploy publishes on free ports of the nodes. The app has them
             without `host_address`.
         spared: the kinds and names of apps, jobs and network policies that are not wanted, but must not be deleted.
+        project: all services of a compose project, also those that the deploy leaves alone; None for other formats.
         suggestions: what the file could add. Only a dry run tells them, since each deploy would repeat them.
     """
 
@@ -101,6 +106,7 @@ class Wanted(Struct, frozen=True, kw_only=True):
     policies: Mapping[str, NetworkPolicy] = {}
     certificates: Mapping[str, PemBundle] = {}
     spared: frozenset[tuple[str, str]] = frozenset()
+    project: MountPaths | None = None
     notes: tuple[Note, ...]
     suggestions: tuple[Note, ...] = ()
 

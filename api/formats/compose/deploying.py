@@ -21,7 +21,7 @@ from api.formats.apply.execution import DeployedObject
 from api.formats.apply.stages import Stage
 from api.formats.apply.submission import Submission, Timeout, find_own_deploy, replanning
 from api.formats.apply.substitutions import Variables
-from api.formats.apply.wanted import Owner, Wanted
+from api.formats.apply.wanted import MountPaths, Owner, Wanted
 from api.formats.compose.backup_settings import plan_backup_settings
 from api.formats.compose.decrypted_files import separate_decrypted
 from api.formats.compose.files import ComposeFiles
@@ -212,7 +212,19 @@ def translate_stack(state: State, compose: Mapping[str, Any], stack: str) -> Wan
     )
     notes += check_level(state, wanted.jobs)
     inactive = {(kind, service.lower()) for kind in ("app", "job") for service in project.inactive}
-    return replace(wanted, notes=(*wanted.notes, *notes), spared=wanted.spared | inactive)
+    return replace(
+        wanted, notes=(*wanted.notes, *notes), spared=wanted.spared | inactive, project=_map_mounts(project, wanted)
+    )
+
+
+def _map_mounts(project: ComposeProject, wanted: Wanted) -> MountPaths:
+    sent = project.inactive_mounts
+    paths = {name.lower(): frozenset(sent[name]) if name in sent else None for name in project.inactive}
+    for spec in wanted.workloads:
+        volumes = (each.mount_path for each in spec.all_volumes if not each.read_only)
+        binds = (each.mount_path for _, container in spec.containers for each in container.binds if not each.read_only)
+        paths[spec.name] = frozenset((*volumes, *binds))
+    return paths
 
 
 def list_present(state: State, stack: str) -> dict[str, set[str]]:

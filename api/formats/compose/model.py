@@ -244,6 +244,7 @@ class ComposeProject(Struct, frozen=True, kw_only=True):
 
     Attributes:
         inactive: the services of its files whose profiles are not chosen. A deploy leaves them as they are.
+        inactive_mounts: for each of them, the container paths of its writable mounts.
         unselected: of the inactive services that `--only` leaves out, the keys that the routes of others depend on.
     """
 
@@ -254,5 +255,6 @@ class ComposeProject(Struct, frozen=True, kw_only=True):
     secrets: dict[str, ComposeContent] = field(default_factory=dict)
     configs: dict[str, ComposeContent] = field(default_factory=dict)
     inactive: list[str] = field(default_factory=list, name="x-hivemind-inactive")
+    inactive_mounts: dict[str, list[str]] = field(default_factory=dict, name="x-hivemind-inactive-mounts")
     unselected: dict[str, dict[str, Any]] = field(default_factory=dict, name="x-hivemind-unselected")
     extension: dict[str, Any] | None = field(default=None, name="x-hivemind")

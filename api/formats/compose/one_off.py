@@ -16,6 +16,7 @@ from api.dispatch.call import Call
 from api.formats.apply.decrypted import DecryptedValues
 from api.formats.apply.deploying import prepare
 from api.formats.apply.execution import DeployedObject, execute
+from api.formats.apply.second_writers import check_writers
 from api.formats.apply.stages import Plan
 from api.formats.apply.substitutions import Variables
 from api.formats.apply.wanted import Owner, Wanted
@@ -107,6 +108,7 @@ async def prepare_one_off(call: Call, stack: str, body: OneOffBody, secret_varia
     wanted, spec, temporary = _protect_shared_data(plan, _select(plan.wanted, needed, also=[spec]), spec, warnings)
     # New settings of a volume would restart its deployed services.
     planned = await trio.to_thread.run_sync(plan.replan, wanted)
+    warnings += await trio.to_thread.run_sync(check_writers, plan.state, stack, planned, wanted.project)
     done = await execute(call, [each for each in planned if (each.kind, each.verb) != ("volume", "update")], {})
     facts = (await call.deps.inspect_image(spec.pinned_image, stack) if body.inspect else None) or ImageFacts()
     return OneOffAnswer(

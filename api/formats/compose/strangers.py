@@ -10,13 +10,12 @@ from itertools import count
 
 from msgspec.structs import replace
 
-from api.formats.apply.wanted import Wanted
+from api.formats.apply.wanted import PROJECT_LABEL, Wanted
 from api.views.stack import LABEL
 from consensus.model.namespace import short
 from consensus.store.state import State
 from consensus.store.tables import list_labelled
 
-PROJECT_LABEL = "hivemind.project"
 _KINDS = ("app", "job")
 
 

@@ -1,4 +1,4 @@
-"""What a deploy of some services needs to know of the others: Traefik's labels and configuration. Pure."""
+"""What a deploy of some services needs to know of the others: their mounts, and Traefik's settings. Pure."""
 
 from __future__ import annotations
 
@@ -8,6 +8,11 @@ from typing import Any
 from api.formats.compose.traefik_service import runs_traefik
 
 _OF_TRAEFIK = ("command", "entrypoint", "volumes", "configs", "secrets", "network_mode")
+
+
+def list_written_paths(service: Mapping[str, Any]) -> list[str]:
+    """Return the container paths of the service's writable mounts."""
+    return [each["target"] for each in service.get("volumes") or () if "target" in each and not each.get("read_only")]
 
 
 def outline_services(services: Mapping[str, Mapping[str, Any]]) -> dict[str, dict[str, Any]]:

@@ -17,6 +17,7 @@ from api.formats.compose.loader.interpolation import interpolate
 from api.formats.compose.loader.merging import drop_marks, merge
 from api.formats.compose.loader.ports import count_ports
 from api.formats.compose.loader.volumes import resolve_path
+from api.formats.compose.unselected import list_written_paths
 from api.formats.text_files import decode_file
 from consensus.model.expansion import Allowance, TooLarge
 
@@ -59,7 +60,7 @@ class Project(Struct, frozen=True, kw_only=True):
         beside: the paths outside of the project's folder that the files name relative to it.
         folders: the volumes that stand for files of the project, by name.
         embedded: the local files whose contents are configs, and the empty files and directories beside them.
-        inactive: the services whose profiles are not chosen.
+        inactive: the services whose profiles are not chosen, each with the result of `list_written_paths`.
         files: the compose files, also those that others include or extend.
         interpolated: the places and original texts of the values that use variables.
         decrypted: the field of that name for its deploy.
@@ -73,7 +74,7 @@ class Project(Struct, frozen=True, kw_only=True):
     beside: frozenset[Path] = frozenset()
     folders: Mapping[str, Folder] = {}
     embedded: frozenset[Path] = frozenset()
-    inactive: tuple[str, ...] = ()
+    inactive: Mapping[str, list[str]] = {}
     files: frozenset[Path] = frozenset()
     interpolated: frozenset[tuple[str, str]] = frozenset()
     decrypted: tuple[Mapping[str, Any], ...] = ()
@@ -81,8 +82,9 @@ class Project(Struct, frozen=True, kw_only=True):
 
     @property
     def deployed_document(self) -> dict[str, Any]:
-        """`document` as a deploy sends it: with the names of the services that it must not delete."""
-        return {**self.document, "x-hivemind-inactive": list(self.inactive)} if self.inactive else self.document
+        """`document` as a deploy sends it: with the services that it must not delete."""
+        inactive = {"x-hivemind-inactive": list(self.inactive), "x-hivemind-inactive-mounts": dict(self.inactive)}
+        return {**self.document, **inactive} if self.inactive else self.document
 
 
 class _Scope(Struct, frozen=True, kw_only=True):
@@ -156,7 +158,11 @@ def _load(
         beside=frozenset(loader.beside),
         files=frozenset(loader.loaded),
         interpolated=frozenset(loader.interpolated),
-        inactive=tuple(each for each in document.get("services", {}) if each not in services),
+        inactive={
+            name: list_written_paths(each)
+            for name, each in document.get("services", {}).items()
+            if name not in services
+        },
     )
 
 

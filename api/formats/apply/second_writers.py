@@ -1,0 +1,209 @@
+"""Refuses a plan after which a volume has two writers that nobody has declared together. Pure.
+
+Deploys, rollbacks and restores of all formats use this one check. It looks at the apps and jobs that stay as they are,
+for whatever reason. Those that the plan deletes or updates stop before their successors start
+(`consensus.queries.writers`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from msgspec import Struct
+
+from api.formats.apply.changes import Planned
+from api.formats.apply.wanted import HOOK, PROJECT_LABEL, MountPaths
+from api.http.errors import Conflict
+from consensus.apply.stack_rollouts import find_coming_spec
+from consensus.model.app_spec import STACK_LABEL, AppSpec
+from consensus.model.image import repository
+from consensus.model.job import JobSpec
+from consensus.model.namespace import short
+from consensus.model.workload import WorkloadSpec
+from consensus.queries.restores import is_finished
+from consensus.queries.stack_deploys import find_row
+from consensus.queries.volume_sharing import accepts_writer, map_written, recall_sharing, shorten
+from consensus.store.state import State
+
+_SETTINGS = "/etc/"
+"""Files such as /etc/localtime are often mounted without `:ro`, and hold no data."""
+_MAX_WARNINGS = 5
+
+
+class _Pair(Struct, frozen=True):
+    """`planned` will write to `volume`, and so does `staying`, which the plan leaves as it is."""
+
+    volume: str
+    planned: WorkloadSpec
+    staying: WorkloadSpec
+
+    @property
+    def subject(self) -> str:
+        return self.volume if self.volume.startswith("/") else f"volume {self.volume}"
+
+
+def check_writers(
+    state: State, namespace: str, changes: Sequence[Planned], project: MountPaths | None = None
+) -> list[str]:
+    """Return warnings about the undeclared writers that `changes` may leave. `project` is `Wanted.project`.
+
+    Raises:
+        Conflict: a second writer would be an accident.
+    """
+    workloads = [each for each in changes if each.kind in ("app", "job")]
+    resulting = {
+        each.name: spec
+        for each in workloads
+        if each.verb != "delete" and (spec := _find_result(state, namespace, each)) is not None and _is_lasting(spec)
+    }
+    deleted = [_find_present(state, namespace, each.name) for each in workloads if each.verb == "delete"]
+    warnings = list(_warn_of_mixed_projects(resulting))
+    for pair in _list_pairs(state, namespace, resulting, {each.name for each in workloads}):
+        formers = (
+            _Pair(pair.volume, pair.planned, spec) for spec in deleted if spec and pair.volume in map_written(spec)
+        )
+        warnings += _judge(state, namespace, pair, project, is_successor=any(map(_is_same_program, formers)))
+    return warnings[:_MAX_WARNINGS]
+
+
+def warn_of_second_writer(state: State, spec: AppSpec) -> list[str]:
+    """Return the warnings for a single app. It is not refused: this is how two apps share a volume."""
+    name, namespace = short(spec.name), spec.namespace
+    present = map_written(_find_present(state, namespace, name))
+    return [
+        f"{short(pair.staying.name)} also writes to {pair.subject}; if {name} replaces it, stop it now, because two"
+        " instances of one program can corrupt their data"
+        for pair in _list_pairs(state, namespace, {name: spec}, {name})
+        if pair.staying.namespace == namespace and pair.volume not in present
+        if _is_same_program(pair) and not accepts_writer(pair.staying, spec, pair.volume)
+    ][:_MAX_WARNINGS]
+
+
+def _judge(state: State, namespace: str, pair: _Pair, project: MountPaths | None, *, is_successor: bool) -> list[str]:
+    """Return a warning or none. `is_successor`: whether the new writer only replaces a deleted one. Raises Conflict."""
+    new, old, is_near = short(pair.planned.name), short(pair.staying.name), pair.staying.namespace == namespace
+    is_member = is_near and pair.staying.labels.get(STACK_LABEL) == namespace
+    is_leftover = is_member and project is not None and old not in project
+    both = f"{new} and {old}{'' if is_near else f' of namespace {pair.staying.namespace}'}"
+    if pair.volume in map_written(_find_present(state, namespace, new)):
+        # Refusing would not separate them.
+        return [f"{both} both write to {pair.subject}, and {old} is not in this project"] * is_leftover
+    is_same = _is_same_program(pair)
+    warning = [f"{both} will both write to {pair.subject}, which corrupts the data of most databases"]
+    if accepts_writer(pair.staying, pair.planned, pair.volume):
+        return warning * is_leftover
+    if not is_near:
+        return warning * is_same
+    recalled = recall_sharing(state, namespace, new, old, pair.volume)
+    if recalled == "shared":
+        return []
+    remove = f"`hivemind {'job delete' if isinstance(pair.staying, JobSpec) else 'rm'} {old} -n {namespace}`"
+    if is_leftover:
+        advice = f"delete {old} with --prune or {remove}, or use another volume"
+    elif is_member and project is not None and _has_outdated_mount(pair, project[old]):
+        advice = f"the files no longer give it to {old}, so deploy {old} too"
+    elif is_member and project is None:
+        if recalled != "apart":
+            return []
+        advice = f"delete {old} first with {remove}"
+    elif is_same and not is_successor:
+        advice = f"delete {old} first with {remove}, or deploy both together if they may share it"
+    else:
+        return warning * (not is_member and not is_successor and not pair.volume.startswith("/"))
+    raise Conflict(f"{both} would both write to {pair.subject}, which can corrupt its data: {advice}")
+
+
+def _warn_of_mixed_projects(resulting: Mapping[str, WorkloadSpec]) -> Iterator[str]:
+    """A backup or a retained deploy may have two writers that an earlier version has let in."""
+    first: dict[str, WorkloadSpec] = {}
+    for name, spec in sorted(resulting.items()):
+        for volume in map_written(spec):
+            other = first.setdefault(volume, spec)
+            if other.labels.get(PROJECT_LABEL) != spec.labels.get(PROJECT_LABEL) and not volume.startswith("/"):
+                yield f"{short(other.name)} and {name} both write to volume {volume}, but are of different projects"
+
+
+def _list_pairs(
+    state: State, namespace: str, resulting: Mapping[str, WorkloadSpec], touched: set[str]
+) -> Iterator[_Pair]:
+    staying: dict[str, list[WorkloadSpec]] = {}
+    for _, spec in sorted(resulting.items()):
+        for volume in sorted(map_written(spec)):
+            if volume not in staying:
+                writers = _list_writers(state, namespace, volume)
+                staying[volume] = [
+                    each for each in writers if each.namespace != namespace or short(each.name) not in touched
+                ]
+            pairs = (_Pair(volume, spec, other) for other in staying[volume])
+            yield from filter(_overlaps, pairs)
+
+
+def _list_writers(state: State, namespace: str, volume: str) -> Iterator[WorkloadSpec]:
+    """Yield the specs that write to a volume of the namespace, or to a host path, once their rollouts have ended."""
+    is_path = volume.startswith("/")
+    row = None if is_path else find_row(state, "volumes", namespace, volume)
+    if volume.startswith(_SETTINGS) or (row is not None and not row.is_writable_by_several):
+        return
+    names = [volume] if is_path else [volume, f"{namespace}/{volume}"]
+    keys = sorted({key for key, _ in state.find_mounting("specs", names)}.union(state.find_mounting("apps", names)))
+    apps = (find_coming_spec(state, state.apps[key]) for key in keys if key in state.apps)
+    for spec in (*apps, *(state.jobs[key].spec for key in state.find_mounting("jobs", names))):
+        is_near = is_path or spec.namespace == namespace
+        if is_near and volume in map_written(spec) and _is_lasting(spec) and not is_finished(state, spec):
+            yield spec
+
+
+def _is_lasting(spec: WorkloadSpec) -> bool:
+    """Hooks and jobs without a schedule run once. A stopped app counts, because a start of its stack starts it."""
+    return HOOK not in spec.labels and (not isinstance(spec, JobSpec) or bool(spec.schedule))
+
+
+def _find_present(state: State, namespace: str, name: str) -> WorkloadSpec | None:
+    if (app := find_row(state, "apps", namespace, name)) is not None:
+        return find_coming_spec(state, app)
+    return None if (job := find_row(state, "jobs", namespace, name)) is None else job.spec
+
+
+def _find_result(state: State, namespace: str, change: Planned) -> WorkloadSpec | None:
+    after = change.spec or change.after
+    return after if isinstance(after, WorkloadSpec) else _find_present(state, namespace, change.name)
+
+
+def _list_mounts(spec: WorkloadSpec, volume: str) -> set[tuple[str, str]]:
+    """Return the directory of the volume and the path in the container, for each writable mount."""
+    mounts = (each for each in spec.all_volumes if shorten(each.name) == volume and not each.read_only)
+    binds = (each for _, container in spec.containers for each in container.binds if each.host_path == volume)
+    return {(f"{each.sub_path.strip('/')}/" if each.sub_path else "", each.mount_path) for each in mounts} | {
+        ("", each.mount_path) for each in binds if not each.read_only
+    }
+
+
+def _list_paths(spec: WorkloadSpec, volume: str) -> set[str]:
+    return {path.rstrip("/") for _, path in _list_mounts(spec, volume)}
+
+
+def _overlaps(pair: _Pair) -> bool:
+    return any(
+        one.startswith(other) or other.startswith(one)
+        for one, _ in _list_mounts(pair.planned, pair.volume)
+        for other, _ in _list_mounts(pair.staying, pair.volume)
+    )
+
+
+def _has_outdated_mount(pair: _Pair, declared: frozenset[str] | None) -> bool:
+    return declared is not None and _list_paths(pair.staying, pair.volume).isdisjoint(
+        each.rstrip("/") for each in declared
+    )
+
+
+def _is_same_program(pair: _Pair) -> bool:
+    """Return whether the two look like one service under two names, and not like an app and its worker or proxy."""
+    one, two = pair.planned, pair.staying
+    if isinstance(one, JobSpec) != isinstance(two, JobSpec):
+        return False
+    if repository(one.image) == repository(two.image) and one.has_command_of(two):
+        return True
+    # The image or the options may change together with the name, as from MySQL to MariaDB.
+    ports = [{(port.container_port, port.protocol) for port in getattr(spec, "ports", ())} for spec in (one, two)]
+    has_same_path = not _list_paths(one, pair.volume).isdisjoint(_list_paths(two, pair.volume))
+    return has_same_path and not ports[0].isdisjoint(ports[1])

@@ -1,0 +1,81 @@
+"""Whether two apps were declared to share a volume, or one of them is the other's successor as its writer.
+
+A renamed service, or one to which a deploy has moved a volume, must not write beside the former writer. That also holds
+while both are being updated, and if only one of the two updates is rolled back.
+"""
+
+from __future__ import annotations
+
+from typing import Literal
+
+from consensus.model.app import find_entry_index
+from consensus.model.namespace import short
+from consensus.model.task import Task
+from consensus.model.workload import WorkloadSpec
+from consensus.queries.restores import list_restores
+from consensus.queries.stack_deploys import list_deploys
+from consensus.store.state import State
+
+
+def shorten(volume: str) -> str:
+    """Return the name of a volume without its namespace. Host paths stay as they are."""
+    return volume if volume.startswith("/") else short(volume)
+
+
+def map_written(spec: WorkloadSpec | None) -> dict[str, bool | None]:
+    """Return `written_volumes` with short names, for stored specs and those of requests alike."""
+    return {} if spec is None else {shorten(name): shared for name, shared in spec.written_volumes.items()}
+
+
+def accepts_writer(spec: WorkloadSpec, other: WorkloadSpec, volume: str) -> bool:
+    """Return whether `spec` expects further writers such as `other`: by its mounts, or as one of several replicas."""
+    shared = map_written(spec)[volume], map_written(other)[volume]
+    has_replicas = getattr(spec, "most_replicas", 1) > 1 and not getattr(spec, "is_global", False)
+    return shared == (True, True) or (False not in shared and has_replicas)
+
+
+def recall_sharing(
+    state: State, stack: str, one: str, other: str, volume: str
+) -> Literal["shared", "apart", "unknown"]:
+    """Return what the retained deploys of a stack say about two services and a volume, all by their short names.
+
+    `shared`: a deploy had both as its writers. `apart`: each has been its writer, but only without the other.
+    """
+    # A restore may have brought back a version that no retained deploy has.
+    restored_at_s = max((row.swapped_at_s or 0.0 for row in list_restores(state, stack)), default=0.0)
+    alone = set[str]()
+    for row in list_deploys(state, stack):
+        specs = {name: row.objects.apps.get(name) or row.objects.jobs.get(name) for name in (one, other)}
+        writers = {name for name, spec in specs.items() if volume in map_written(spec)}
+        if len(writers) == len(specs):
+            return "shared"
+        if row.created_at_s >= restored_at_s:
+            alone |= writers
+    return "apart" if alone == {one, other} else "unknown"
+
+
+def are_successive_writers(state: State, task: Task, other: Task, volume: str) -> bool:
+    """Return whether the replicas of two apps may only write to the volume one after the other."""
+    if task.run or other.run or task.app not in state.apps or other.app not in state.apps:
+        return False
+    one, two, volume = state.resolve_spec(task), state.resolve_spec(other), shorten(volume)
+    if one.namespace != two.namespace or accepts_writer(one, two, volume) or accepts_writer(two, one, volume):
+        return False
+    recalled = recall_sharing(state, one.namespace, short(task.app), short(other.app), volume)
+    if recalled != "unknown":
+        return recalled == "apart"
+    return _has_taken_over(state, task, other, volume) or _has_taken_over(state, other, task, volume)
+
+
+def _has_taken_over(state: State, task: Task, other: Task, volume: str) -> bool:
+    """Return whether one log entry has given the volume to the app of `task`, and begun to take it from the other.
+
+    Manifests and charts have no record of their deploys.
+    """
+    former = state.apps[other.app]
+    rollout = state.deployments.get(former.rollout or former.failed_rollout)
+    if rollout is None or rollout.change.spec is None or volume in map_written(rollout.change.spec):
+        return False
+    revisions = (*(entry.revision for entry in state.apps[task.app].history), task.revision)
+    writing = (each for each in revisions if volume in map_written(state.specs.get((task.app, each))))
+    return min(map(find_entry_index, writing), default=0) in set(map(find_entry_index, rollout.new_revisions))
