@@ -8,6 +8,7 @@ health/         health probes of running containers
 data_mounts/    secrets and configs in containers
 volumes/        named volumes: mounts, data and backups
 backups/        backups of whole stacks, and their repository
+adoption/       takes over the compose projects that run on this node
 databases/      database apps: synchronous replication, WAL archiving, restores and upgrades
 images/         the images on this node: lists, pulls and removes them
 builds/         builds images from a Dockerfile

@@ -45,13 +45,17 @@ from api.views.stack import (
     stack_detail,
     stack_item,
 )
+from consensus.commands import DeleteAdoption
 from consensus.model.app import App
 from consensus.model.job import Job
 from consensus.model.namespace import Name, short
 from consensus.model.task import Task
+from consensus.queries.adoptions import find_open_adoption
 from consensus.queries.endings import is_stopped, list_ended_replicas
 from consensus.queries.git_stacks import find_stack_pipeline
+from consensus.queries.stack_deploys import find_open_deploy
 from consensus.rights.access import SEE_ENV, Access, Need
+from consensus.store import lookups
 from consensus.store.state import State
 from consensus.store.tables import list_labelled
 
@@ -192,8 +196,20 @@ async def delete_stack(call: Call) -> Response:
         Operation("DELETE", f"/{each}?namespace={name}{'&force=true' if each.startswith('volumes/') else ''}")
         for each in names
     ]
-    await run_atomically(call, [*detachment.values(), *operations, *more.values()], titles=[*detachment, *names, *more])
+    last = _plan_adoption_deletion(call, name)
+    titles = [*detachment, *names, *more, *["deploy"] * len(last)]
+    await run_atomically(call, [*detachment.values(), *operations, *more.values()], titles=titles, last=last)
     return Response(Message(name=name, message="Stack deleted successfully"))
+
+
+def _plan_adoption_deletion(call: Call, stack: str) -> list[DeleteAdoption]:
+    """Return the command that deletes a failed adoption. The cluster refuses it for one in progress."""
+    if not call.state.get_members(lookups.UNSWITCHED_ADOPTIONS, stack):
+        return []
+    call.identity.authorise_in(Need(Access.OPERATE, "apps:delete"), stack)
+    # If the rollback was refused, deleting the services is what lets the node restart the project.
+    is_stuck = find_open_deploy(call.state, stack) is None and find_open_adoption(call.state, stack) is not None
+    return [] if is_stuck else [DeleteAdoption(stack)]
 
 
 def _plan_other_deletions(call: Call, stack: str) -> dict[str, Operation]:

@@ -22,7 +22,7 @@ from consensus.model.namespace import short
 from consensus.model.secret import Secret
 from consensus.queries.domain_health import describe_trouble, list_lasting_troubles
 from consensus.queries.first_start import find_proven_at_s
-from consensus.queries.git_stacks import find_stack_pipeline, list_git_stacks
+from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.queries.namespaces import map_namespaces
 from consensus.queries.protection import Protection, rate_protection
 from consensus.store import lookups
@@ -43,6 +43,7 @@ class StackItem(Struct, frozen=True, kw_only=True):
             It is ``scaled_down`` if all are stopped, ``partly_stopped`` if some are, and ``degraded`` while the
             responses of its domains fail or are slow.
             A stack from a repository without apps is ``deploying``, ``failed`` or ``empty``, by its last run.
+            One that adopts a compose project is ``deploying`` or ``failed`` until it has apps.
         running_apps: the number of apps that run or have ended well.
         failed_updates: the apps whose update by the last deploy has failed. They may well run, in their old version.
         source: the git repository that it follows; null if it follows none.
@@ -91,26 +92,24 @@ class StackDetail(StackItem, frozen=True, kw_only=True):
 
 _WELL = ("running", "completed", "scaled_down")
 _MOST_URLS = 10
+_MEMBERS = (lookups.APPS_BY_STACK, lookups.JOBS_BY_STACK, lookups.GIT_STACKS, lookups.UNSWITCHED_ADOPTIONS)
 _UNDER_WAY = (DeploymentStatus.IN_PROGRESS, DeploymentStatus.PAUSED)
 
 
 def list_stack_names(state: State) -> list[str]:
-    return sorted(
-        {*list_git_stacks(state), *state.list_terms(lookups.APPS_BY_STACK), *state.list_terms(lookups.JOBS_BY_STACK)}
-    )
+    return sorted({name for lookup in _MEMBERS for name in state.list_terms(lookup)})
 
 
 def apps_by_stack(state: State) -> Mapping[str, Sequence[App]]:
     """The apps of each stack, by name. A label counts only in the namespace that it names.
 
     A stack that follows a repository exists without apps, too, such as before its first deploy. So does one
-    that has only jobs.
+    that has only jobs, and one whose adoption of a compose project is in progress or has failed.
     """
 
     def find(name: str) -> list[App] | None:
         apps = [state.apps[key] for key in state.find(lookups.APPS_BY_STACK, name)]
-        exists = apps or state.get_members(lookups.GIT_STACKS, name) or state.get_members(lookups.JOBS_BY_STACK, name)
-        return apps if exists else None
+        return apps if any(state.get_members(lookup, name) for lookup in _MEMBERS) else None
 
     return OnDemand(find, lambda: list_stack_names(state))
 
@@ -152,12 +151,16 @@ def _describe_empty_stack(
 ) -> StackDetail:
     pipeline, run = find_stack_pipeline(state, name), None if source is None else source.last_run
     by_run = {"pending": "deploying", "running": "deploying", "failed": "failed"}
+    status = by_run.get("" if run is None else run.status, "empty")
+    updated_at_s = 0.0 if pipeline is None else pipeline.updated_at_s
+    for row in map(state.stack_deploys.__getitem__, state.get_members(lookups.UNSWITCHED_ADOPTIONS, name)):
+        status, updated_at_s = "failed" if row.status.is_final else "deploying", row.finished_at_s or row.step_at_s
     return StackDetail(
         name=name,
         apps=0,
         running_apps=0,
-        status=by_run.get("" if run is None else run.status, "empty"),
-        updated_at=format_utc(0.0 if pipeline is None else pipeline.updated_at_s),
+        status=status,
+        updated_at=format_utc(updated_at_s),
         services=[],
         source=source,
         clone_of=state.clones[name].source if name in state.clones else None,

@@ -12,7 +12,9 @@ from api.views.deployment import FailedReplicaItem, deployment_message, describe
 from api.views.fields import same_fields
 from consensus.apply.stack_rollouts import find_step_blockers
 from consensus.encoding.timestamp import format_utc
+from consensus.model.adoption import Adoption, AdoptionStage
 from consensus.model.stack_deploy import ObjectChange, SourceKind, StackDeploy, StackDeployStatus
+from consensus.queries.adoptions import describe_awaited_step
 from consensus.queries.deploy_progress import ServiceProgress, ServiceState, observe_services
 from consensus.queries.restores import list_restores
 from consensus.queries.stack_deploys import find_newest_deploy, list_deploys
@@ -108,17 +110,28 @@ class StackDeployFailure(Struct, frozen=True, kw_only=True):
     failed_replicas: list[FailedReplicaItem]
 
 
+class StackDeployAdoption(Struct, frozen=True, kw_only=True):
+    """The takeover of a compose project on `node_id`. `copied_bytes` of about `total_bytes` are copied."""
+
+    node_id: str
+    stage: AdoptionStage
+    copied_bytes: int
+    total_bytes: int
+
+
 class StackDeployDetail(StackDeployItem, frozen=True, kw_only=True):
     """A deploy with its progress.
 
     Attributes:
         services: as they are now; empty once the deploy has ended.
         rollback_changes: those of its automatic rollback.
+        adoption: null unless it takes over a compose project.
     """
 
     services: list[StackDeployService]
     failures: list[StackDeployFailure]
     rollback_changes: list[StackDeployChange]
+    adoption: StackDeployAdoption | None = None
 
 
 def summarise_newest_deploy(state: State, stack: str, now_s: float, watch_s: float) -> StackDeploySummary | None:
@@ -151,6 +164,16 @@ def deploy_detail(
         services=[_describe_service(state, each, now_s) for each in services],
         failures=failures,
         rollback_changes=[_describe_change(each) for each in row.rollback_changes or ()],
+        adoption=None if row.adoption is None else _describe_adoption(row.adoption),
+    )
+
+
+def _describe_adoption(adoption: Adoption) -> StackDeployAdoption:
+    return StackDeployAdoption(
+        node_id=adoption.node_id,
+        stage=adoption.stage,
+        copied_bytes=adoption.copied_bytes,
+        total_bytes=adoption.total_bytes,
     )
 
 
@@ -226,6 +249,8 @@ def _explain(state: State, row: StackDeploy, services: Sequence[ServiceProgress]
         return row.message
     if state.is_suspended(row.stack):
         awaited = ["the end of the tenant's suspension"]
+    elif step := describe_awaited_step(row):
+        awaited = [step]
     else:
         awaited = [
             f"{each.name} (paused)" if each.state == "paused" else each.name

@@ -44,6 +44,7 @@ destinations.py    who has changed where an owned object sends data
 pipeline.py        pipelines; pipeline_run.py: their runs
 restore.py         the restores of stacks; restore_swap.py: the entry that replaces their objects and data
 stack.py           the checkpoints of stacks; stack_deploy.py: their deploys
+adoption.py        the adoption of a compose project by a deploy; adopted_volumes.py: its volumes
 stack_rollouts.py  the rollouts and migrations that a change of a stack must wait for
 preview.py         previews of pull requests
 priority.py        priority classes
@@ -74,6 +75,7 @@ from consensus import commands
 from consensus.apply import (
     access,
     address,
+    adoption,
     alert,
     alert_receiver,
     anonymous_volume,
@@ -382,6 +384,12 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.SetStackCheckpoint: stack.set_checkpoint,
     commands.BeginStackDeploy: stack_deploy.begin,
     commands.AdvanceStackDeploy: stack_deploy.advance,
+    commands.ReportAdoptionProgress: adoption.report_progress,
+    commands.StopAdoptedProject: adoption.stop_project,
+    commands.BindAdoptedVolumes: adoption.bind_volumes,
+    commands.AbortAdoption: adoption.abort,
+    commands.RevertAdoption: adoption.revert,
+    commands.DeleteAdoption: adoption.delete,
     commands.RecordPullRequest: preview.record,
     commands.EndPreview: preview.end,
     commands.AdvancePreview: preview.advance,

@@ -15,6 +15,7 @@ from consensus.model.restore import KEPT_RESTORES, Restore, RestoreStatus, Volum
 from consensus.model.run import JobRunStatus
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict
 from consensus.queries import restores
+from consensus.queries.adoptions import explain_adopting
 from consensus.queries.databases import explain_upgrading
 from consensus.queries.endings import list_indirect_dependencies
 from consensus.queries.stack_deploys import find_row
@@ -61,6 +62,8 @@ def explain_obstacle(state: State, row: Restore) -> str:
     """Return why the stack's data cannot be replaced now; "" if it can."""
     if state.is_suspended(row.stack):
         return f"the tenant of stack {row.stack!r} is suspended"
+    if adopting := explain_adopting(state, row.stack):
+        return adopting
     for each in row.volumes:
         if (volume := restores.find_volume(state, row.stack, each.name)) is None:
             continue

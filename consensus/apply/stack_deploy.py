@@ -7,21 +7,23 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
-from consensus.apply import deploy_point, deployment
+from consensus.apply import adopted_volumes, deploy_point, deployment
 from consensus.apply.data_pins import newest_versions
 from consensus.apply.draft import Draft
 from consensus.apply.naming import as_written
 from consensus.apply.stack_rollouts import find_coming_spec, find_running_deployment
 from consensus.commands import AdvanceStackDeploy, BeginStackDeploy
+from consensus.model.adoption import Adoption, AdoptionStage
 from consensus.model.app import App
 from consensus.model.app_spec import HOOK_LABEL, STACK_LABEL
 from consensus.model.mounts import DataMount
 from consensus.model.namespace import short
-from consensus.model.stack_checkpoint import ReplacedObjects
+from consensus.model.stack_checkpoint import ReplacedObjects, StackCheckpoint
 from consensus.model.stack_deploy import KEPT_DEPLOYS, ObjectChange, StackDeploy, StackDeployStatus, make_deploy_id
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict
 from consensus.queries import data_uses
+from consensus.queries.adoptions import explain_adopting, is_abandoned
 from consensus.queries.deploy_points import find_point_holder, is_continuation, list_undone_deploys
 from consensus.queries.endings import is_stopped
 from consensus.queries.restores import explain_restoring
@@ -39,12 +41,15 @@ def begin(draft: Draft, command: BeginStackDeploy) -> AnyOutcome:
     expected = (1, 0) if previous is None else (previous.number + 1, previous.version)
     if (row.number, command.previous_version) != expected:
         return conflict(f"another deploy of stack {row.stack!r} has changed it meanwhile")
-    if restoring := explain_restoring(draft.state, row.stack):
-        return conflict(restoring)
+    if reason := explain_restoring(draft.state, row.stack) or explain_adopting(draft.state, row.stack):
+        return conflict(reason)
+    if previous is not None and previous.adoption is not None and previous.adoption.stage is not AdoptionStage.SWITCHED:
+        previous = replace(previous, adoption=None)
+        draft.put(previous)
     down = {short(app.name) for app in _list_members(draft.before, "apps", row.stack) if is_down(draft.before, app)}
     if previous is not None and not previous.status.is_final:
         message = f"superseded by deploy {row.number} of {row.author.username}"
-        _put(draft, previous, status=StackDeployStatus.SUPERSEDED, superseded_by=row.number, message=message)
+        update(draft, previous, status=StackDeployStatus.SUPERSEDED, superseded_by=row.number, message=message)
         if previous.mode == "atomic":
             # What that deploy has taken down is expected back after a rollback.
             down &= set(previous.down)
@@ -61,6 +66,8 @@ def begin(draft: Draft, command: BeginStackDeploy) -> AnyOutcome:
         objects=_capture(draft.state, row.stack, command.pending),
         down=tuple(sorted(down)),
     )
+    if row.adoption is not None:
+        row = replace(row, adoption=adopted_volumes.name_copies(draft, row, row.adoption))
     if previous is not None and is_continuation(previous, row):
         row = replace(row, continues=previous.first_attempt)
     if deploy_point.needs_point(draft.state, row):
@@ -84,7 +91,7 @@ def advance(draft: Draft, command: AdvanceStackDeploy) -> AnyOutcome:
     if command.applied is not None:
         applied = _add_rollouts(draft.state, row.stack, command.applied)
         row = replace(row, rollback_changes=applied) if is_rollback else replace(row, changes=_merge(row, applied))
-    _put(
+    update(
         draft,
         row,
         status=command.status,
@@ -99,14 +106,33 @@ def advance(draft: Draft, command: AdvanceStackDeploy) -> AnyOutcome:
 def supersede(draft: Draft, stack: str, message: str) -> None:
     """End the stack's open deploy, if it has one, without a rollback."""
     if (row := find_open_deploy(draft.state, stack)) is not None:
-        _put(draft, row, status=StackDeployStatus.FAILED, message=message)
+        update(draft, row, status=StackDeployStatus.FAILED, message=message)
 
 
-def _put(draft: Draft, row: StackDeploy, **changes: Any) -> None:
-    row = replace(row, version=row.version + 1, **changes)
+def update(draft: Draft, row: StackDeploy, **changes: Any) -> None:
+    """Store the next version of a deploy."""
+    before, row = row, replace(row, version=row.version + 1, **changes)
+    if row.adoption is not None and row.adoption.is_open and row.status is not before.status:
+        row = replace(row, adoption=_follow_status(draft, before, row, row.adoption))
     if row.status.is_final or row.status is StackDeployStatus.ROLLING_BACK:
         row = deploy_point.close(draft, row)
     draft.put(replace(row, finished_at_s=draft.time_s) if row.status.is_final else row)
+
+
+def _follow_status(draft: Draft, before: StackDeploy, row: StackDeploy, adoption: Adoption) -> Adoption:
+    """Return the open adoption of a deploy whose status changes."""
+    if row.status is StackDeployStatus.APPLYING:
+        adopted_volumes.assign_anonymous(draft, row.stack, adoption)
+    elif row.status is StackDeployStatus.FINISHING:
+        # The stack takes writes from now on, which a rollback to the project would lose.
+        if row.stack in draft.state.last_deploys:
+            draft.delete(StackCheckpoint, row.stack)
+        return replace(adoption, stage=AdoptionStage.SWITCHED)
+    elif adoption.is_copying and is_abandoned(row) and not is_abandoned(before):
+        adopted_volumes.discard_copies(draft, row.stack, adoption)
+        if adoption.stage is AdoptionStage.COPYING:
+            return replace(adoption, stage=AdoptionStage.REVERTED)
+    return adoption
 
 
 def _add_rollouts(
@@ -212,7 +238,9 @@ def track(draft: Draft) -> None:
 
 def _exists(state: State, stack: str) -> bool:
     has_apps = state.get_members(lookups.APPS_BY_STACK, stack) or state.get_members(lookups.GIT_STACKS, stack)
-    return bool(has_apps or _list_members(state, "jobs", stack))
+    return bool(
+        has_apps or state.get_members(lookups.UNSWITCHED_ADOPTIONS, stack) or _list_members(state, "jobs", stack)
+    )
 
 
 def _note_manual_change(draft: Draft, row: StackDeploy, table: str, key: str) -> None:
@@ -223,10 +251,10 @@ def _note_manual_change(draft: Draft, row: StackDeploy, table: str, key: str) ->
         warning = (
             f"{name} was {'deleted' if after is None else 'changed'} manually during the deploy, and is left alone"
         )
-        _put(draft, row, overridden=(*row.overridden, name), warnings=(*row.warnings, warning))
+        update(draft, row, overridden=(*row.overridden, name), warnings=(*row.warnings, warning))
     elif isinstance(after, App) and name not in row.scaled and _was_scaled(draft, before, after):
         warning = f"{name} was scaled or stopped manually during the deploy, and keeps its number of replicas"
-        _put(draft, row, scaled=(*row.scaled, name), warnings=(*row.warnings, warning))
+        update(draft, row, scaled=(*row.scaled, name), warnings=(*row.warnings, warning))
 
 
 def _was_updated(draft: Draft, before: Any, after: Any) -> bool:

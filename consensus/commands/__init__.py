@@ -32,6 +32,7 @@ ownership.py       the owners of objects
 pipeline.py        pipelines and their runs
 restore.py         the restores of stacks
 stack.py           the deploys of stacks, and their rollback targets
+adoption.py        the adoption of a compose project by a deploy
 preview.py         previews of pull requests
 priority.py        priority classes
 reboot.py          reboots of machines
@@ -65,6 +66,14 @@ from consensus.commands.access import (
     UpdateRole,
 )
 from consensus.commands.address import AnnounceHolder, AssignAddress, CreateAddress, DeleteAddress
+from consensus.commands.adoption import (
+    AbortAdoption,
+    BindAdoptedVolumes,
+    DeleteAdoption,
+    ReportAdoptionProgress,
+    RevertAdoption,
+    StopAdoptedProject,
+)
 from consensus.commands.alert import AcknowledgeAlert, RaiseAlert, ResolveAlert
 from consensus.commands.alert_receiver import (
     CreateAlertReceiver,
@@ -404,6 +413,12 @@ AnyCommand = (
     | RecordUpdateSnapshot
     | RequestDeployPoint
     | CloseDeployPoint
+    | AbortAdoption
+    | BindAdoptedVolumes
+    | DeleteAdoption
+    | ReportAdoptionProgress
+    | RevertAdoption
+    | StopAdoptedProject
     | CreateClone
     | RequestRestoreTests
     | BeginRestoreTest

@@ -37,6 +37,14 @@ from consensus.commands import (
 )
 from consensus.commands.access import MarkAuditExport
 from consensus.commands.address import AnnounceHolder, AssignAddress
+from consensus.commands.adoption import (
+    AbortAdoption,
+    BindAdoptedVolumes,
+    DeleteAdoption,
+    ReportAdoptionProgress,
+    RevertAdoption,
+    StopAdoptedProject,
+)
 from consensus.commands.alert_receiver import RecordSentAlerts
 from consensus.commands.anonymous_volume import AdoptAnonymousVolumes, ClaimAnonymousVolumes, EndVolumeAdoption
 from consensus.commands.app import ScaleApp, StartApp, StopApp
@@ -241,6 +249,7 @@ from consensus.model.pipeline_trigger import PipelineTriggers
 from consensus.model.schedule import has_added_form
 from consensus.model.service import ServiceCheck, ServicePort
 from consensus.model.side_container import SideContainer
+from consensus.model.stack_deploy import StackDeploy
 from consensus.model.strategy import Variant
 from consensus.model.task import TaskStatus
 from consensus.model.tenant import Tenant
@@ -362,6 +371,8 @@ RESTORES = 6
 """The level from which whole stacks are restored."""
 STACK_DEPLOYS = 6
 """From this level on, each deploy of a stack is a row, which the leader finishes or rolls back."""
+ADOPTIONS = 7
+"""From this level on, a deploy can adopt a running compose project."""
 STORED_RESPONSES = 6
 """From this level on, the cluster stores the responses of requests with an Idempotency-Key."""
 DECRYPTED_VALUES = 6
@@ -522,6 +533,12 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     AdvanceStackDeploy: STACK_DEPLOYS,
     RequestDeployPoint: STACK_DEPLOYS,
     CloseDeployPoint: STACK_DEPLOYS,
+    AbortAdoption: ADOPTIONS,
+    BindAdoptedVolumes: ADOPTIONS,
+    DeleteAdoption: ADOPTIONS,
+    ReportAdoptionProgress: ADOPTIONS,
+    RevertAdoption: ADOPTIONS,
+    StopAdoptedProject: ADOPTIONS,
     CreateClone: RESTORES,
     RequestRestoreTests: RESTORES,
     BeginRestoreTest: RESTORES,
@@ -583,6 +600,7 @@ _REPLICA = (
 )
 FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (Ownership, "chosen_by"): INPUT_AUTHORS,
+    (StackDeploy, "adoption"): ADOPTIONS,
     (CreateSecret, "author_rights"): INPUT_AUTHORS,
     (UpdateSecret, "author_rights"): INPUT_AUTHORS,
     (CreateConfigFile, "author_rights"): INPUT_AUTHORS,

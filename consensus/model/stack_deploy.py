@@ -7,6 +7,7 @@ from typing import Literal
 
 from msgspec import Struct, field
 
+from consensus.model.adoption import Adoption
 from consensus.model.deployment import FailedReplica
 from consensus.model.ownership import AuthorRights, Person
 from consensus.model.stack_checkpoint import ReplacedObjects
@@ -25,10 +26,10 @@ SourceKind = Literal["files", "git", "template", "upgrade", "rollback"]
 class StackDeployStatus(enum.StrEnum):
     """The stage of a deploy, or its result.
 
-    `queued`: it waits for a migration or for the rollouts of an earlier deploy. `applying`: services are created and
-    updated. `finishing`: old services are deleted, and their ports and domains move. `succeeded`: the migrations have
-    exited with 0, and the services serve. `rolled_back`: the previous version serves. `failed`: there was nothing to
-    roll back, or the rollback failed too.
+    `queued`: it waits for a migration, for the rollouts of an earlier deploy, or for the data of an adopted project.
+    `applying`: services are created and updated. `finishing`: old services are deleted, and their ports and domains
+    move. `succeeded`: the migrations have exited with 0, and the services serve. `rolled_back`: the previous version
+    serves. `failed`: there was nothing to roll back, or the rollback failed too.
     """
 
     QUEUED = "queued"
@@ -145,6 +146,7 @@ class StackDeploy(Struct, frozen=True, kw_only=True, omit_defaults=True):
         message: why the deploy failed.
         continues: the deploy that left the last working version, if the stack has had none since; else 0.
         point: None if the deploy changes no code, or the stack has no pooled data.
+        adoption: of the compose project that the deploy takes over. A failed one is kept until the next deploy.
     """
 
     stack: str
@@ -173,6 +175,7 @@ class StackDeploy(Struct, frozen=True, kw_only=True, omit_defaults=True):
     superseded_by: int = 0
     continues: int = 0
     point: DeployPoint | None = None
+    adoption: Adoption | None = None
 
     @property
     def id(self) -> str:

@@ -1,6 +1,7 @@
 """State queries that the API, the leader and the nodes share, so that all get the same results. All are pure.
 
 addresses.py        which addresses may float, and which nodes may hold them
+adoptions.py        the adoptions of compose projects
 alerts.py           the commands that make the stored alerts equal the observed problems
 awaited_ports.py    the ports on which a replica must listen before it gets requests
 expected_ports.py   the further ports on which it will probably listen, and for which it waits a limited time

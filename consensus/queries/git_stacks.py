@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from consensus.model.pipeline import Pipeline
 from consensus.queries.namespaces import map_namespaces
-from consensus.store import lookups
 from consensus.store.names import find_key
 from consensus.store.state import State
 
@@ -13,8 +12,3 @@ def find_stack_pipeline(state: State, stack: str) -> Pipeline | None:
     """Return the pipeline that deploys `stack`; None if the stack follows no repository."""
     key = find_key(map_namespaces(state, "pipelines"), stack, stack)
     return None if key is None or state.pipelines[key].spec.stack_config is None else state.pipelines[key]
-
-
-def list_git_stacks(state: State) -> list[str]:
-    """Return the names of the stacks that follow a repository, also of those without apps."""
-    return sorted(state.list_terms(lookups.GIT_STACKS))

@@ -281,6 +281,17 @@ OPEN_DEPLOYS: Lookup[str] = _declare(
     "stack_deploys", "open stack", lambda _, row: () if row.status.is_final else (row.stack,)
 )
 """The deploy that has not ended, by its stack."""
+UNSWITCHED_ADOPTIONS: Lookup[str] = _declare(
+    "stack_deploys",
+    "adopting stack",
+    lambda _, row: (row.stack,) if row.adoption is not None and row.adoption.stage != "switched" else (),
+)
+"""The deploy whose adoption is in progress or has failed, by its stack. Such a stack exists without apps."""
+OPEN_ADOPTIONS_BY_NODE: Lookup[str] = _declare(
+    "stack_deploys",
+    "adopting node",
+    lambda _, row: (row.adoption.node_id,) if row.adoption is not None and row.adoption.is_open else (),
+)
 PIPELINES_BY_HOOK: Lookup[str] = _declare("pipelines", "hook", lambda _, row: filter(None, (row.hook,)))
 PIPELINES_BY_SECRET: Lookup[str] = _declare(
     "pipelines", "secret", lambda _, row: ((row.secret_namespace, short(name)) for name in row.spec.secrets.values())

@@ -3,6 +3,7 @@
 The command line uses it for `stack deploy`, `apply` and `helm`, and a node for a push. It reports progress as typed
 events and raises its own errors. It never prints or exits: `hivemind.watching` renders the events.
 
+adoption.py         the plan for adopting a compose project
 build_context.py    the files that a build needs, as a tar archive and as a fingerprint
 build_keys.py       the keys of `build` as options and credentials of a build
 builds.py           builds the images of a compose project's services before the stack is deployed

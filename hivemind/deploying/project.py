@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 from msgspec.structs import replace
 
 from hivemind.client.address import path_part
+from hivemind.deploying.adoption import omit_adopted_folders, report_plan
 from hivemind.deploying.conflict_choices import ConflictChoices
 from hivemind.deploying.connection import Connection
 from hivemind.deploying.events import DeployWarning, Notice, Report, ignore
@@ -35,6 +36,7 @@ def deploy_project(
     pull: bool = False,
     build: bool | None = None,
     force_recreate: bool = False,
+    adopt: bool = False,
     build_args: Mapping[str, str] = {},
 ) -> Submission:
     """Build the images, copy the folders and submit the deploy, without waiting. Raises DeployError and ClientError.
@@ -44,12 +46,10 @@ def deploy_project(
     """
     from hivemind.deploying.builds import add_images, build_all, find_outdated, list_builds
 
-    def check(project: Project, report: Report) -> set[str]:
-        """Send a dry run, and return the names of the apps."""
-        plan = submit(project.name, partial(_put, connection, project, report, prune=prune, dry_run=True), mode)
-        return {
-            each["name"] for each in plan.response["objects"] if each["kind"] == "app" and each["change"] != "delete"
-        }
+    def check(project: Project, report: Report) -> dict[str, Any]:
+        """Send a dry run, and return its response."""
+        send = partial(_put, connection, project, report, prune=prune, adopt=adopt, dry_run=True)
+        return submit(project.name, send, mode).response
 
     own, services = connection.in_namespace(project.name), project.document["services"]
     with ExitStack() as clones:
@@ -61,12 +61,15 @@ def deploy_project(
     project = add_images(project)
     has_binds = any(each["type"] == "bind" for service in services.values() for each in service.get("volumes", ()))
     # Edits of folders cannot be rolled back. The check also says which services will wait for paths of the nodes.
-    apps = check(project, report) if project.folders or has_binds or force_recreate else set()
+    plan = check(project, report) if project.folders or has_binds or force_recreate or adopt else {"objects": []}
+    apps = {each["name"] for each in plan["objects"] if each["kind"] == "app" and each["change"] != "delete"}
+    report_plan(plan, report)
+    project = omit_adopted_folders(project, plan)
     has_folders = project.folders or choices.overwrite or choices.keep
     copied, readers = update_folders(own, project, choices, report, dry_run=False) if has_folders else ({}, set())
     # Not every service is an app: some are sidecars, and Traefik is replaced by routes.
     restart = sorted(apps if force_recreate else apps & readers)
-    send = partial(_put, connection, project, report, prune=prune, pull=pull, source=source)
+    send = partial(_put, connection, project, report, prune=prune, pull=pull, adopt=adopt, source=source)
     submission = submit(project.name, send, mode, restart=restart)
     _note_differences(submission.response, report)
     # A cluster that has recorded the deploy has restarted the services in the same commit.
@@ -83,6 +86,7 @@ def plan_project(
     *,
     prune: bool | None,
     build: bool | None,
+    adopt: bool = False,
 ) -> dict[str, Any]:
     """Return the answer that `deploy_project` would give, with the changed fields. Changes nothing."""
     from hivemind.deploying.builds import add_images, find_outdated, list_builds, mark_unbuilt_images
@@ -91,8 +95,10 @@ def plan_project(
     with ExitStack() as clones:
         builds = [] if build is False else list_builds(project, clones, report)
         pending = list(find_outdated(own, builds, again=bool(build)))
-    answer = _put(connection, add_images(project, pending), report, {}, prune=prune, dry_run=True)
+    answer = _put(connection, add_images(project, pending), report, {}, prune=prune, adopt=adopt, dry_run=True)
     mark_unbuilt_images(answer)
+    report_plan(answer, report)
+    project = omit_adopted_folders(project, answer)
     _note_differences(answer, report)
     if project.folders:
         _add_folder_changes(answer, *update_folders(own, project, choices, report, dry_run=True))
@@ -150,6 +156,7 @@ def _put(
     *,
     prune: bool | None,
     pull: bool = False,
+    adopt: bool = False,
     dry_run: bool = False,
     source: dict[str, Any] | None = None,
 ) -> dict[str, Any]:
@@ -160,6 +167,7 @@ def _put(
     # Released versions know neither null nor `pull`.
     body |= {"decrypted": project.decrypted} if project.decrypted else {}
     body |= ({} if prune is None else {"prune": prune}) | ({"pull": True} if pull else {})
+    body |= {"adopt": True} if adopt else {}
     answer = connection.ask(lambda client: put_stack(client, f"/stacks/{path_part(project.name)}", body, report))
     for warning in answer["warnings"]:
         report(DeployWarning(warning))

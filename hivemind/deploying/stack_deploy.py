@@ -46,6 +46,11 @@ class DeploySource(Struct, frozen=True):
     kind: str = ""
 
 
+class AdoptionProgress(Struct, frozen=True):
+    stage: str
+    copied_bytes: int = 0
+
+
 class StackDeploy(Struct, frozen=True, kw_only=True):
     """The state of a deploy. `message` says what it waits for, or why it has failed.
 
@@ -64,6 +69,7 @@ class StackDeploy(Struct, frozen=True, kw_only=True):
     rollback_changes: tuple[ObjectChange, ...] = ()
     services: tuple[ServiceProgress, ...] = ()
     failures: tuple[DeployFailure, ...] = ()
+    adoption: AdoptionProgress | None = None
 
     @property
     def paused(self) -> list[ServiceProgress]:

@@ -104,4 +104,4 @@ def _is_temporary(client: Client, error: ApiError | ServerUnreachable) -> bool:
 def _list_milestones(deploy: StackDeploy) -> set[tuple[object, ...]]:
     """A replica that crashes and returns repeats its milestones, so it does not extend the wait."""
     services = {(deploy.status, each.kind, each.name, each.state, each.ready) for each in deploy.services}
-    return {(deploy.status,), *services}
+    return {(deploy.status, deploy.adoption), *services}

@@ -20,6 +20,8 @@ from hivemind.node.proxy_parts import ProxyParts
 from hivemind.node.target_watch import TargetWatch
 from hivemind.node.volume_watch import VolumeWatch
 from membership import Membership
+from runtime.adoption.node import NodeAdoptions
+from runtime.adoption.survey import ProjectSurveyor
 from runtime.agent import Agent
 from runtime.agent_config import AgentConfig
 from runtime.backups.capture.node import NodeCaptures
@@ -163,6 +165,18 @@ class ContainerParts:
             proposer=core.proposer,
             caught_up=caught_up,
         )
+        ProjectSurveyor(core.engine, is_local=core.engine_is_local).serve(core.nodes)
+        self._adoptions = NodeAdoptions(
+            node_id,
+            fsm=fsm,
+            proposer=core.proposer,
+            engine=core.engine,
+            data=volume_data,
+            pool=self.pool,
+            pulls=images.pulls,
+            report_ports=network.port_reporter.refresh,
+            caught_up=caught_up,
+        )
         dump_commands = DumpCommands(node_id, core.engine, lambda: fsm.state)
         # A machine that is itself a container has a limit, and reports the memory of its host.
         slots = count_slots(Cgroups().read_limit("memory", "") or core.facts.memory_bytes)
@@ -262,6 +276,7 @@ class ContainerParts:
             Part("former-nodes", self.former_nodes.run),
             Part("vitals", self.vitals.run),
             Part("pool-moves", self.pool_moves.run),
+            Part("adoptions", self._adoptions.run),
             Part("folder-copies", self.folder_copies.run),
             Part("backups", self.backup_runner.run),
             Part("backup-targets", self._target_watch.run, outbound=True),

@@ -18,6 +18,7 @@ from hivemind.node.core import NodeCore
 from hivemind.peer.identity import FOLDER as IDENTITY_FOLDER
 from membership import Membership, MemberState
 from runtime import labels
+from runtime.adoption.survey import describe_port_holder
 from runtime.engine.docker.engine import DockerEngine
 from runtime.network.closed_ports import ClosedPorts
 from runtime.network.dns import resolv_conf
@@ -83,7 +84,9 @@ class NetworkParts:
             rng=core.rng,
             config=MeshConfig(bind_address="::" if "::" in addresses_of(config.bind) else config.bind),
             local_overlay=local_overlay,
-            closed=ClosedPorts(conditions, lambda port: fsm.state.find_publisher(port)),
+            closed=ClosedPorts(
+                conditions, lambda port: fsm.state.find_publisher(port), partial(describe_port_holder, core.engine)
+            ),
         )
         self.port_reporter = PortReporter(
             node_id, core.boot_id, fsm, core.proposer, self.mesh, scan=partial(ports_in_use, config.bind)

@@ -13,16 +13,20 @@ from msgspec import Struct
 
 from consensus.apply.stack_rollouts import find_step_blockers
 from consensus.commands import AdvanceStackDeploy
+from consensus.model.adoption import Adoption
 from consensus.model.deployment import DeploymentStatus, FailedReplica
 from consensus.model.stack_deploy import DeployFailure, StackDeploy, StackDeployStatus
+from consensus.queries.copy_records import is_member
 from consensus.queries.deploy_points import advise_data_rollback
 from consensus.queries.deploy_progress import ServiceProgress, observe_services
 from consensus.queries.endings import is_stopped
 from consensus.queries.restores import explain_restoring
-from consensus.queries.stack_deploys import find_checkpoint, find_row, is_migration, list_deploys
+from consensus.queries.stack_deploys import find_checkpoint, find_row, is_migration, list_deploys, list_replicas
 from consensus.store.state import State
 
 MOST_FAILURES, MOST_REPLICAS = 5, 3
+ADOPTION_PROOF_S = 1.0
+"""How long a service that nothing probes must run before an adoption switches the traffic, during its outage."""
 _OUTCOMES = {DeploymentStatus.FAILED: "has failed", DeploymentStatus.PAUSED: "is paused"}
 
 
@@ -47,6 +51,8 @@ def decide(state: State, row: StackDeploy, now_s: float, watch_s: float) -> Deci
     """Return the next step of an open deploy. `watch_s`: how long new replicas must keep running."""
     if state.is_suspended(row.stack) or explain_restoring(state, row.stack):
         return Wait()
+    if row.adoption is not None and row.adoption.is_open:
+        return _decide_adoption(state, row, row.adoption, now_s, watch_s)
     if row.status is StackDeployStatus.QUEUED:
         return _when_unblocked(state, row, Step.START)
     if row.status is StackDeployStatus.ROLLING_BACK and row.rollback_changes is None:
@@ -66,6 +72,44 @@ def decide(state: State, row: StackDeploy, now_s: float, watch_s: float) -> Deci
     if row.has_deferred_changes:
         return _when_unblocked(state, row, Step.FINISH)
     return _advance(row, StackDeployStatus.SUCCEEDED)
+
+
+def _decide_adoption(state: State, row: StackDeploy, adoption: Adoption, now_s: float, watch_s: float) -> Decision:
+    """Return the next step of a deploy that can still return to its compose project. The last stage ends that."""
+    removal = "" if is_member(state, adoption.node_id) else f"node {adoption.node_id} has left the cluster"
+    if row.status is StackDeployStatus.ROLLING_BACK:
+        if row.rollback_changes is None:
+            return _when_unblocked(state, row, Step.ROLL_BACK)
+        message = f"{row.message}; start the compose project manually, because {removal}"
+        return _advance(row, StackDeployStatus.FAILED, message) if removal else Wait()
+    if removal:
+        return abandon(state, row, removal)
+    if row.status is StackDeployStatus.QUEUED:
+        return Wait() if adoption.is_copying else Step.START
+    if changed := (*row.overridden, *row.scaled):
+        return abandon(state, row, f"{changed[0]} was changed manually before the stack could replace the project")
+    services = observe_services(state, row, now_s, watch_s)
+    if failures := record_failures(state, [each for each in services if each.state == "failed"]):
+        return abandon(state, row, _describe(failures), failures)
+    up_at_s = max((_find_up_at_s(state, row, each) for each in services), default=0.0)
+    if now_s < up_at_s:
+        return Wait(min(up_at_s, *(each.due_at_s for each in services)))
+    return _when_unblocked(state, row, Step.FINISH)
+
+
+def _find_up_at_s(state: State, row: StackDeploy, service: ServiceProgress) -> float:
+    """Return when a service is up, as for ``docker compose up --wait``. It is watched longer after the switch."""
+    if service.state == "ready":
+        return 0.0
+    if service.kind != "app" or not 0 < service.wanted <= service.ready:
+        return math.inf
+    app, wanted = find_row(state, "apps", row.stack, service.name), row.objects.apps[service.name]
+    statuses = [task.status for task in list_replicas(state, app)]
+    if any(status.unexpected_restarts for status in statuses):
+        return math.inf
+    if wanted is None or wanted.is_checked or wanted.routed_ports or wanted.published_container_ports.get("tcp"):
+        return 0.0
+    return max(status.started_at_s or 0.0 for status in statuses) + ADOPTION_PROOF_S
 
 
 def abandon(state: State, row: StackDeploy, reason: str, failures: Sequence[DeployFailure] = ()) -> AdvanceStackDeploy:

@@ -33,6 +33,7 @@ _STAGES = {
     "finishing": "removing old services, and moving their ports and domains",
     "rolling_back": "rolling back",
 }
+_ADOPTION_STAGES = {"queued": "", "finishing": "switching the traffic to the stack"}
 _MOST_EXPLAINED = 3
 """Services whose containers are explained after a timeout. The others mostly wait for these."""
 
@@ -124,6 +125,11 @@ def require_success(stack: str, deploy: StackDeploy, kept_edits: Sequence[str] =
     subject = f"deploy {deploy.number} of stack {stack}"
     if deploy.status == "succeeded":
         click.echo(f"Deploy {deploy.number} of stack {stack} succeeded.", err=True)
+        if deploy.adoption is not None:
+            print_remark(
+                f"The compose project is stopped, and no longer starts at boot. Its data is unchanged. After checking"
+                f" the site, remove its containers with `docker compose -p {stack} down`."
+            )
         return
     if deploy.status == "superseded":
         reason = f"{subject} was {deploy.message}"
@@ -134,7 +140,11 @@ def require_success(stack: str, deploy: StackDeploy, kept_edits: Sequence[str] =
     _print_replicas(list({each.container_id: each for it in deploy.failures for each in it.failed_replicas}.values()))
     if advice := _suggest_next_step(stack, deploy):
         click.echo(f"Next: {advice}", err=True)
-    if deploy.status == "rolled_back":
+    if deploy.adoption is not None and deploy.adoption.stage == "switched":
+        click.echo("The stack has taken the traffic, so the compose project stays stopped.", err=True)
+    elif deploy.adoption is not None and deploy.status == "rolled_back":
+        click.echo(f"Compose project {stack} runs as before. The volumes of the stack are kept.", err=True)
+    elif deploy.status == "rolled_back":
         for text in kept_edits:
             warn(text)
         click.echo(f"Rolled back stack {stack} to the previous deploy.", err=True)
@@ -151,6 +161,8 @@ class _ProgressPrinter:
 
     def print(self, deploy: StackDeploy) -> None:
         stage = _STAGES.get(deploy.status, "")
+        if deploy.adoption is not None:
+            stage = _ADOPTION_STAGES.get(deploy.status, stage)
         # While the deploy waits for its services, their lines say so. Otherwise the message has the reason.
         if deploy.message and not deploy.is_final and all(each.state == "ready" for each in deploy.services):
             stage = ": ".join(filter(None, (stage, deploy.message)))
@@ -221,7 +233,11 @@ def _print_replicas(replicas: Sequence[FailedReplica]) -> None:
 def _suggest_next_step(stack: str, deploy: StackDeploy) -> str:
     if not deploy.failures:
         return ""
-    if deploy.status == "failed" and (deploy.rollback_changes or deploy.source.kind == "rollback"):
+    if (
+        deploy.status == "failed"
+        and deploy.adoption is None
+        and (deploy.rollback_changes or deploy.source.kind == "rollback")
+    ):
         return (
             f"if the data was migrated, run `hivemind stack rollback {stack} --with-data`, which needs a snapshot or"
             " a backup. Otherwise, fix the cause and deploy again."

@@ -191,6 +191,22 @@ class ContainerState(Struct, frozen=True, kw_only=True):
     image_volumes: Mapping[str, str] = {}
 
 
+class ContainerSetup(Struct, frozen=True, kw_only=True):
+    """Details of a container that another program has created.
+
+    Attributes:
+        restart_policy: as in ``docker run --restart``, such as ``on-failure:3``.
+        mounts: its volumes and host paths.
+        host_ports: the ports that it publishes now.
+        is_unready: whether it has a health check that does not pass now.
+    """
+
+    restart_policy: str = "no"
+    mounts: tuple[Mount, ...] = ()
+    host_ports: frozenset[tuple[int, str]] = frozenset()
+    is_unready: bool = False
+
+
 class CpuTime(Struct, frozen=True, array_like=True):
     """The CPU time that a container has used from its start until `at_s`, in seconds of one core."""
 
@@ -461,6 +477,12 @@ class Engine(Protocol):
 
     async def inspect(self, engine_id: str) -> ContainerState:
         """The state of the container with this id or name. ContainerNotFound."""
+
+    async def inspect_setup(self, engine_id: str) -> ContainerSetup:
+        """Return the details of a container that another program has created. ContainerNotFound."""
+
+    async def set_restart_policy(self, engine_id: str, policy: str) -> None:
+        """Change `ContainerSetup.restart_policy` durably. ContainerNotFound, InvalidSpec."""
 
     async def list(self, labels: Mapping[str, str], *, seen: Iterable[ContainerState] = ()) -> Sequence[ContainerState]:
         """All containers, running or not, that carry all of `labels`.

@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 import os
 from bisect import bisect_left, insort
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 
 from consensus.model.node import ConditionKind
 from consensus.model.published_port import PublishedPort
@@ -25,13 +25,21 @@ class ClosedPorts:
 
     `publisher` returns the name of the app that publishes a port. When a port moves from one app to
     another, both hold it for a moment; therefore "address in use" is only reported from the second failure on.
+    `find_holder` describes the container that has a port, or returns "".
     """
 
-    def __init__(self, conditions: NodeConditions, publisher: Callable[[PublishedPort], str | None]) -> None:
+    def __init__(
+        self,
+        conditions: NodeConditions,
+        publisher: Callable[[PublishedPort], str | None],
+        find_holder: Callable[[PublishedPort], Awaitable[str]] | None = None,
+    ) -> None:
+        self._find_holder = find_holder
         self._conditions = conditions
         self._publisher = publisher
         self._failed_once: set[PublishedPort] = set()
         self._closed: dict[PublishedPort, str] = {}
+        self._holders: dict[PublishedPort, str] = {}
         self._in_order: list[PublishedPort] = []
         self._failed_in_groups: dict[tuple[str, str], frozenset[int]] = {}
         self._group_messages: list[str] = []
@@ -44,9 +52,20 @@ class ClosedPorts:
             self._report()
         self._failed_once.add(port)
 
+    async def name_holder(self, port: PublishedPort) -> None:
+        """After `failed`, add the container that has the port to its message."""
+        message = self._closed.get(port)
+        holder = await self._find_holder(port) if message and self._find_holder else ""
+        if holder and self._closed.get(port) == message:
+            self._holders[port] = holder
+        else:
+            self._holders.pop(port, None)
+        self._report()
+
     def resolved(self, port: PublishedPort) -> None:
         """The port was opened, or is no longer published."""
         self._failed_once.discard(port)
+        self._holders.pop(port, None)
         if self._closed.pop(port, None) is not None:
             del self._in_order[bisect_left(self._in_order, port)]
             self._report()
@@ -73,7 +92,9 @@ class ClosedPorts:
         return f"{message} ({hint})" if hint else message
 
     def _report(self) -> None:
-        messages = [*self._group_messages, *(self._closed[port] for port in self._in_order[:MAX_REPORTED_PORTS])]
+        messages = list(self._group_messages)
+        for port in self._in_order[:MAX_REPORTED_PORTS]:
+            messages.append(self._closed[port] + (f" by {self._holders[port]}" if port in self._holders else ""))
         if not messages:
             self._conditions.clear(ConditionKind.PORT_CLOSED)
             return

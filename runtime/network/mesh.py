@@ -331,6 +331,8 @@ class Mesh:
                     await self._open(frontend, listener, nursery)
                 except OSError as error:
                     self._add_problem(frontend, error)
+                    if error.errno == errno.EADDRINUSE and self._closed and isinstance(frontend, PublishedPort):
+                        await self._closed.name_holder(frontend)
                     await trio.sleep(backoff.next_s())
 
         with listener.scope:

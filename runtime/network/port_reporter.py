@@ -7,6 +7,7 @@ found by a periodic scan of /proc/net, so that an app publishing one of them lat
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from heapq import nsmallest
 from pathlib import Path
 
@@ -16,6 +17,7 @@ import trio
 from consensus.commands import ReportPorts
 from consensus.model.node import HostPort, Node
 from consensus.model.published_port import PublishedPort
+from consensus.replica.attempts import insist
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.network.host_ports import PROC, ephemeral_ports, ports_listened_on
@@ -70,14 +72,22 @@ class PortReporter:
 
         def due(node: Node) -> ReportPorts | None:
             taken = self._taken()
-            return None if node.taken_ports == taken else ReportPorts(node_id, boot_id=boot_id, taken=taken)
+            return None if node.taken_ports == taken else self._make_report(taken=taken)
 
         self._reporter = NodeReporter(node_id, boot_id, fsm, proposer, due=due, changed=self._changed)
+        self._proposer = proposer
+        self._make_report = partial(ReportPorts, node_id, boot_id=boot_id)
+        self._scanning = trio.Lock()
 
     async def run(self) -> None:
         """Run until cancelled."""
         await self._rescan()
         await self._reporter.run()
+
+    async def refresh(self) -> None:
+        """Scan now, and return when the cluster knows the result."""
+        await self._rescan()
+        await insist(self._proposer, self._make_report(taken=self._taken()))
 
     def _taken(self) -> tuple[HostPort, ...]:
         inputs = taken, foreign = self._mesh.taken_for_good, self.foreign_ports
@@ -98,7 +108,8 @@ class PortReporter:
         # Sockets may be opened and closed during the scan.
         before = self._mesh.own_numbers()
         try:
-            in_use = await trio.to_thread.run_sync(self._scan)
+            async with self._scanning:
+                in_use = await trio.to_thread.run_sync(self._scan)
         except OSError as error:
             log.warning("ports_not_looked_at", reason=str(error))
         else:

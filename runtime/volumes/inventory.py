@@ -10,6 +10,7 @@ from consensus.commands import ClaimCopy
 from consensus.model.copy_record import CopyName, DiscardedCopy, FoundCopy, KeptCopy, KeptReason, copy_id
 from consensus.model.namespace import DEFAULT, split
 from consensus.model.volume import Volume
+from consensus.queries.adoptions import is_abandoned, list_adopting_deploys
 from consensus.queries.copy_records import find_live_copy, is_member
 from consensus.queries.restores import list_open_restores
 from consensus.store import lookups
@@ -54,6 +55,8 @@ def compare(
     """
     findings = Findings()
     used = {each.engine_name for row in list_open_restores(state) for each in row.staged_volumes}
+    for adoption in (row.adoption for row in list_adopting_deploys(state, node_id) if not is_abandoned(row)):
+        used.update(each.engine_name for each in (adoption.volumes if adoption and adoption.is_copying else ()))
     for live in state.live_copies.values():
         name, exists = CopyName(live.volume, live.engine_name), live.engine_name in volumes
         if live.node_id == node_id:

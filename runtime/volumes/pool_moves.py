@@ -57,14 +57,14 @@ Key = tuple[str, float]
 """The id of a group, and the time at which its handover began."""
 
 
-def is_worth_another_pass(durations_s: Sequence[float]) -> bool:
+def is_worth_another_pass(durations_s: Sequence[float], short_s: float = SHORT_PASS_S) -> bool:
     """Whether a further pass would shorten the last one, given how long the passes have taken so far.
 
     The second pass may still read all files that were written shortly before the first, so it is no measure.
     """
     if not durations_s:
         return True
-    if durations_s[-1] < SHORT_PASS_S or len(durations_s) >= _MOST_PASSES:
+    if durations_s[-1] < short_s or len(durations_s) >= _MOST_PASSES:
         return False
     return len(durations_s) <= 3 or durations_s[-1] < 0.8 * durations_s[-2]
 

@@ -12,7 +12,7 @@ import os
 import stat
 import struct
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -52,6 +52,10 @@ class TreeCopy:
     Args:
         checkpoint: is called often, and may raise to end a pass. The next pass repairs what that leaves.
         quiet_s: see QUIET_S; None if there is only one pass, so that nothing needs to be remembered.
+        parts: the relative paths to copy, with all below them; by default everything.
+
+    Attributes:
+        copied_bytes: how much data was added to the target's files.
     """
 
     def __init__(
@@ -61,7 +65,10 @@ class TreeCopy:
         *,
         checkpoint: Callable[[], None] = lambda: None,
         quiet_s: float | None = QUIET_S,
+        parts: Collection[str] = (),
     ) -> None:
+        self.copied_bytes = 0
+        self._parts = [f"/{part}/" for part in parts]
         self._source = source
         self._target = str(target)
         self._checkpoint = checkpoint
@@ -109,6 +116,8 @@ class TreeCopy:
     def _update_folder(self, folder: int, path: str) -> list[_File]:
         """Update the entries of a directory, and return the directories among them."""
         names, place, inner = os.listdir(folder), self._target + path, []
+        if self._parts and not f"{path}/".startswith(tuple(self._parts)):
+            names = [name for name in names if any(part.startswith(f"{path}/{name}/") for part in self._parts)]
         for name in set(os.listdir(place)).difference(names):
             self._checkpoint()
             _remove(f"{place}/{name}")
@@ -195,6 +204,7 @@ class TreeCopy:
                 self._is_exact = False
                 return
             at += copied
+            self.copied_bytes += copied
 
 
 def describe(place: str, status: os.stat_result, given: dict[str, bytes]) -> None:

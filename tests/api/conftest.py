@@ -50,6 +50,7 @@ from hivemind.credentials.sealing import MemberKeys
 from hivemind.credentials.secret_values import SecretValues
 from hivemind.orchestrator.dry_run import explain_homeless
 from runtime.addresses.services import ADDRESS_PROBE, ADDRESS_STATUS
+from runtime.adoption.survey import FIND_PROJECT
 from runtime.container_access import (
     ContainerGone,
     ContainerStats,
@@ -313,6 +314,7 @@ class FakeNodes:
             READ_LOG: self._fail,
             POLL_ONCE: self._fail,
             FIND_PATHS: self._fail,
+            FIND_PROJECT: self._fail,
             START_UPGRADE: self._fail,
             READ_UPGRADE: self._read_upgrade,
             MIRROR_STATUS: lambda node, keys: world.volumes.mirror_status(node, keys),

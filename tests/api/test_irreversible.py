@@ -57,6 +57,7 @@ TABLE = (
         "the replaced data, specs and secrets, for 7 days",
         "backup undo",
     ),
+    Row(("BindAdoptedVolumes",), "the replaced data, without an end", "volume undo"),
     Row(("EndDumpLoad",), "what a failed restore has left, while the old data comes back", "volume kept restore"),
     Row((f"PUT {ONE}/sync",), "the volume from before a deploy that overwrites or removes files", "volume undo"),
     Row((f"PUT {ONE}/file",), "the volume from before an upload that replaces a file", "volume undo"),

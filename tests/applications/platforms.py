@@ -221,7 +221,7 @@ class Compose(Platform):
     def _deploy(self, kind: type[Application]) -> dict[str, str]:
         domain = f"{kind.name}.example.com"
         if template := self.find_template(kind.name):
-            _convert_template(template, domain)
+            convert_template(template, domain)
         labels = [
             "traefik.enable=true",
             f"traefik.http.routers.{kind.name}.rule=Host(`{domain}`)",
@@ -257,7 +257,7 @@ class Compose(Platform):
         )
 
 
-def _convert_template(template: Path, domain: str) -> None:
+def convert_template(template: Path, domain: str) -> None:
     """Write the project that Coolify would run. Hivemind's importer is under test, so it is not used here."""
     text = template.read_text()
     project = yaml.safe_load(text)

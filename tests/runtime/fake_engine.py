@@ -14,6 +14,7 @@ from consensus.model.image import ImageFound
 from runtime.container_access import ContainerStats, ExecStream, LogLine, LogLines, LogStreamName
 from runtime.engine.access import Access
 from runtime.engine.base import (
+    ContainerSetup,
     ContainerSpec,
     ContainerState,
     ContainerUsage,
@@ -78,6 +79,7 @@ class FakeEngine:
     def __init__(self) -> None:
         self.containers: dict[str, ContainerState] = {}
         self.specs: dict[str, ContainerSpec] = {}
+        self.restart_policies: dict[str, str] = {}
         self.volumes: dict[str, VolumeState] = {}
         self.log_lines: list[LogLine] = []
         self.calls: list[tuple[str, str]] = []
@@ -274,6 +276,18 @@ class FakeEngine:
     async def inspect(self, engine_id: str) -> ContainerState:
         await self._call("inspect", engine_id)
         return self._get(engine_id)
+
+    async def inspect_setup(self, engine_id: str) -> ContainerSetup:
+        await self._call("inspect_setup", engine_id)
+        is_running, spec = self._get(engine_id).status == "running", self.specs[engine_id]
+        ports = ((port.host_port, port.protocol) for port in spec.ports if is_running and port.host_port)
+        return ContainerSetup(
+            restart_policy=self.restart_policies.get(engine_id, "no"), mounts=spec.mounts, host_ports=frozenset(ports)
+        )
+
+    async def set_restart_policy(self, engine_id: str, policy: str) -> None:
+        await self._call("set_restart_policy", engine_id)
+        self.restart_policies[self._get(engine_id).engine_id] = policy
 
     async def list(self, labels: Mapping[str, str], *, seen: Iterable[ContainerState] = ()) -> Sequence[ContainerState]:
         await self._call("list", "")

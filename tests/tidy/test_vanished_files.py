@@ -31,6 +31,7 @@ EXCEPTIONS = {
     "api/formats/catalog/folders.py:_list_files": "a source with only some of its templates would be wrong",
     "api/formats/catalog/folders.py:read_templates": "the same",
     "hivemind/deploying/build_context.py:list_files": "it hands on only names",
+    "runtime/adoption/copies.py:_index": "it lists a new copy, which nothing else changes",
     "runtime/volumes/kept/merging.py:add_missing": "it lists a private folder, which nothing else changes",
     "hivemind/deploying/manifests.py:read_documents": "applying only some of the manifests would be wrong",
     "hivemind/deploying/folder_archives.py:index_folder": "only the mounted paths themselves must stay",

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from msgspec.structs import replace
 
 from api.formats.apply.changes import Planned
-from api.formats.apply.stages import FirstStage
+from api.formats.apply.stages import FirstStage, Plan, hold_back_traffic
 from api.formats.apply.wanted import HOOK
 from api.repeatable import RANDOM
 from api.views.stack import find_files_secret
@@ -50,6 +50,13 @@ def make_checkpoint(
     else:
         return None
     return replace(found, is_open=first is not None, coming_ports={} if first is None else first.coming_ports)
+
+
+def make_adoption_checkpoint(plan: Plan) -> StackCheckpoint:
+    """Return the checkpoint of a first deploy that adopts a compose project. A rollback deletes its services."""
+    before = note_objects(plan.state, plan.stack, list_names(plan.changes))
+    coming = hold_back_traffic(plan).coming_ports
+    return StackCheckpoint(stack=plan.stack, id=make_id(), is_open=True, before=before, coming_ports=coming)
 
 
 def make_id() -> str:

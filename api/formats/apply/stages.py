@@ -72,8 +72,7 @@ def hold_back(state: State, namespace: str, wanted: Wanted, planned: Sequence[Pl
         taken = (held & Entrances.of(spec)) - Entrances.of(present.get(name))
         if taken and apps[name] is spec:
             apps[name] = taken.remove_from(spec)
-            published = spec.published_container_ports.get("tcp", ())
-            coming[name] = ComingPorts(routed=sorted(spec.routed_ports), published=sorted(published))
+            coming[name] = _list_coming_ports(spec)
     spared = {
         (each.kind, each.name)
         for each in planned
@@ -83,6 +82,20 @@ def hold_back(state: State, namespace: str, wanted: Wanted, planned: Sequence[Pl
     if not (deferred := [each for each in planned if (each.kind, each.name) in spared | changed]):
         return None
     return FirstStage(replace(wanted, apps=apps, spared=wanted.spared | spared), deferred, coming)
+
+
+def hold_back_traffic(plan: Plan) -> FirstStage:
+    """Return the first stage of an adoption: the apps without ports and domains, so that a rollback loses no write."""
+    public = {name: spec for name, spec in plan.wanted.apps.items() if Entrances.of(spec)}
+    apps = {**plan.wanted.apps, **{name: Entrances.of(spec).remove_from(spec) for name, spec in public.items()}}
+    deferred = [each for each in plan.changes if each.kind == "app" and each.name in public]
+    coming = {name: _list_coming_ports(spec) for name, spec in public.items()}
+    return FirstStage(replace(plan.wanted, apps=apps), deferred, coming)
+
+
+def _list_coming_ports(spec: AppSpec) -> ComingPorts:
+    published = spec.published_container_ports.get("tcp", ())
+    return ComingPorts(routed=sorted(spec.routed_ports), published=sorted(published))
 
 
 def _may_stay(state: State, old: AppSpec, changing: Mapping[str, AppSpec], present: Mapping[str, AppSpec]) -> bool:

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.formats.apply.changes import Planned
-from api.formats.apply.checkpoints import make_checkpoint, make_id, plan_checkpoint
+from api.formats.apply.checkpoints import make_adoption_checkpoint, make_checkpoint, make_id, plan_checkpoint
 from api.formats.apply.deploy_rows import MEMBER_KINDS, make_row, plan_begin
 from api.formats.apply.execution import Deployed, DeployedObject, describe_object, execute, rehearse_plan
 from api.formats.apply.stages import FirstStage, Plan, Stage, hold_back
@@ -26,6 +26,7 @@ from api.http.errors import Conflict, InvalidRequest, NotFound, PermissionDenied
 from consensus.apply.stack_rollouts import Blockers, find_blockers
 from consensus.commands import AdvanceStackDeploy, AnyCommand
 from consensus.log.features import STACK_DEPLOYS
+from consensus.model.adoption import Adoption
 from consensus.model.stack_checkpoint import StackCheckpoint
 from consensus.model.stack_deploy import DeployMode, DeploySource, StackDeploy, StackDeployStatus
 from consensus.outcomes import refuse_level
@@ -51,6 +52,7 @@ class Submission(Struct, frozen=True, kw_only=True):
         is_recorded: whether the change is a deploy of its own, and not a step such as a chart's hook.
         is_chart: whether a run deploys the objects of a chart. That is atomic, but has no stages and cannot be queued,
             because the hooks after it expect the final objects.
+        adoption: the compose project that the deploy takes over. It is queued until the data is copied.
     """
 
     atomic: bool = False
@@ -60,6 +62,7 @@ class Submission(Struct, frozen=True, kw_only=True):
     content: object = None
     is_recorded: bool = True
     is_chart: bool = False
+    adoption: Adoption | None = None
 
     @property
     def mode(self) -> DeployMode:
@@ -144,9 +147,9 @@ async def submit(call: Call, plan: Plan, submission: Submission, more: Mapping[s
     is_recorded = submission.is_recorded and state.feature_level >= STACK_DEPLOYS
     if is_recorded and submission.stage == "last":
         _refuse_late_stage(call, plan, submission)
-    if is_queued := must_queue(plan, submission):
-        # The cluster's own refusals can only be known once the rollouts have ended.
-        await rehearse_plan(call, plan.changes, more, applied=False)
+    if is_queued := submission.adoption is not None or must_queue(plan, submission):
+        # The cluster's own refusals can only be known once the rollouts have ended. An adoption has none to wait for.
+        await rehearse_plan(call, plan.changes, more, applied=submission.adoption is not None)
         now = [each for each in plan.changes if each.kind not in MEMBER_KINDS or each.verb == "none"]
         pending = [each for each in plan.changes if each.kind in MEMBER_KINDS and each.verb != "none"]
     else:
@@ -175,6 +178,7 @@ async def submit(call: Call, plan: Plan, submission: Submission, more: Mapping[s
             checkpoint="" if checkpoint is None else checkpoint.id,
             fingerprint=_fingerprint(call, submission) if submission.stage else "",
             timeout_s=submission.timeout_s,
+            adoption=submission.adoption,
         )
         row = await trio.to_thread.run_sync(describe)
         records.append(plan_begin(plan, row, pending))
@@ -193,6 +197,8 @@ async def submit(call: Call, plan: Plan, submission: Submission, more: Mapping[s
 def _make_checkpoint(
     call: Call, plan: Plan, submission: Submission, now: Sequence[Planned], first: FirstStage | None, *, is_queued: bool
 ) -> StackCheckpoint | None:
+    if submission.adoption is not None:
+        return make_adoption_checkpoint(plan)
     state, stack, is_of_run = plan.state, plan.stack, call.identity.run is not None
     known, is_last = state.last_deploys.get(stack), submission.stage == "last"
     is_deploy = submission.is_recorded and not is_last and state.feature_level >= STACK_DEPLOYS

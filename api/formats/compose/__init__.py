@@ -3,6 +3,7 @@
 Only a stack's deploys have rows. Its apps carry the label ``hivemind.stack``, so every app feature works for them.
 
 loader/              loads compose projects as ``docker compose config`` does
+adoption.py          finds the compose project that a stack adopts; adoption_plan.py: which data goes where
 aliases.py           the network aliases of a project's services
 backup_settings.py   `backup` in `x-hivemind`
 databases.py         `database` of services, and the services that could have it

@@ -21,7 +21,7 @@ from api.formats.apply.checkpoints import make_checkpoint, plan_checkpoint
 from api.formats.apply.deploy_rows import MEMBER_KINDS, describe_changes
 from api.formats.apply.execution import execute
 from api.formats.apply.restoring import omit_objects, plan_objects
-from api.formats.apply.stages import FirstStage, Plan
+from api.formats.apply.stages import FirstStage, Plan, hold_back_traffic
 from api.formats.apply.submission import split_stages
 from api.formats.compose.rollbacks import prepare_rollback
 from api.http.errors import Conflict
@@ -41,7 +41,11 @@ async def start(services: Services, row: StackDeploy) -> None:
     """Apply the first stage of a queued deploy."""
     call = _make_call(services, row, identify_author(services.deps.replica.state, row, services.deps.now_s()))
     plan = await trio.to_thread.run_sync(_plan_start, call.state, row, call.identity.reach(DISMISS).holds(row.stack))
-    now, first = await split_stages(call, plan)
+    if row.adoption is None:
+        now, first = await split_stages(call, plan)
+    else:
+        first = hold_back_traffic(plan)
+        now = await trio.to_thread.run_sync(plan.replan, first.wanted)
     await _commit(call, row, plan, now, first, StackDeployStatus.APPLYING)
 
 

@@ -22,6 +22,7 @@ from api.formats.apply.stages import Stage
 from api.formats.apply.submission import Submission, Timeout, find_own_deploy, replanning
 from api.formats.apply.substitutions import Variables
 from api.formats.apply.wanted import MountPaths, Owner, Wanted
+from api.formats.compose.adoption import AdoptionPlan, describe_plan, plan_adoption, warn_of_project
 from api.formats.compose.backup_settings import plan_backup_settings
 from api.formats.compose.decrypted_files import separate_decrypted
 from api.formats.compose.files import ComposeFiles
@@ -46,6 +47,7 @@ from consensus.log.features import ROUTE_RULES
 from consensus.model.namespace import short
 from consensus.model.published_port import PublishedPort
 from consensus.model.stack_deploy import DeploySource
+from consensus.queries.adoptions import explain_adopting
 from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.rights.access import SEE_ENV
 from consensus.store.state import State
@@ -71,6 +73,8 @@ class StackBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         restart: the services that get new containers even if they are unchanged.
         stage: with `first`, the deletions, and the moves of domains and ports between apps, are left for the same
             request with `last`, which you send when the apps are healthy. Prefer `atomic`.
+        adopt: whether to take over the Docker Compose project of this name that a node runs, with its data. It needs
+            `atomic` and node access.
     """
 
     compose: dict[str, Any]
@@ -83,6 +87,7 @@ class StackBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     atomic: bool = False
     timeout: Timeout | None = None
     restart: list[str] = []
+    adopt: bool = False
 
 
 class StackAnswer(Struct, frozen=True, kw_only=True):
@@ -94,6 +99,7 @@ class StackAnswer(Struct, frozen=True, kw_only=True):
         checkpoint: names this deploy for `POST /stacks/NAME/revert`; null if there is nothing to roll back.
         deploy: the number under which `GET /stacks/NAME/deploys/NUMBER` has its progress and its result; null for a
             dry run, and if nothing had to change.
+        adoption: how the deploy takes over a compose project; null if it does not.
     """
 
     name: str
@@ -103,6 +109,7 @@ class StackAnswer(Struct, frozen=True, kw_only=True):
     deferred: list[DeployedObject] = []
     checkpoint: str | None = None
     deploy: int | None = None
+    adoption: AdoptionPlan | None = None
 
 
 async def deploy_project(
@@ -115,6 +122,8 @@ async def deploy_project(
     template: str = "",
 ) -> StackAnswer:
     """Deploy the stack `name`. `secret_variables` and `more` are those of `deploy`. Raises ApiError."""
+    if body.adopt and not (body.atomic or body.dry_run):
+        raise InvalidRequest("adopt: `atomic` is required, because a failed adoption is rolled back")
     submission = Submission(
         atomic=body.atomic,
         stage=body.stage,
@@ -135,6 +144,8 @@ async def _deploy_once(
     more: Mapping[str, Operation],
     submission: Submission,
 ) -> StackAnswer:
+    if adopting := explain_adopting(call.state, name):
+        raise Conflict(adopting)
     # In a thread, because hundreds of services take longer than the event loop may be held.
     objects = await trio.to_thread.run_sync(translate_stack, call.state, body.compose, name)
     if not (objects.workloads or objects.refusals):
@@ -153,6 +164,11 @@ async def _deploy_once(
         call.state, name, body.compose, [key.lower() for key in body.compose.get("volumes") or ()]
     )
     prune = body.prune is not False
+    if body.adopt:
+        objects, adoption = await plan_adoption(call, name, objects, prune=prune)
+        submission, rivals = replace(submission, adoption=adoption), []
+    else:
+        rivals = await warn_of_project(call, name)
     decrypted, source = await separate_decrypted(call, name, body.compose, body.source, body.decrypted)
     storage, warnings = await plan_storage(call, name, source, external=objects.external)
     advice = (
@@ -186,8 +202,9 @@ async def _deploy_once(
         )
     message = "Stack deploy started" if body.atomic else "Stack deployed successfully"
     message = "Nothing was changed" if body.dry_run else message
-    done = replace(done, warnings=[*done.warnings, *warnings])
-    return StackAnswer(name=name, message=message, **asdict(done))
+    done = replace(done, warnings=[*rivals, *done.warnings, *warnings])
+    plan = None if submission.adoption is None else describe_plan(objects, submission.adoption)
+    return StackAnswer(name=name, message=message, adoption=plan, **asdict(done))
 
 
 def _traefik(state: State, stack: str) -> str:

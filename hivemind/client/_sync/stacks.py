@@ -38,6 +38,7 @@ class SyncStackMethods(SyncOperations):
         atomic: bool | None = None,
         timeout: float | None = None,
         restart: Sequence[str] | None = None,
+        adopt: bool | None = None,
     ) -> models.Stack:
         """Deploy a compose project: create what is missing, update what differs, delete what is gone.
 
@@ -57,6 +58,7 @@ class SyncStackMethods(SyncOperations):
                 "atomic": atomic,
                 "timeout": timeout,
                 "restart": restart,
+                "adopt": adopt,
             }
         )
         return typed(self.put(f"/stacks/{path_part(name)}", body), models.Stack)

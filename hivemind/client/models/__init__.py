@@ -105,6 +105,7 @@ from hivemind.client.models.apps import (
     ScoreParts,
     Severities,
     StackDeploy,
+    StackDeployAdoption,
     StackDeployChange,
     StackDeployDetail,
     StackDeployFailure,
@@ -344,6 +345,8 @@ from hivemind.client.models.stack_runs import (
     OneOff,
 )
 from hivemind.client.models.stacks import (
+    AdoptionCopy,
+    AdoptionPlan,
     Compose,
     ComposeFiles,
     DeployedObject,
@@ -384,6 +387,8 @@ from hivemind.client.models.volumes import (
 __all__ = [
     "AddressCandidate",
     "AddressCreated",
+    "AdoptionCopy",
+    "AdoptionPlan",
     "Alert",
     "AlertReceiver",
     "ApiKey",
@@ -586,6 +591,7 @@ __all__ = [
     "StackBackup",
     "StackBackupResult",
     "StackDeploy",
+    "StackDeployAdoption",
     "StackDeployChange",
     "StackDeployDetail",
     "StackDeployFailure",

@@ -461,6 +461,15 @@ class StackDeploy(Struct, frozen=True, kw_only=True):
     warnings: list[str]
 
 
+class StackDeployAdoption(Struct, frozen=True, kw_only=True):
+    """The takeover of a compose project on `node_id`. `copied_bytes` of about `total_bytes` are copied."""
+
+    node_id: str
+    stage: str
+    copied_bytes: int
+    total_bytes: int
+
+
 class FailedReplica(Struct, frozen=True, kw_only=True):
     """A new replica that made the deployment fail.
 
@@ -501,6 +510,7 @@ class StackDeployDetail(Struct, frozen=True, kw_only=True):
     Attributes:
         services: as they are now; empty once the deploy has ended.
         rollback_changes: those of its automatic rollback.
+        adoption: null unless it takes over a compose project.
     """
 
     number: int
@@ -519,6 +529,7 @@ class StackDeployDetail(Struct, frozen=True, kw_only=True):
     services: list[StackDeployService]
     failures: list[StackDeployFailure]
     rollback_changes: list[StackDeployChange]
+    adoption: StackDeployAdoption | None = None
 
 
 class Deployment(Struct, frozen=True, kw_only=True):

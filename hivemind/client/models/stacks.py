@@ -12,6 +12,27 @@ from hivemind.client.models.apps import App, Durability
 from hivemind.client.models.jobs import Job
 
 
+class AdoptionCopy(Struct, frozen=True, kw_only=True):
+    """A volume of the stack, and in words the data that it gets."""
+
+    volume: str
+    source: str
+
+
+class AdoptionPlan(Struct, frozen=True, kw_only=True):
+    """How a deploy takes over a compose project.
+
+    Attributes:
+        containers: the names of those that are stopped, and no longer start at boot.
+        host_paths: the paths of the node that the stack mounts. They are not copied, so both versions share them.
+    """
+
+    node_id: str
+    containers: list[str]
+    copies: list[AdoptionCopy]
+    host_paths: list[str]
+
+
 class FieldChange(Struct, frozen=True, kw_only=True):
     """A value that a deploy changes.
 
@@ -127,7 +148,8 @@ class Stack(Struct, frozen=True, kw_only=True):
         status: ``running`` if all apps run or have ended well; otherwise the status of the first app that does not. It
             is ``scaled_down`` if all are stopped, ``partly_stopped`` if some are, and ``degraded`` while the responses
             of its domains fail or are slow. A stack from a repository without apps is ``deploying``, ``failed`` or
-            ``empty``, by its last run.
+            ``empty``, by its last run. One that adopts a compose project is ``deploying`` or ``failed`` until it has
+            apps.
         running_apps: the number of apps that run or have ended well.
         failed_updates: the apps whose update by the last deploy has failed. They may well run, in their old version.
         source: the git repository that it follows; null if it follows none.
@@ -143,6 +165,7 @@ class Stack(Struct, frozen=True, kw_only=True):
         checkpoint: names this deploy for `POST /stacks/NAME/revert`; null if there is nothing to roll back.
         deploy: the number under which `GET /stacks/NAME/deploys/NUMBER` has its progress and its result; null for a dry
             run, and if nothing had to change.
+        adoption: how the deploy takes over a compose project; null if it does not.
     """
 
     name: str
@@ -163,6 +186,7 @@ class Stack(Struct, frozen=True, kw_only=True):
     deferred: list[DeployedObject] = field(default_factory=list)
     checkpoint: str | None = None
     deploy: int | None = None
+    adoption: AdoptionPlan | None = None
 
 
 class StackDetail(Struct, frozen=True, kw_only=True):

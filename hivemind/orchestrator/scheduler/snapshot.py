@@ -12,6 +12,7 @@ from consensus.model.node import HostPort, Node
 from consensus.model.scheduling import SchedulerSettings
 from consensus.model.setting import section_of
 from consensus.model.task import Task
+from consensus.queries.adoptions import find_open_adoption
 from consensus.queries.confinement import is_confined
 from consensus.queries.devices import map_device_holders
 from consensus.queries.endpoints import is_reached_at_own_nodes
@@ -136,7 +137,9 @@ def describe_tasks(state: State, found: Iterable[Task]) -> list[tuple[Task, Pend
         revision = task.revision if task.app in state.changing_apps else None
         writer = find_resuming_node(state, task)
         node_id = task.bound_to or writer or None
-        preferred = reached_at[task.app].get(task.slot)
+        # An adopted project's node has its images and its host paths.
+        adoption = find_open_adoption(state, spec.namespace)
+        preferred = reached_at[task.app].get(task.slot) if adoption is None else adoption.node_id
         wish = PendingTask(task.id, task.app, demand, revision, node_id, resumes=bool(writer), preferred_node=preferred)
         pending.append((task, wish))
     return pending

@@ -17,6 +17,7 @@ from runtime.container_access import ContainerStats, LogLines
 from runtime.engine.access import Access
 from runtime.engine.base import (
     EXEC_OUTPUT_LIMIT_BYTES,
+    ContainerSetup,
     ContainerSpec,
     ContainerState,
     ContainerUsage,
@@ -50,6 +51,7 @@ from runtime.engine.docker.images import EngineImages
 from runtime.engine.docker.json_file import json_files
 from runtime.engine.docker.networks import DockerEngineNetworks
 from runtime.engine.docker.placement import ContainerPlacer
+from runtime.engine.docker.setups import make_policy_update, read_setup
 from runtime.engine.docker.sub_paths import bound_sub_paths, make_directory, mounts_sub_paths
 from runtime.engine.docker.values import (
     container_config,
@@ -232,6 +234,17 @@ class DockerEngine:
     async def inspect(self, engine_id: str) -> ContainerState:
         (state,) = await self._mark_interrupted([await self._inspect(engine_id)])
         return state
+
+    async def inspect_setup(self, engine_id: str) -> ContainerSetup:
+        with translated(CONTAINER_ERRORS):
+            return read_setup(await self._docker.containers.container(engine_id).show())
+
+    async def set_restart_policy(self, engine_id: str, policy: str) -> None:
+        with translated(CONTAINER_ERRORS):
+            await self._docker.containers.container(engine_id).update(make_policy_update(policy))
+        # Older versions of Podman accept the request, and ignore the policy.
+        if (await self.inspect_setup(engine_id)).restart_policy != policy:
+            raise InvalidSpec("the container engine cannot change restart policies")
 
     async def _mark_interrupted(self, states: Sequence[ContainerState]) -> Sequence[ContainerState]:
         """Sets `interrupted` in states that were read before this call. Raises EngineError.

@@ -103,6 +103,10 @@ class DockerContainer:
             dict[str, Any], "POST", f"{self._path}/wait", params={"condition": condition}, timeout_s=None
         )
 
+    async def update(self, settings: Mapping[str, Any]) -> None:
+        """Change the limits or the restart policy. POST /containers/{id}/update"""
+        await self._connection.request("POST", f"{self._path}/update", json=dict(settings))
+
     async def rename(self, newname: str) -> None:
         """Rename the container. POST /containers/{id}/rename"""
         await self._connection.request("POST", f"{self._path}/rename", params={"name": newname})

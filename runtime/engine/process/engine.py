@@ -26,6 +26,7 @@ from runtime import oom_scores
 from runtime.container_access import ContainerStats, LogLines
 from runtime.engine.access import Access, open_directory
 from runtime.engine.base import (
+    ContainerSetup,
     ContainerSpec,
     ContainerState,
     ContainerUsage,
@@ -292,6 +293,12 @@ class ProcessEngine:
 
     async def inspect(self, engine_id: str) -> ContainerState:
         return self._task(engine_id).state(self._address)
+
+    async def inspect_setup(self, engine_id: str) -> ContainerSetup:
+        raise InvalidSpec("the embedded engine has no containers of other programs")
+
+    async def set_restart_policy(self, engine_id: str, policy: str) -> None:
+        raise InvalidSpec("the embedded engine has no restart policies")
 
     async def list(self, labels: Mapping[str, str], *, seen: Iterable[ContainerState] = ()) -> Sequence[ContainerState]:
         wanted = [task for task in self._tasks.values() if labels.items() <= task.spec.labels.items()]

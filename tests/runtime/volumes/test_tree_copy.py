@@ -249,3 +249,14 @@ def test_a_directory_that_becomes_a_link_is_not_entered(trees, tmp_path):
     (source / "file").unlink()
     assert not TreeCopy(source, target, checkpoint=swap).update()
     assert list(target.rglob("secret")) == []
+
+
+def test_only_the_named_parts_are_copied(tmp_path):
+    source, target = tmp_path / "source", tmp_path / "target"
+    for name in ("a/b/c/file", "a/bb", "a.db", "a.db2", "other/a.db"):
+        (source / name).parent.mkdir(parents=True, exist_ok=True)
+        (source / name).write_text("four")
+    target.mkdir()
+    copy = TreeCopy(source, target, parts=["a/b", "a.db"])
+    assert (copy.update(), copy.copied_bytes) == (True, 8)
+    assert {str(each.relative_to(target)) for each in target.rglob("*")} == {"a", "a/b", "a/b/c", "a/b/c/file", "a.db"}

@@ -121,6 +121,7 @@ _add_project_options = combine_options(_OPTIONS)
 @click.option(
     "--keep", multiple=True, type=_FILE, help="Keep the containers' version of this file or directory (repeatable)."
 )
+@click.option("--adopt", is_flag=True, help="Take over the running Docker Compose project of this name, with its data.")
 @click.option("--detach", "-d", is_flag=True, help="Do not wait. Without --atomic, apply all changes at once.")
 @deploys.add_atomic_option
 # The cluster has the logins for all nodes.
@@ -143,6 +144,7 @@ def deploy(
     force_recreate: bool,
     overwrite: Sequence[Path],
     keep: Sequence[Path],
+    adopt: bool,
     detach: bool,
     atomic: bool,
     timeout: float,
@@ -155,6 +157,8 @@ def deploy(
     With --repository, the cluster deploys the compose file, manifests or chart in a git repository, now and on each
     push. The flags listed after --repository change individual settings of a git stack and redeploy it.
     """
+    if adopt and (only or git.is_from_repository(source_options)):
+        raise click.UsageError("--adopt takes over a whole project from its folder: omit --only and --repository")
     if git.is_from_repository(source_options):
         git.deploy_from_repository(session, name, files, profiles, source_options, detach=detach)
         return
@@ -169,7 +173,7 @@ def deploy(
     choices = ConflictChoices(
         make_deploy_command(name, files, profiles, env_files, only=only, prune=prune), overwrite, keep
     )
-    mode = DeployMode.from_flags(detach=detach, atomic=atomic, timeout_s=timeout)
+    mode = DeployMode.from_flags(detach=detach, atomic=atomic or adopt, timeout_s=timeout)
     with deploys.explain_lost_response(session, project.name):
         submission = deploy_project(
             session,
@@ -183,6 +187,7 @@ def deploy(
             pull=pull == "always",
             build=build,
             force_recreate=force_recreate,
+            adopt=adopt,
         )
     show_changes(session, deploys.conclude(session, submission, mode))
 
@@ -231,6 +236,7 @@ def config(
 @_add_project_options
 @click.option("--prune/--no-prune", default=None, help="As for `stack deploy`.")
 @click.option("--build/--no-build", "build", default=None, help="As for `stack deploy`.")
+@click.option("--adopt", is_flag=True, help="Show how `stack deploy --adopt` would take over the compose project.")
 @pass_session
 def diff(
     session: Session,
@@ -240,11 +246,12 @@ def diff(
     env_files: Sequence[Path],
     prune: bool | None,
     build: bool | None,
+    adopt: bool,
 ) -> None:
     """Show what a deploy would change, with old and new values."""
     project, _ = read_project(name, files, profiles, env_files, session, report=print_event)
     choices = ConflictChoices(make_deploy_command(name, files, profiles, env_files, prune=prune))
-    show_changes(session, plan_project(session, project, choices, print_event, prune=prune, build=build))
+    show_changes(session, plan_project(session, project, choices, print_event, prune=prune, build=build, adopt=adopt))
 
 
 @stack.command()

@@ -69,6 +69,8 @@ type StackDeployDetail struct {
 	Failures []StackDeployFailure `json:"failures"`
 	// RollbackChanges: those of its automatic rollback.
 	RollbackChanges []StackDeployChange `json:"rollback_changes"`
+	// Adoption: null unless it takes over a compose project.
+	Adoption *StackDeployAdoption `json:"adoption"`
 }
 
 // StackDeployService is an app or job that an open deploy waits for. Ready of its Wanted replicas serve or have
@@ -98,4 +100,12 @@ type FailedReplica struct {
 	Message     string `json:"message"`
 	// Logs: its last lines; its node keeps more for a day.
 	Logs string `json:"logs"`
+}
+
+// StackDeployAdoption is the takeover of a compose project on NodeID. CopiedBytes of about TotalBytes are copied.
+type StackDeployAdoption struct {
+	NodeID      string `json:"node_id"`
+	Stage       string `json:"stage"`
+	CopiedBytes int    `json:"copied_bytes"`
+	TotalBytes  int    `json:"total_bytes"`
 }

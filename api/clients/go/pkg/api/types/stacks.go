@@ -12,7 +12,8 @@ type Stack struct {
 	RunningApps *int `json:"running_apps,omitempty"`
 	// Status: running if all apps run or have ended well; otherwise the status of the first app that does not. It is
 	// scaled_down if all are stopped, partly_stopped if some are, and degraded while the responses of its domains fail
-	// or are slow. A stack from a repository without apps is deploying, failed or empty, by its last run.
+	// or are slow. A stack from a repository without apps is deploying, failed or empty, by its last run. One that
+	// adopts a compose project is deploying or failed until it has apps.
 	Status    string     `json:"status,omitempty"`
 	UpdatedAt *time.Time `json:"updated_at,omitempty"`
 	// FailedUpdates: the apps whose update by the last deploy has failed. They may well run, in their old version.
@@ -52,7 +53,10 @@ type Stack struct {
 	// Timeout: how many seconds you are prepared to wait for a service. No default deadline is shorter.
 	Timeout *float64 `json:"timeout,omitempty"`
 	// Restart: the services that get new containers even if they are unchanged.
-	Restart []string         `json:"restart,omitempty"`
+	Restart []string `json:"restart,omitempty"`
+	// Adopt: whether to take over the Docker Compose project of this name that a node runs, with its data. It needs
+	// Atomic and node access.
+	Adopt   bool             `json:"adopt,omitempty"`
 	Objects []DeployedObject `json:"objects,omitempty"`
 	// Warnings: what the stack does otherwise than its author may expect.
 	Warnings []string `json:"warnings,omitempty"`
@@ -63,6 +67,8 @@ type Stack struct {
 	// Deploy: the number under which GET /stacks/NAME/deploys/NUMBER has its progress and its result; null for a dry
 	// run, and if nothing had to change.
 	Deploy *int `json:"deploy,omitempty"`
+	// Adoption: how the deploy takes over a compose project; null if it does not.
+	Adoption *AdoptionPlan `json:"adoption,omitempty"`
 
 	rest string // of a newer server
 }
@@ -248,6 +254,22 @@ type FieldChange struct {
 	Old string `json:"old"`
 	// New: the value after the deploy; null if the deploy removes it.
 	New string `json:"new"`
+}
+
+// AdoptionPlan is how a deploy takes over a compose project.
+type AdoptionPlan struct {
+	NodeID string `json:"node_id"`
+	// Containers: the names of those that are stopped, and no longer start at boot.
+	Containers []string       `json:"containers"`
+	Copies     []AdoptionCopy `json:"copies"`
+	// HostPaths: the paths of the node that the stack mounts. They are not copied, so both versions share them.
+	HostPaths []string `json:"host_paths"`
+}
+
+// AdoptionCopy is a volume of the stack, and in words the data that it gets.
+type AdoptionCopy struct {
+	Volume string `json:"volume"`
+	Source string `json:"source"`
 }
 
 // Compose is the project in a compose file. Compose and Source are those of PUT /stacks/{stack_name}.

@@ -1,0 +1,86 @@
+"""The volumes that get the data of an adopted compose project."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from consensus.apply import copy_record, database, volume_data
+from consensus.apply.draft import Draft
+from consensus.model.adoption import AdoptedVolume, Adoption
+from consensus.model.anonymous_volume import AnonymousMount, AppVolumes, SlotVolumes
+from consensus.model.copy_record import Undo, unique_name
+from consensus.model.stack_deploy import StackDeploy
+from consensus.queries.copy_records import list_active_users
+from consensus.queries.restores import find_volume_key
+from consensus.queries.stack_deploys import find_row
+from consensus.queries.volume_groups import belongs_in_pool, can_have_pool, map_companions, merge_policies, select_local
+from consensus.store.state import State
+
+
+def name_copies(draft: Draft, row: StackDeploy, adoption: Adoption) -> Adoption:
+    """Decide which copies are in the storage pool, as if the apps existed already. A later move would restart them."""
+
+    def find_key(name: str) -> str:
+        return find_volume_key(draft.state, row.stack, name)
+
+    anonymous = [(each.owner.app, find_key(each.name)) for each in adoption.volumes if each.owner is not None]
+    for app in filter(None, row.objects.apps.values()):
+        if app.database is not None:
+            mounts = [replace(mount, name=find_key(mount.name)) for mount in app.volumes]
+            database.protect_volumes(draft, replace(app, volumes=mounts))
+    mounted = []
+    for name, spec in (*row.objects.apps.items(), *row.objects.jobs.items()):
+        if spec is not None:
+            keys = [find_key(mount.name) for mount in spec.all_volumes]
+            keys += [key for app, key in anonymous if app == name]
+            mounted.append((spec, select_local(draft.state, spec, keys)[1].intersection(keys)))
+    state, companions = draft.state, map_companions(mounted)
+    cluster_id = "" if state.cluster is None else state.cluster.id
+
+    def name_copy(volume: AdoptedVolume) -> AdoptedVolume:
+        key = find_key(volume.name)
+        is_wanted = belongs_in_pool(state, key) or merge_policies(state, companions.get(key, [key])).copies > 1
+        pooled = is_wanted and can_have_pool(state, adoption.node_id)
+        return replace(volume, engine_name=unique_name(cluster_id, adoption.node_id, key, draft.mint(), pooled=pooled))
+
+    return replace(adoption, volumes=tuple(map(name_copy, adoption.volumes)))
+
+
+def explain_unbindable(state: State, stack: str, adoption: Adoption) -> str:
+    """Return why a volume cannot get its copy; "" if all can."""
+    for each in adoption.volumes:
+        volume = find_row(state, "volumes", stack, each.name)
+        if volume is None or volume.type != "local" or volume.snapshot:
+            return f"volume {each.name} is not a writable local volume"
+        if users := list_active_users(state, volume.name):
+            return f"volume {each.name} is used by {users[0].id}"
+    return ""
+
+
+def bind(draft: Draft, stack: str, adoption: Adoption) -> None:
+    """Give the volumes their copies. The data that they had is retained until a user deletes it."""
+    undo = Undo(cause="the adoption of its compose project", index=draft.index, expires=False)
+    for each in adoption.volumes:
+        volume = find_row(draft.state, "volumes", stack, each.name)
+        volume_data.swap(draft, volume, adoption.node_id, each.engine_name, undo)
+
+
+def discard_copies(draft: Draft, stack: str, adoption: Adoption) -> None:
+    """Let the node remove the incomplete copies. No container has mounted them, and the project has their data."""
+    for each in adoption.volumes:
+        key = find_volume_key(draft.state, stack, each.name)
+        copy_record.discard_staged(draft, key, stack, adoption.node_id, each.engine_name)
+
+
+def assign_anonymous(draft: Draft, stack: str, adoption: Adoption) -> None:
+    """Give the slots of the new apps their anonymous volumes, before any replica can claim an empty one."""
+    for each in adoption.volumes:
+        app = None if each.owner is None else find_row(draft.state, "apps", stack, each.owner.app)
+        if each.owner is None or app is None:
+            continue
+        known = draft.state.app_volumes.get(app.name) or AppVolumes(app=app.name)
+        key = f"@{adoption.node_id}" if app.spec.is_global else str(each.owner.slot)
+        slot = known.slots.get(key) or SlotVolumes(since_s=draft.time_s)
+        mount = AnonymousMount(each.owner.container, each.owner.path, find_volume_key(draft.state, stack, each.name))
+        draft.put(replace(known, slots={**known.slots, key: replace(slot, used=(*slot.used, mount))}))
+        draft.touched_apps.add(app.name)

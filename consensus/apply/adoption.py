@@ -1,0 +1,93 @@
+"""The steps that the node of a compose project reports while a deploy adopts it."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from consensus.apply import adopted_volumes, stack_deploy
+from consensus.apply.draft import Draft
+from consensus.apply.stack import forget_with_last_app
+from consensus.commands import (
+    AbortAdoption,
+    BindAdoptedVolumes,
+    DeleteAdoption,
+    ReportAdoptionProgress,
+    RevertAdoption,
+    StopAdoptedProject,
+)
+from consensus.model.adoption import Adoption, AdoptionStage
+from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
+from consensus.outcomes import AnyOutcome, Done, conflict
+from consensus.queries.adoptions import explain_adopting, is_abandoned
+from consensus.queries.stack_deploys import find_newest_deploy, list_deploys
+
+_CHANGED = "the adoption has ended or changed meanwhile"
+
+
+def _find_copying(draft: Draft, deploy: str) -> tuple[StackDeploy, Adoption] | None:
+    row = draft.state.stack_deploys.get(deploy)
+    if row is None or row.adoption is None or not row.adoption.is_copying or is_abandoned(row):
+        return None
+    return row, row.adoption
+
+
+def report_progress(draft: Draft, command: ReportAdoptionProgress) -> AnyOutcome:
+    if (found := _find_copying(draft, command.deploy)) is None:
+        return conflict(_CHANGED)
+    row, adoption = found
+    # The version stays, so that progress does not make a cancellation fail.
+    adoption = replace(adoption, copied_bytes=command.copied_bytes, total_bytes=command.total_bytes)
+    draft.put(replace(row, adoption=adoption))
+    return Done()
+
+
+def stop_project(draft: Draft, command: StopAdoptedProject) -> AnyOutcome:
+    if (found := _find_copying(draft, command.deploy)) is None:
+        return conflict(_CHANGED)
+    row, adoption = found
+    if adoption.stage is AdoptionStage.COPYING:
+        stopping = replace(adoption, stage=AdoptionStage.STOPPING, containers=command.containers)
+        stack_deploy.update(draft, row, adoption=stopping)
+    return Done()
+
+
+def bind_volumes(draft: Draft, command: BindAdoptedVolumes) -> AnyOutcome:
+    found = _find_copying(draft, command.deploy)
+    if found is None or found[1].stage is not AdoptionStage.STOPPING:
+        return conflict(_CHANGED)
+    row, adoption = found
+    if reason := adopted_volumes.explain_unbindable(draft.state, row.stack, adoption):
+        return abort(draft, AbortAdoption(row.id, reason))
+    adopted_volumes.bind(draft, row.stack, adoption)
+    stack_deploy.update(draft, row, adoption=replace(adoption, stage=AdoptionStage.STARTING))
+    return Done()
+
+
+def abort(draft: Draft, command: AbortAdoption) -> AnyOutcome:
+    if (found := _find_copying(draft, command.deploy)) is None:
+        return conflict(_CHANGED)
+    stack_deploy.update(draft, found[0], status=StackDeployStatus.ROLLING_BACK, message=command.reason)
+    return Done()
+
+
+def revert(draft: Draft, command: RevertAdoption) -> AnyOutcome:
+    row = draft.state.stack_deploys.get(command.deploy)
+    if row is None or row.adoption is None or not row.adoption.is_open or not is_abandoned(row):
+        return conflict(_CHANGED)
+    row = replace(row, adoption=replace(row.adoption, stage=AdoptionStage.REVERTED))
+    if command.problem:
+        message = f"{row.message}; the compose project is not fully restored: {command.problem}"
+        row = replace(row, status=StackDeployStatus.FAILED, message=message)
+    stack_deploy.update(draft, row)
+    return Done()
+
+
+def delete(draft: Draft, command: DeleteAdoption) -> AnyOutcome:
+    if reason := explain_adopting(draft.state, command.stack):
+        return conflict(reason)
+    newest = find_newest_deploy(draft.state, command.stack)
+    if newest is not None and newest.adoption is not None and newest.adoption.stage is not AdoptionStage.SWITCHED:
+        for row in list_deploys(draft.state, command.stack):
+            draft.delete(StackDeploy, row.id)
+        forget_with_last_app(draft, command.stack)
+    return Done()

@@ -1,0 +1,64 @@
+"""Questions about the adoptions of compose projects."""
+
+from __future__ import annotations
+
+from consensus.model.adoption import Adoption, AdoptionStage
+from consensus.model.app_spec import STACK_LABEL
+from consensus.model.quantity import size_text
+from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
+from consensus.queries.copy_records import is_member
+from consensus.store import lookups
+from consensus.store.state import State
+
+
+def find_open_adoption(state: State, stack: str) -> Adoption | None:
+    """Return the adoption that has neither switched the traffic nor restored the project, while its node exists."""
+    for key in state.get_members(lookups.UNSWITCHED_ADOPTIONS, stack):
+        adoption = state.stack_deploys[key].adoption
+        if adoption is not None and adoption.is_open and is_member(state, adoption.node_id):
+            return adoption
+    return None
+
+
+def list_adopting_deploys(state: State, node_id: str) -> list[StackDeploy]:
+    """Return the deploys with an open adoption on the node."""
+    return [state.stack_deploys[key] for key in state.find(lookups.OPEN_ADOPTIONS_BY_NODE, node_id)]
+
+
+def explain_adopting(state: State, stack: str) -> str:
+    """Return why the stack cannot be changed now; "" if no adoption prevents it."""
+    if find_open_adoption(state, stack) is None:
+        return ""
+    return (
+        f"stack {stack!r} is adopting its compose project: wait for that with `hivemind stack wait {stack}`, or cancel"
+        f" it with `hivemind stack cancel {stack}`"
+    )
+
+
+def is_abandoned(row: StackDeploy) -> bool:
+    return row.status is StackDeployStatus.ROLLING_BACK or row.status.is_final
+
+
+def may_restart_project(state: State, stack: str, node_id: str) -> bool:
+    """Return whether the stack's containers are gone. They may have the project's ports, and write to its paths."""
+    if state.get_members(lookups.APPS_BY_STACK, stack) or state.get_members(lookups.JOBS_BY_STACK, stack):
+        return False
+    tasks = (state.tasks[key] for key in state.task_ids_by_node.get(node_id, ()))
+    specs = (state.specs[task.app, task.revision] for task in tasks if not task.is_ended_attempt)
+    return not any(spec.namespace == stack == spec.labels.get(STACK_LABEL) for spec in specs)
+
+
+def describe_awaited_step(row: StackDeploy) -> str:
+    """Return what a deploy waits for at the node of its project; "" if nothing."""
+    adoption = row.adoption
+    if adoption is None or not adoption.is_open:
+        return ""
+    if is_abandoned(row):
+        return f"node {adoption.node_id} to restart the compose project"
+    if adoption.stage is AdoptionStage.STOPPING:
+        return f"node {adoption.node_id} to stop the compose project and copy the last changes"
+    if adoption.stage is not AdoptionStage.COPYING:
+        return ""
+    sizes = f" ({size_text(adoption.copied_bytes)} of {size_text(adoption.total_bytes)})"
+    step = f"node {adoption.node_id} to copy the data while the compose project runs"
+    return step + sizes if adoption.total_bytes else step

@@ -1,0 +1,103 @@
+"""Copies a volume or a folder of a compose project, which it only reads. All functions block, and raise OSError."""
+
+from __future__ import annotations
+
+import errno
+import os
+import stat
+from collections import Counter
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+import msgspec
+from msgspec.structs import replace
+
+from consensus.model.adoption import AdoptedVolume
+from consensus.model.copy_record import is_pooled
+from consensus.model.quantity import size_text
+from runtime.node import disks
+from runtime.volumes.folder_entries import describe_file
+from runtime.volumes.folder_plan import Entry
+from runtime.volumes.sizes import count_allocated
+from runtime.volumes.sync_base import write_base
+from runtime.volumes.tree_copy import TreeCopy
+
+_STEPS_PER_CHECK = 1000
+_BYTES_PER_CHECK = 8 << 20
+
+
+class ProjectCopy:
+    """The copy of `volume` in the directory `target`. `checkpoint` is as for `TreeCopy`."""
+
+    def __init__(self, volume: AdoptedVolume, target: Path, checkpoint: Callable[[], None]) -> None:
+        self.volume = volume
+        self.target = target
+        self.tree = TreeCopy(Path(volume.directory), target, checkpoint=self._check, parts=volume.parts)
+        self._checkpoint = checkpoint
+        self._steps = self._checked_bytes = 0
+        self._entries: dict[str, tuple[tuple[int, int, int], Entry]] = {}
+
+    def measure(self) -> int:
+        """Check that the source can be copied, and return how many bytes the target still needs."""
+        source = Path(self.volume.directory).resolve(strict=True)
+        tops = [source / part for part in self.volume.parts] or [source]
+        for top in tops:
+            if top.resolve() != top:
+                raise OSError(f"{top} is behind a symbolic link: mount its target instead")
+            if self.target.resolve().is_relative_to(top):
+                raise OSError(f"{top} contains this node's volumes")
+        sizes = (top.stat().st_blocks * 512 if top.is_file() else count_allocated(top) for top in tops)
+        return max(0, sum(sizes) - count_allocated(self.target))
+
+    def update(self) -> bool:
+        """Make a pass, and return whether the source has not changed during it."""
+        is_exact = self.tree.update()
+        if not self.volume.docker_volume:
+            self._index()
+        return is_exact
+
+    def record_base(self) -> None:
+        """Record the files of a folder, so that later deploys can tell its edits from the writes of containers."""
+        if not self.volume.docker_volume:
+            write_base(self.target, msgspec.msgpack.encode({path: each for path, (_, each) in self._entries.items()}))
+
+    def _index(self) -> None:
+        """Describe the target's files. Only those that this pass has changed are read."""
+        known, self._entries, waiting = self._entries, {}, [""]
+        while waiting:
+            folder = waiting.pop()
+            for name in os.listdir(self.target / folder):
+                self._checkpoint()
+                path = folder + name
+                status = os.lstat(place := f"{self.target}/{path}")
+                stamp = status.st_ino, status.st_ctime_ns, status.st_size
+                entry = known[path][1] if path in known and known[path][0] == stamp else describe_file(place, status)
+                # Deploys describe neither special files nor names that are not UTF-8.
+                if entry.kind != "other" and _is_utf8(name + entry.content):
+                    self._entries[path] = stamp, entry
+                    waiting += [f"{path}/"] if stat.S_ISDIR(status.st_mode) else []
+
+    def _check(self) -> None:
+        """End the pass before the disk is full, since the project and the daemon write to it, too."""
+        self._checkpoint()
+        self._steps += 1
+        if self._steps >= _STEPS_PER_CHECK or self.tree.copied_bytes >= self._checked_bytes + _BYTES_PER_CHECK:
+            self._steps, self._checked_bytes = 0, self.tree.copied_bytes
+            require_room([(self, 0)])
+
+
+def require_room(needs: Sequence[tuple[ProjectCopy, int]]) -> None:
+    """Raise ENOSPC if so many more bytes in each copy would leave a disk full. The storage pool has its own check."""
+    by_device = Counter[int]()
+    for copy, size_bytes in needs:
+        if is_pooled(copy.volume.engine_name):
+            continue
+        device, disk = copy.target.stat().st_dev, disks.measure(copy.target)
+        by_device[device] += size_bytes
+        if replace(disk, free=disk.free - by_device[device]).room < 1:
+            needed = f", and the copies need {size_text(by_device[device])}" if by_device[device] else ""
+            raise OSError(errno.ENOSPC, f"the disk of the volumes would be full: it has {disk}{needed}")
+
+
+def _is_utf8(text: str) -> bool:
+    return text.isascii() or not any("\ud800" <= letter <= "\udfff" for letter in text)

@@ -1,0 +1,232 @@
+"""Performs the steps of this node's adoptions: copy, stop, copy the rest; or restore the project."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import AsyncExitStack
+from functools import partial
+from pathlib import Path
+
+import structlog
+import trio
+from msgspec.structs import replace
+
+from consensus.commands import (
+    AbortAdoption,
+    Batch,
+    BindAdoptedVolumes,
+    ReportAdoptionProgress,
+    RevertAdoption,
+    StopAdoptedProject,
+)
+from consensus.model.adoption import AdoptedContainer, Adoption, AdoptionStage
+from consensus.model.copy_record import is_pooled
+from consensus.model.image import pinned
+from consensus.model.stack_deploy import StackDeploy
+from consensus.outcomes import Refusal
+from consensus.queries.adoptions import is_abandoned, list_adopting_deploys, may_restart_project
+from consensus.queries.restores import find_volume_key
+from consensus.replica.attempts import RETRY_S, insist, try_command
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import StateMachine
+from runtime.adoption.containers import restore_project, stop_project
+from runtime.adoption.copies import ProjectCopy, require_room
+from runtime.adoption.survey import list_containers
+from runtime.engine.base import Engine, PullPolicy
+from runtime.engine.errors import EngineError, EngineUnavailable
+from runtime.supervision.containment import contain, explain
+from runtime.supervision.workers import Work, Workers
+from runtime.tasks.image_pulls import ImagePulls, ImageRequest
+from runtime.volumes.data import VolumeData
+from runtime.volumes.pool import btrfs
+from runtime.volumes.pool.pool import PoolUnavailable, StoragePool
+from runtime.volumes.pool_moves import is_worth_another_pass
+from runtime.volumes.results import VolumeError
+from runtime.volumes.tree_copy import QUIET_S
+
+log = structlog.get_logger()
+
+SHORT_PASS_S = 0.5
+"""After a pass that is this short, the project is stopped for the last one."""
+PROGRESS_S = 5.0
+_MAX_REASON = 1000
+
+
+class _Failed(Exception):
+    """The adoption cannot continue. The text is for users."""
+
+
+class NodeAdoptions:
+    """`report_ports` returns when the cluster knows which ports are free now."""
+
+    def __init__(
+        self,
+        node_id: str,
+        *,
+        fsm: StateMachine,
+        proposer: Proposer,
+        engine: Engine,
+        data: VolumeData,
+        pool: StoragePool,
+        pulls: ImagePulls,
+        report_ports: Callable[[], Awaitable[None]],
+        caught_up: Callable[[], Awaitable[None]],
+    ) -> None:
+        self._node_id = node_id
+        self._fsm = fsm
+        self._proposer = proposer
+        self._engine = engine
+        self._data = data
+        self._pool = pool
+        self._pulls = pulls
+        self._report_ports = report_ports
+        self._caught_up = caught_up
+
+    async def run(self) -> None:
+        await self._caught_up()
+        async with trio.open_nursery() as nursery:
+            workers = Workers(nursery)
+            while True:
+                wanted: dict[tuple[str, float, bool], tuple[str, Work]] = {}
+                for row in list_adopting_deploys(self._fsm.state, self._node_id):
+                    work = partial(self._revert if is_abandoned(row) else self._adopt, row.id)
+                    wanted[row.id, row.created_at_s, is_abandoned(row)] = f"adoption of project {row.stack}", work
+                workers.update(wanted)
+                await self._fsm.wait_for_change(stack_deploys=self._fsm.state.stack_deploys)
+
+    async def _adopt(self, deploy: str) -> None:
+        row = self._fsm.state.stack_deploys.get(deploy)
+        if row is None or row.adoption is None or not row.adoption.is_copying:
+            return
+        if row.adoption.stage is AdoptionStage.STOPPING:
+            # What the passes have learned is lost, and the site must not wait until all files are compared again. An
+            # earlier daemon may still have the volumes bound, so only the cluster can allow a restart of the project.
+            await insist(self._proposer, AbortAdoption(deploy, f"the daemon of node {self._node_id} was restarted"))
+            return
+        stopped: list[AdoptedContainer] = []
+        if not (reason := await self._try_to_copy(row, row.adoption, stopped)):
+            await insist(self._proposer, BindAdoptedVolumes(deploy))
+            return
+        log.warning("adoption_failed", stack=row.stack, reason=reason)
+        abort = AbortAdoption(deploy, reason[:_MAX_REASON])
+        if stopped:
+            # The stack cannot start without our report, so the site need not wait for the log, whose disk may be full.
+            await insist(self._proposer, Batch([abort, RevertAdoption(deploy, await self._restore(stopped))]))
+        else:
+            await insist(self._proposer, abort)
+
+    async def _try_to_copy(self, row: StackDeploy, adoption: Adoption, stopped: list[AdoptedContainer]) -> str:
+        """Return why the copies could not be made, or "". `stopped` gets the containers before they are changed."""
+        try:
+            await self._pull_images(row)
+            # After an error, this removes the incomplete copies.
+            async with AsyncExitStack() as staging:
+                copies = []
+                for each in adoption.volumes:
+                    key = find_volume_key(self._fsm.state, row.stack, each.name)
+                    created, _ = await staging.enter_async_context(self._data.staging(key, each.engine_name, ""))
+                    copies.append(ProjectCopy(each, Path(created.path), trio.from_thread.check_cancelled))
+                await self._copy_while_running(row, copies)
+                stopped += await self._record_stop(row, adoption)
+                await stop_project(self._engine, stopped)
+                await self._copy_rest(row, adoption, copies)
+            await self._report_ports()
+        except (_Failed, VolumeError, EngineError, PoolUnavailable) as error:
+            return str(error)
+        except OSError as error:
+            return f"the data cannot be copied: {error}"
+        except Exception as error:
+            contain(f"adoption of project {row.stack}", error)
+            return explain(error)
+        return ""
+
+    async def _pull_images(self, row: StackDeploy) -> None:
+        """A pull would prolong the outage, and one that fails would make it pointless."""
+        for spec in filter(None, row.objects.apps.values()):
+            for _, each in spec.containers:
+                policy: PullPolicy = "never" if each.pull_policy == "never" else "missing"
+                request = ImageRequest(pinned(each.image, each.image_digest), row.stack, policy)
+                await self._pulls.ensure(request, lambda _: None)
+
+    async def _copy_while_running(self, row: StackDeploy, copies: Sequence[ProjectCopy]) -> None:
+        needs = [(copy, await trio.to_thread.run_sync(copy.measure, abandon_on_cancel=True)) for copy in copies]
+        await trio.to_thread.run_sync(require_room, needs)
+        if pooled_bytes := sum(size for copy, size in needs if is_pooled(copy.volume.engine_name)):
+            await self._pool.make_room(pooled_bytes)
+        total_bytes = sum(size for _, size in needs)
+
+        async def report_progress() -> None:
+            reported_bytes = 0
+            while True:
+                await trio.sleep(PROGRESS_S)
+                if (copied_bytes := sum(copy.tree.copied_bytes for copy in copies)) != reported_bytes:
+                    progress = ReportAdoptionProgress(row.id, copied_bytes, max(copied_bytes, total_bytes))
+                    await try_command(self._proposer, progress)
+                    reported_bytes = copied_bytes
+
+        failure: OSError | None = None
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(report_progress)
+            try:
+                await _make_passes(copies)
+            except OSError as error:
+                # Raised below, because the nursery would wrap it in an exception group.
+                failure = error
+            nursery.cancel_scope.cancel()
+        if failure is not None:
+            raise failure
+
+    async def _record_stop(self, row: StackDeploy, adoption: Adoption) -> tuple[AdoptedContainer, ...]:
+        # A reboot during the copy may have ended containers, which a rollback should still bring back.
+        planned = {each.engine_id for each in adoption.containers if each.is_running}
+        containers = tuple(
+            replace(each, is_running=each.is_running or each.engine_id in planned)
+            for each in await self._list_planned(row, adoption)
+        )
+        if isinstance(outcome := await insist(self._proposer, StopAdoptedProject(row.id, containers)), Refusal):
+            raise _Failed(outcome.message)
+        return containers
+
+    async def _copy_rest(self, row: StackDeploy, adoption: Adoption, copies: Sequence[ProjectCopy]) -> None:
+        for copy in copies:
+            if not await trio.to_thread.run_sync(copy.update):
+                raise _Failed(f"another program writes to {copy.volume.directory}: stop it first")
+            await trio.to_thread.run_sync(copy.record_base)
+        if running := [each.name for each in await self._list_planned(row, adoption) if each.is_running]:
+            raise _Failed(f"container {running[0]} was started again while its data was copied")
+
+    async def _list_planned(self, row: StackDeploy, adoption: Adoption) -> tuple[AdoptedContainer, ...]:
+        """Return the project's containers as they are now. Other ones than those of the plan may have other data."""
+        found = await list_containers(self._engine, row.stack)
+        if {each.engine_id for each in found} != {each.engine_id for each in adoption.containers}:
+            raise _Failed("the compose project has got other containers since the plan was made")
+        return tuple(each.as_adopted() for each in found)
+
+    async def _revert(self, deploy: str) -> None:
+        row = self._fsm.state.stack_deploys.get(deploy)
+        if row is None or row.adoption is None:
+            return
+        await self._fsm.watch.wait_until(lambda: may_restart_project(self._fsm.state, row.stack, self._node_id))
+        await insist(self._proposer, RevertAdoption(deploy, await self._restore(row.adoption.containers)))
+
+    async def _restore(self, containers: Sequence[AdoptedContainer]) -> str:
+        while True:
+            try:
+                return (await restore_project(self._engine, containers))[:_MAX_REASON]
+            except EngineUnavailable as error:
+                log.warning("project_not_restored", reason=str(error))
+                await trio.sleep(RETRY_S)
+
+
+async def _make_passes(copies: Sequence[ProjectCopy]) -> None:
+    """Update the copies until a further pass would not shorten the last one. Raises OSError."""
+    began_s, durations_s = trio.current_time(), list[float]()
+    while is_worth_another_pass(durations_s, SHORT_PASS_S):
+        if len(durations_s) == 2:
+            await trio.sleep_until(began_s + QUIET_S)
+        before_s = trio.current_time()
+        for copy in copies:
+            await trio.to_thread.run_sync(copy.update)
+            # So that little is left to write during the outage.
+            await trio.to_thread.run_sync(btrfs.sync, copy.target)
+        durations_s.append(trio.current_time() - before_s)

@@ -1,0 +1,279 @@
+"""`stack deploy --adopt` takes over a compose project with its data, and other deploys warn about one."""
+
+from __future__ import annotations
+
+import itertools
+import json
+import os
+import socket
+
+import pytest
+import trio
+
+from consensus.model.image import ImageFound
+from runtime.adoption.node import NodeAdoptions
+from runtime.engine.base import ImageRef
+from runtime.engine.errors import ImageNotFound
+from tests.support.simulated.cluster import SimulatedCluster
+from tests.support.simulated.compose_projects import ComposeProject
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.slow
+
+NUMBERS = itertools.count(1)
+SLEEP = ["sleep", "86400"]
+
+
+@pytest.fixture(scope="module")
+def two(tmp_path_factory):
+    programs = {"serve": lambda process: process.serve()}
+    with SimulatedCluster(nodes=2, programs=programs, data_dir=tmp_path_factory.mktemp("cluster")) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def project(two, tmp_path):
+    """A project on the node that is not the leader."""
+    made = ComposeProject(two, f"home{next(NUMBERS)}", tmp_path / "project", node=2)
+    yield made
+    two.cli(1, "stack", "rm", made.name)
+
+
+def run(project, *arguments, code=0):
+    done = project.run(*arguments, node=1)
+    assert done.returncode == code, done.stderr
+    return done.stderr
+
+
+def call(project, *arguments, code=0):
+    done = project.cluster.cli(1, *arguments)
+    assert done.returncode == code, done.stderr
+    return done.stdout + done.stderr
+
+
+def describe_tree(top):
+    return {
+        str(path.relative_to(top)): (
+            status.st_mode,
+            status.st_nlink,
+            status.st_mtime_ns,
+            path.is_file() and path.read_bytes(),
+        )
+        for path in top.rglob("*")
+        for status in [path.lstat()]
+    }
+
+
+def hold_copying(monkeypatch):
+    async def wait(*_):
+        await trio.sleep_forever()
+
+    monkeypatch.setattr(NodeAdoptions, "_copy_while_running", wait)
+
+
+def test_all_kinds_of_mounts_arrive_and_the_project_stays_untouched(project, tmp_path):
+    project.add_service("db", SLEEP, ["data:/data", "/cache"], restart="unless-stopped")
+    project.add_service("web", ["serve"], ["./uploads:/uploads", f"{tmp_path}/media:/media"], port=28201, after="db")
+    project.add_service("worker", SLEEP, restart="no")
+    mounts = [("db", "/data"), ("db", "/cache"), ("web", "/uploads")]
+    for mount in mounts:
+        top = project.locate_old(*mount)
+        (top / "inner").mkdir(mode=0o750)
+        (top / "inner/file").write_text(mount[1])
+        os.link(top / "inner/file", top / "second name")
+        (top / "link").symlink_to("/nowhere")
+    before = [describe_tree(project.locate_old(*mount)) for mount in mounts]
+
+    plan = run(project, "diff", "--adopt")
+    assert call(project, "volume", "ls", "-n", project.name, "-q") == ""
+    for line in (
+        f"adopting compose project {project.name} on node {project.node.name}:",
+        f"copy Docker volume {project.name}_data to volume data",
+        "copy the anonymous volume of db at /cache to volume db-1-",
+        f"copy {project.folder}/uploads to volume uploads",
+        f"share host path {tmp_path}/media",
+        f"stop {project.name}-db-1, {project.name}-web-1, {project.name}-worker-1",
+    ):
+        assert line in plan
+
+    output = run(project, "deploy", "--adopt")
+    assert (plan.count("\n  "), "copying ./uploads" in output) == (output.count("\n  "), False)
+    assert [describe_tree(project.locate_new(*mount)) for mount in mounts] == before
+    assert [describe_tree(project.locate_old(*mount)) for mount in mounts] == before
+    assert set(project.list_old().values()) == {(False, "no")}
+    assert {each.address for each in project.list_new()} == {project.node.address}
+    stopped = [subject for method, subject in project.node.engine.calls if method == "stop"]
+    assert stopped.index(project.containers["web"]) < stopped.index(project.containers["db"])
+
+    changes = json.loads(project.run("diff", "-o", "json").stdout)
+    assert {each["change"] for each in changes["objects"]} == {"none"}
+    assert not [text for text in changes["warnings"] if "compose project" in text]
+    assert "no deploy to roll back" in call(project, "stack", "rollback", project.name, code=7)
+
+    (project.locate_new("db", "/data") / "newer").write_text("")
+    assert "adopt: ignored" in run(project, "deploy", "--adopt", "--force-recreate")
+    assert (project.locate_new("db", "/data") / "newer").exists()
+    assert describe_tree(project.locate_new("db", "/cache")) == before[1]
+
+
+def test_only_the_mounted_files_of_a_folder_are_copied(project):
+    (project.folder / "app.db").write_bytes(b"\0rows")
+    (project.folder / ".env").write_text("PASSWORD=secret")
+    project.add_service("web", SLEEP, ["./app.db:/app.db"])
+    run(project, "deploy", "--adopt")
+    assert [each.name for each in project.locate_new("web", "/app.db").iterdir()] == ["app.db"]
+
+
+def test_later_deploys_copy_code_and_leave_data_alone(project):
+    project.add_service("web", SLEEP, ["./site:/site"])
+    for name in ("index.php", "visits.log"):
+        (project.folder / "site" / name).write_text("old")
+    run(project, "deploy", "--adopt")
+    (project.locate_new("web", "/site") / "visits.log").write_text("production")
+    (project.folder / "site/index.php").write_text("edited")
+    run(project, "deploy")
+    found = {each.name: each.read_text() for each in project.locate_new("web", "/site").iterdir()}
+    assert found == {"index.php": "edited", "visits.log": "production"}
+
+
+def test_a_deploy_without_the_flag_warns(project):
+    project.add_service("db", SLEEP, ["data:/data"])
+    start = f"compose project {project.name} runs on node {project.node.name} ({project.name}-db-1)"
+    for command in ("diff", "deploy"):
+        assert f"{start}. This deploy neither copies its Docker volumes" in run(project, command)
+    assert project.list_old() == {"db": (True, "always")}
+    assert f"run `hivemind stack rm {project.name}` first" in run(project, "deploy", "--adopt", code=7)
+
+    project.cluster.loop.run(lambda: project.node.engine.stop(project.containers["db"]))
+    assert "is stopped, but starts at boot" in project.run("diff").stderr
+
+
+def test_data_that_the_stack_had_is_retained(project):
+    project.add_service("db", SLEEP, ["data:/data"])
+    project.services["db"]["deploy"] = {"placement": {"constraints": [f"node.id=={project.node.name}"]}}
+    run(project, "deploy")
+    (earlier := project.locate_new("db", "/data") / "earlier").write_text("")
+    call(project, "stack", "rm", project.name)
+    wait_until(lambda: not project.list_new(), 60, "the end of the stack")
+    assert "has data, which the project's replaces" in run(project, "deploy", "--adopt")
+    assert (earlier.exists(), list(project.locate_new("db", "/data").iterdir())) == (True, [])
+    assert "data" in call(project, "volume", "kept", "ls", "-n", project.name)
+
+    call(project, "stack", "rm", project.name)
+    wait_until(lambda: not project.list_new(), 60, "the end of the stack")
+    assert "may be newer than that of the stopped project" in run(project, "deploy", "--adopt", code=2)
+
+
+def test_a_failure_before_the_switch_opens_no_port_and_keeps_the_volumes(project):
+    project.add_service("web", ["serve"], ["data:/data"], port=28202)
+    project.add_service("worker", SLEEP, restart="on-failure:2")
+    (project.locate_old("web", "/data") / "file").write_text("")
+    project.services["worker"]["command"] = ["sh", "-c", "sleep 0.5; echo a typo; exit 3"]
+    # A deploy that published the port would make the node report it as closed.
+    with socket.create_server((project.node.address, 28202)):
+        output = run(project, "deploy", "--adopt", code=1)
+    assert "port_not_open port=28202" not in project.node.log.read_text()
+    assert ("a typo" in output, f"Compose project {project.name} runs as before" in output) == (True, True), output
+    assert (project.list_old(), project.list_new()) == ({"web": (True, "always"), "worker": (True, "on-failure:2")}, [])
+    assert json.loads(call(project, "volume", "usage", "data", "-n", project.name, "-o", "json"))["files"] == 1
+    assert json.loads(call(project, "stack", "info", project.name, "-o", "json"))["status"] == "failed"
+    call(project, "stack", "rm", project.name)
+    assert project.name not in call(project, "stack", "ls")
+
+
+def test_a_failure_after_the_switch_does_not_return_to_stale_data(project):
+    project.add_service("web", ["serve"], port=28203)
+    project.add_service("worker", SLEEP, restart="no")
+    project.services["worker"]["command"] = ["sh", "-c", "sleep 2.5; exit 3"]
+    assert "the compose project stays stopped" in run(project, "deploy", "--adopt", code=1)
+    assert (set(project.list_old().values()), len(project.list_new())) == ({(False, "no")}, 1)
+
+
+def test_the_images_stay_unless_the_deploy_pulls(project, monkeypatch):
+    old, new = (f"sha256:{digit * 64}" for digit in "12")
+    project.add_service("web", SLEEP)
+
+    async def ensure_image(image, **_):
+        return ImageRef(image_id=image, digest=image.partition("@")[2] or old, architecture="amd64")
+
+    monkeypatch.setattr(project.node.engine, "ensure_image", ensure_image)
+    monkeypatch.setitem(project.cluster.node(1).engine.registry, "app", ImageFound(new, ["amd64"]))
+    for arguments, digest in ((["--adopt"], old), ([], old), (["--pull", "always"], new)):
+        run(project, "deploy", *arguments)
+        assert [each.spec.image.partition("@")[2] for each in project.list_new()] == [digest]
+
+
+def test_a_missing_image_causes_no_outage(project, monkeypatch):
+    project.add_service("web", SLEEP)
+    process = project.node.engine.processes[project.containers["web"]]
+    monkeypatch.setattr(project.node.engine, "pull_error", ImageNotFound("there is no image app"))
+    assert "there is no image app" in run(project, "deploy", "--adopt", code=1)
+    assert not process.ended.is_set()
+
+
+def test_nothing_else_changes_the_stack_during_an_adoption(project, monkeypatch):
+    project.add_service("web", SLEEP, ["data:/data"])
+    hold_copying(monkeypatch)
+    run(project, "deploy", "--adopt", "--detach")
+    assert "to copy the data while the compose project runs" in call(project, "stack", "ls")
+    for arguments in (["deploy"], ["deploy", "--adopt"]):
+        assert "is adopting its compose project" in run(project, *arguments, code=7)
+    assert "is adopting its compose project" in call(project, "stack", "rm", project.name, "--volumes", code=7)
+    call(project, "stack", "cancel", project.name)
+    assert project.list_old() == {"web": (True, "always")}
+
+
+def add_writer(project):
+    other = ComposeProject(project.cluster, f"{project.name}-other", project.folder, node=2)
+    other.add_service("cron", SLEEP, ["./site/cache:/cache"])
+
+
+def add_inactive(project):
+    project.add_service("tools", SLEEP)
+    project.services["tools"]["profiles"] = ["debug"]
+
+
+def add_one_off(project):
+    project.add_service("run", SLEEP, labels={"com.docker.compose.oneoff": "True"})
+
+
+def rename(project):
+    project.name += "x"
+
+
+@pytest.mark.parametrize(
+    ("change", "message"),
+    [
+        (add_writer, "-other-cron-1, which is not in the project, writes to"),
+        (add_inactive, "select its profile with --profile"),
+        (add_one_off, "wait until the one-off container"),
+        (rename, "no node has containers of a compose project named"),
+    ],
+)
+def test_a_refusal_changes_nothing(project, change, message):
+    project.add_service("web", SLEEP, ["./site:/site"])
+    change(project)
+    done = project.run("deploy", "--adopt")
+    assert (bool(done.returncode), message in done.stderr) == (True, True), done.stderr
+    assert call(project, "volume", "ls", "-n", project.name, "-q") == ""
+    assert set(project.list_old().values()) == {(True, "always")}
+
+
+def test_it_needs_node_access(project):
+    project.add_service("web", SLEEP)
+    with project.cluster.client(1) as admin:
+        user = {"username": "olga", "password": "a long passphrase 17", "role": "operator"}
+        assert admin.post("/api/users", json=user).is_success
+        body = {"compose": {"services": {"web": {"image": "app"}}}, "adopt": True, "atomic": True}
+        path = f"/api/stacks/{project.name}"
+        refusal = admin.put(path, json=body, auth=("olga", user["password"]))
+        assert (refusal.status_code, "needs permission nodes:" in refusal.text) == (403, True), refusal.text
+        assert "`atomic` is required" in admin.put(path, json=body | {"atomic": False}).text
+
+
+def test_the_alert_about_a_closed_port_names_the_container(project):
+    project.add_service("web", ["serve"], port=28204)
+    holder = f"address already in use by container {project.name}-web-1 of compose project {project.name}"
+    with socket.create_server((project.node.address, 28204)):
+        run(project, "deploy")
+        wait_until(lambda: holder in call(project, "alert", "ls", "-o", "json"), 120, "the alert")
