@@ -63,7 +63,7 @@ async def test_a_command_check_runs_in_the_container(place: Place) -> None:
         assert report.history[0].message == ""
 
 
-@pytest.mark.slow
+@pytest.mark.needs("busybox")
 async def test_a_port_is_probed_from_the_node(place: Place) -> None:
     check = HealthCheck(http=HttpProbe(path="/index.html", status=200), interval="1s")
     async with running(place) as agent:
@@ -83,6 +83,7 @@ async def test_a_missing_program_is_reported_with_the_engines_message(place: Pla
         assert task.status.message
 
 
+@pytest.mark.needs("busybox")
 async def test_published_ports_lead_to_the_containers(place: Place) -> None:
     bind = f"127.{random.randint(1, 254)}.{random.randint(0, 254)}.1"
     port = random.randint(20000, 30000)

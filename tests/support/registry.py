@@ -48,8 +48,6 @@ class Registry:
         self._credentials = credentials
         self._blobs: dict[str, tuple[str, bytes]] = {}
         self._tags: dict[str, str] = {}
-        self._layer = busybox_layer()
-        self._packed = self._put(_LAYER, gzip.compress(self._layer, 1, mtime=0))
         self._server = _Server(self)
         self._thread = threading.Thread(target=self._server.serve_forever, kwargs={"poll_interval": 0.05})
         self.host = f"127.0.0.1:{self._server.server_address[1]}"
@@ -86,9 +84,11 @@ class Registry:
         `layer`: its files, by default busybox. `command`: what its containers run. `rebuilt`: the architectures whose
         images differ from those of the same call without it.
         """
+        layer = layer or busybox_layer()
+        packed = self._put(_LAYER, gzip.compress(layer, 1, mtime=0))
         manifests = [
             {
-                **self._manifest(architecture, env | extra, layer or self._layer, command),
+                **self._manifest(architecture, env | extra, layer, packed, command),
                 "platform": {"architecture": architecture, "os": "linux"},
             }
             for architecture in architectures
@@ -114,9 +114,10 @@ class Registry:
         }
         self._tags[name] = self._put(kind, json.dumps(manifest).encode())["digest"]
 
-    def _manifest(self, architecture: str, env: dict[str, str], layer: bytes, command: Sequence[str]) -> dict[str, Any]:
+    def _manifest(
+        self, architecture: str, env: dict[str, str], layer: bytes, packed: dict[str, Any], command: Sequence[str]
+    ) -> dict[str, Any]:
         config = self._put(_CONFIG, busybox_config(layer, command=command, architecture=architecture, env=env))
-        packed = self._packed if layer is self._layer else self._put(_LAYER, gzip.compress(layer, 1, mtime=0))
         manifest = {"schemaVersion": 2, "mediaType": _MANIFEST, "config": config, "layers": [packed]}
         return self._put(_MANIFEST, json.dumps(manifest).encode())
 

@@ -48,6 +48,13 @@ def test_a_plan_mounts_two_folders_whole_and_other_files_singly() -> None:
     ]
 
 
+@pytest.mark.needs("root")
+def test_a_file_gets_its_owner(tmp_path: Path) -> None:
+    folder = tmp_path / "_main"
+    files.write(folder, data_plan(SETTINGS, folder), lambda version: b"value")
+    assert inside(folder, "/run/secrets/password").stat().st_uid == 999
+
+
 def test_files_are_written_replaced_and_removed(tmp_path: Path) -> None:
     """A single file keeps its inode, because a container would not see its successor; other files are replaced."""
     folder, plan = tmp_path / "task" / "_main", data_plan(SETTINGS, tmp_path / "task" / "_main")

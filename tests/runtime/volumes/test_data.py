@@ -273,12 +273,13 @@ async def test_a_copy_on_another_node_may_take_a_day(autojump_clock: Any) -> Non
     assert (await nodes.call("n2", RESTORE_STORED, RestoreStoredRequest("nightly", "b", "v"))).files == 1
 
 
-async def test_an_archive_without_its_directory_keeps_the_owner(nodes: tuple[Node, Node]) -> None:
+@pytest.mark.parametrize("is_foreign", [False, pytest.param(True, marks=pytest.mark.needs("root"))])
+async def test_an_archive_without_its_directory_keeps_the_owner(nodes: tuple[Node, Node], is_foreign: bool) -> None:
     """As `tar -cz *` makes it. The app's user must still be able to write to the volume."""
     one = nodes[0]
     directory = await one.directory("v")
     directory.chmod(0o2770)
-    if os.geteuid() == 0:
+    if is_foreign:
         os.chown(directory, 999, 998)
         directory.chmod(0o2770)
     before = directory.stat()

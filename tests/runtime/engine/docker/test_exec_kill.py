@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 import subprocess
 import sys
 from collections.abc import AsyncIterator, Sequence
@@ -73,6 +72,7 @@ while True:
 HANG = "sh -c 'echo; exec sleep 1000'"
 
 
+@pytest.mark.needs("unshare", "busybox")
 @pytest.mark.parametrize("shell", ["dash", "bash", "busybox sh"])
 @pytest.mark.parametrize(
     "line",
@@ -84,7 +84,7 @@ HANG = "sh -c 'echo; exec sleep 1000'"
     ids=["check", "pipeline", "loop"],
 )
 def test_the_first_process_gets_no_killed_orphan(shell: str, line: str) -> None:
-    if not shutil.which(shell.split()[0]) or not shutil.which("unshare") or subprocess.run([*ALONE, "true"]).returncode:
-        pytest.skip(f"this needs {shell} and a namespace for processes")
+    if subprocess.run([*ALONE, "true"]).returncode:
+        pytest.skip("this needs a namespace for processes")
     first = [sys.executable, "-I", "-S", "-c", FIRST_PROCESS, SCRIPT, f"{MARK}=m", line, *shell.split()]
     assert subprocess.run([*ALONE, *first], stdout=subprocess.PIPE, text=True, timeout=60, check=True).stdout == ""
