@@ -18,14 +18,17 @@ from tests.support.apps import deploy, wait_running
 from tests.support.cluster import Cluster
 from tests.support.images import BUSYBOX_IMAGE
 from tests.support.leaders import catch_up, wait_all_voting
-from tests.support.released import LAST_RELEASE, RELEASES, released_program
+from tests.support.released import LAST_LEVEL, LAST_RELEASE, RELEASES, released_program
 
 pytestmark = pytest.mark.docker
 _NAMES = (f"made-{number}" for number in itertools.count())
 
 
 @pytest.mark.timeout(1200)
-@pytest.mark.parametrize("release", [pytest.param(RELEASES[4], marks=pytest.mark.soak), LAST_RELEASE])
+@pytest.mark.parametrize(
+    "release",
+    [*(pytest.param(RELEASES[old], marks=pytest.mark.soak) for old in range(4, LAST_LEVEL)), LAST_RELEASE],
+)
 def test_all_nodes_use_each_other_in_each_mix_of_versions(
     docker_host: str, tmp_path: Path, release: str, figure: Any
 ) -> None:

@@ -19,12 +19,16 @@ from tests.support.waiting import wait_until
 
 OF_THE_MOMENT = {"containers", "endpoints", "running_replicas", "used_by"}
 """Fields that depend on what is running."""
-OF_THIS_RUN = r"/tenants/acme\.usage\.timestamp|/security/secrets\..*\.last_accessed|/cloud/pools/workers\.message"
-"""Paths with the present time or the node's address."""
+OF_THIS_RUN = (
+    r"/tenants/acme\.usage\.timestamp|/security/secrets\..*\.last_accessed|/cloud/pools/workers\.message"
+    r"|/stacks/diary/restores\.restores\[0\]\.undo_until"
+)
+"""Paths that depend on the present time, the node's address, or the files of volumes, which are not stored."""
 NOT_RESTORED = (
     r"/cluster/join-tokens|/images/held\.images\[0\]\.(nodes|status)|/certificates\.certificates\[2\]\.\w+_at"
+    r"|/stacks/diary/restores"
 )
-"""Paths that a restore changes: join tokens, images (no backup has them), and what the CA has issued."""
+"""Paths that a restore changes: join tokens, images (no backup has them), the CA's certificates, and stack restores."""
 REWORDED = {"app 'paused' has its data at": "paused has its data at"}
 """Parts of the releases' messages → their present wording."""
 

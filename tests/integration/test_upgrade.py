@@ -28,9 +28,11 @@ NEWER = [sys.executable, "-m", "tests.support.newer_daemon"]
 KINDS = {"loop": "crash_loop", "wrong": "wrong_port"}
 """The apps that fail, each with its finding."""
 each_recent_release = pytest.mark.parametrize(
-    "old_level", [pytest.param(FINDINGS - 1, marks=pytest.mark.soak), LAST_LEVEL], ids=RELEASES.get
+    "old_level",
+    [*(pytest.param(level, marks=pytest.mark.soak) for level in range(FINDINGS - 1, LAST_LEVEL)), LAST_LEVEL],
+    ids=RELEASES.get,
 )
-"""The last release, and the last one that reports findings only in the text of messages."""
+"""The releases since the last one that reports findings only in the text of messages."""
 LISTEN_ELSEWHERE = (sys.executable, "-c", "import socket; socket.create_server(('127.0.0.1', 0)).accept()")
 
 

@@ -1,4 +1,4 @@
-"""A rolling upgrade from the last release while its command line deploys a stack."""
+"""A rolling upgrade from 0.5.0, whose client drives a deploy, while its command line deploys a stack."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import pytest
 from consensus.log.features import LEVEL
 from tests.support.cluster import Cluster, clean_environment
 from tests.support.leaders import NOT_YET, wait_all_voting
-from tests.support.released import LAST_RELEASE, released_program
+from tests.support.released import RELEASES, released_program
 from tests.support.waiting import wait_until
 
 CURRENT = [sys.executable, "-m", "hivemind"]
@@ -27,7 +27,7 @@ def service(version, **more):
 @pytest.mark.parametrize("client", ["survives", "is killed"])
 def test_a_deploy_outlasts_the_upgrade_of_its_cluster(tmp_path, client):
     """A killed client's deploy has no row. The next one, although broken, must still leave one whole version."""
-    released, ready = released_program(tmp_path / "released", LAST_RELEASE), tmp_path / "ready"
+    released, ready = released_program(tmp_path / "released", RELEASES[5]), tmp_path / "ready"
     options = ["--preset", "local", "--lost-after", "30s"]
     with Cluster(data_dir=tmp_path / "cluster", options=options, program=released, executed=True) as cluster:
         wait_all_voting(cluster)

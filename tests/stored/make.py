@@ -1,4 +1,4 @@
-"""Creates the stored data of a released version: a data directory, backups, API responses and public names.
+"""Records what a released version stores: a data directory, backups, a repository, API responses and public names.
 
     .venv/bin/python -m tests.stored.make COMMIT FOLDER
 
@@ -18,7 +18,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
-from tests.stored import public_names, volume_backups
+from tests.stored import public_names, stack_history, volume_backups
 from tests.stored.nouns import Nouns, data_of
 from tests.support import trivy
 from tests.support.cluster import Cluster, Node
@@ -39,6 +39,7 @@ READ = (
     *("/cloud/providers", "/cloud/pools/workers", "/login-providers", "/apps/paused", "/volumes/ledger"),
     *("/apps/postgres", "/databases/postgres", "/apps/status", "/owners", "/catalog/sources", "/catalog/installed"),
     *("/stacks/book", "/apps/book?namespace=book"),
+    *("/stacks/diary/deploys", "/stacks/diary/restores", "/stacks/diary/file", "/apps/writer?namespace=diary"),
 )
 _FINGERPRINT = """
 import json, sys, pathlib
@@ -84,6 +85,7 @@ def main(commit: str, folder: Path) -> None:
         with tarfile.open(folder / "data-dir.tar.xz", "w:xz") as archive:
             for name in KEPT:
                 archive.add(node.data_dir / name, name)
+        stack_history.pack_repository(scratch, folder)
         for recorder in (public_names, volume_backups):
             subprocess.run([*program[:-2], str(recorder.__file__), folder], check=True)
 

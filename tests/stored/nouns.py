@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import base64
-import io
 import json
-import tarfile
 import time
 from collections.abc import Callable
 from contextlib import ExitStack
@@ -16,6 +14,8 @@ import httpx2
 
 from tests.hivemind.cloud.servers import Server, served
 from tests.hivemind.cloud.test_hetzner import Servers
+from tests.stored.stack_history import StackHistory
+from tests.support.archives import pack_texts
 from tests.support.authenticator_app import compute_code
 from tests.support.certificates import self_signed
 from tests.support.cluster import Cluster
@@ -213,16 +213,6 @@ def data_of(answer: httpx2.Response) -> Any:
     return answer.json()["data"]
 
 
-def _pack(files: dict[str, str]) -> bytes:
-    packed = io.BytesIO()
-    with tarfile.open(fileobj=packed, mode="w:gz") as archive:
-        for name, text in files.items():
-            member = tarfile.TarInfo(name)
-            member.size = len(text)
-            archive.addfile(member, io.BytesIO(text.encode()))
-    return packed.getvalue()
-
-
 class Nouns:
     """Fills a cluster of two nodes, of which the first remains.
 
@@ -243,6 +233,7 @@ class Nouns:
         self._run_pipeline()
         self._remove_second_node()
         self._ask("POST", "/cluster/rotate-ca", {})
+        StackHistory(self._cluster, self._scratch).create()
         for method, path, body in (*REQUESTS, *OF_LEVEL_3):
             self._ask(method, path, body)
         self._deploy_stack(COMPOSE)
@@ -295,7 +286,7 @@ class Nouns:
         self._ask("PUT", "/stacks/blog", {"compose": read["compose"], "source": source})
 
     def _install_chart(self) -> None:
-        chart = {"chart": "notes", "archive": base64.b64encode(_pack(CHART)).decode()}
+        chart = {"chart": "notes", "archive": base64.b64encode(pack_texts(CHART)).decode()}
         self._ask("POST", "/helm/releases", {**chart, "name": "notes", "values": {"a": "one"}})
 
     def _use_tokens(self) -> None:
@@ -373,7 +364,7 @@ class Nouns:
         # Only a second deploy leaves a checkpoint, and only a second restore keeps data for an undo.
         self._deploy_stack(COMPOSE.replace("Grüße", "Grüße 😀"))
         for text in ("first", "second"):
-            self._ask("PUT", "/volumes/photos/restore", content=_pack({"file": text}))
+            self._ask("PUT", "/volumes/photos/restore", content=pack_texts({"file": text}))
         self._verify_incremental_backup()
         self._add_chat_receivers()
         self._wait(lambda: self._ask("GET", "/domains/own.example.com")["answering_nodes"], "the report of the domain")

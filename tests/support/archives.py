@@ -1,8 +1,10 @@
-"""Unpacks the tests' own archives on every supported Python."""
+"""Packs and unpacks the tests' own archives on every supported Python."""
 
 from __future__ import annotations
 
+import io
 import tarfile
+from collections.abc import Mapping
 from pathlib import Path
 
 
@@ -10,3 +12,14 @@ def unpack(archive: tarfile.TarFile, folder: Path, *, keeps_modes: bool = False)
     """Extract all members. The Python of Debian 12 has no filters, and later ones warn without a filter."""
     archive.extraction_filter = getattr(tarfile, "tar_filter" if keeps_modes else "data_filter", None)
     archive.extractall(folder)
+
+
+def pack_texts(files: Mapping[str, str]) -> bytes:
+    """Return a gzip archive of text files, by their paths."""
+    packed = io.BytesIO()
+    with tarfile.open(fileobj=packed, mode="w:gz") as archive:
+        for name, text in files.items():
+            member = tarfile.TarInfo(name)
+            member.size = len(text.encode())
+            archive.addfile(member, io.BytesIO(text.encode()))
+    return packed.getvalue()

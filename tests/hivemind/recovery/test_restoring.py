@@ -141,7 +141,7 @@ def test_a_restore_lists_what_the_cluster_lacks_with_commands_that_exist(tmp_pat
         # The schedule has made no backup yet, and may have made some since.
         "hivemind volume backup-schedule restore encrypted --node NODE",
         "hivemind volume restore shop-data FILE --node NODE -n shop",
-        "hivemind image push web:1 -n shop",
+        "hivemind image held",
         "hivemind admin ca > ca.pem",
         "hivemind cluster token --ttl 24h",
         "hivemind cloud ls",
@@ -149,6 +149,9 @@ def test_a_restore_lists_what_the_cluster_lacks_with_commands_that_exist(tmp_pat
         "hivemind certificate update own CERTIFICATE KEY",
         "hivemind volume backup-schedule update encrypted --passphrase-file FILE",
     }
+    without_repository = replace(stored.read_backup(stored.NEWEST).state, backup_policies=Map())
+    commands |= {lack.command.partition("    #")[0] for lack in list_lost_with_nodes(without_repository, [])}
+    assert "hivemind image push web:1 -n shop" in commands
     for command in commands:
         assert_exists(command)
 
