@@ -37,7 +37,8 @@ from tests.support.pebble import why_no_pebble
 from tests.support.pools import PoolMaker, why_no_btrfs
 from tests.support.prometheus import why_no_prometheus
 from tests.support.recorded import recorded
-from tests.support.scheduling import ByDuration
+from tests.support.scheduling import ByDuration, Shard
+from tests.support.skips import NoSkips
 from tests.support.sops import why_no_sops
 from tests.support.staggered_collection import StaggeredCollection
 from tests.support.steady_clock import run_steadily
@@ -83,8 +84,9 @@ def why_no_docker() -> str | None:
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--tier", choices=list(TIERS), help="run only the tests of this tier (default: all)")
     parser.addoption(
-        "--require-all", "--require-docker", action="store_true", help="fail if chosen tests cannot run on this machine"
+        "--require-all", "--require-docker", action="store_true", help="fail if chosen tests are skipped or cannot run"
     )
+    parser.addoption("--shard", metavar="K/N", help="run only part K of N parts of about the same duration")
     parser.addoption("--record-durations", action="store_true", help=f"write the time of each test file to {RECORD}")
     parser.addoption("--programs-of", metavar="SUITE", help="use the HAProxy and the keepalived of this Debian suite")
 
@@ -108,7 +110,12 @@ def pytest_configure(config: pytest.Config) -> None:
     }
     for marker, (what, _) in requirements.items():
         config.addinivalue_line("markers", f"{marker}: needs {what}")
-    config.pluginmanager.register(Tiers(config, {marker: explain for marker, (_, explain) in requirements.items()}))
+    tiers = Tiers(config, {marker: explain for marker, (_, explain) in requirements.items()})
+    config.pluginmanager.register(tiers)
+    if config.getoption("--require-all"):
+        config.pluginmanager.register(NoSkips())
+    if shard := config.getoption("--shard"):
+        config.pluginmanager.register(Shard(config, shard))
     config.pluginmanager.register(OrderlyEnd())
     config.pluginmanager.register(StrayCancellation())
     config.pluginmanager.register(RareCollections())
@@ -117,7 +124,7 @@ def pytest_configure(config: pytest.Config) -> None:
         config.pluginmanager.register(StaggeredCollection(number, worker["workercount"]))
         waiting.LONGEST_POLL_S = 0.25
     else:
-        config.pluginmanager.register(Durations(config))
+        config.pluginmanager.register(Durations(config, tiers))
         config.add_cleanup(share_builds())
 
 

@@ -1,4 +1,4 @@
-"""The core of the product on real processes. It is not in `tests/integration`, so that the quick tests run it."""
+"""The core of the product on real processes. It is not in `tests/integration`, so that the default run has it."""
 
 from contextlib import aclosing
 

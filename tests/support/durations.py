@@ -1,4 +1,4 @@
-"""Measures how long tests take, prints that after each run, and keeps the record that the scheduler uses."""
+"""Measures how long tests take, prints that after each run, and keeps the record for the scheduler and the budget."""
 
 from __future__ import annotations
 
@@ -6,28 +6,27 @@ import json
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
+from statistics import median
 
 import pytest
 
-from tests.support.tiers import TIERS
+from tests.support.tiers import TIERS, Tiers, get_file
 
 RECORD = Path("tests/durations.json")
-"""Seconds by tier and test file, relative to the root of the checkout."""
-RECORDED_TIERS = ("quick", "rest")
+"""Seconds by tier and test file, relative to the root of the checkout. A file with only long tests has 0 in `rest`."""
+RECORDED_TIERS = ("unit", "rest")
 _LISTED = 10
 _REPORTED_FROM_S = 10.0
 """A shorter run is a single test or file, where the report would only hide the result."""
+_MIN_COMPARED_FILES = 10
+_MIN_COMPARED_S = 1.0
 
 
 def read_durations(config: pytest.Config) -> dict[str, float]:
     """Return the recorded seconds of each test file, for the tiers of this run."""
-    record = _read_record(config)
+    record = read_record(config.rootpath)
     tiers = TIERS.get(config.getoption("--tier"), RECORDED_TIERS)
     return _add_up(entry for tier in tiers for entry in record.get(tier, {}).items())
-
-
-def get_file(test: str) -> str:
-    return test.partition("::")[0]
 
 
 def get_area(test: str) -> str:
@@ -49,13 +48,24 @@ def format_report(tests: Mapping[str, float], recorded: Mapping[str, float]) -> 
         yield f"{tests[test]:7.1f} s  {test}"
 
 
+def rescale(measured: Mapping[str, float], recorded: Mapping[str, float]) -> dict[str, float]:
+    """Convert the seconds of files to the speed of the recorded machine, so that the budget is the same on any machine.
+
+    Most files of a run are unchanged, so their median ratio compares the machines. A few files say too little.
+    """
+    known = [file for file in measured if min(measured[file], recorded.get(file, 0.0)) >= _MIN_COMPARED_S]
+    factor = median(recorded[file] / measured[file] for file in known) if len(known) >= _MIN_COMPARED_FILES else 1.0
+    return {file: seconds * factor for file, seconds in measured.items()}
+
+
 class Durations:
     """A pytest plugin for the main process. It never changes the result of a run."""
 
-    def __init__(self, config: pytest.Config) -> None:
-        if config.getoption("--record-durations") and config.getoption("--tier") not in RECORDED_TIERS:
-            raise pytest.UsageError("--record-durations: expected the quick tests or --rest")
+    def __init__(self, config: pytest.Config, tiers: Tiers) -> None:
+        if config.getoption("--record-durations") and TIERS.get(config.getoption("--tier")) not in ({"unit"}, {"rest"}):
+            raise pytest.UsageError("--record-durations: expected unit tests or --rest")
         self._config = config
+        self._tiers = tiers
         self._tests: defaultdict[str, float] = defaultdict(float)
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
@@ -71,14 +81,18 @@ class Durations:
 
     def _record(self) -> None:
         """Update the files that ran, and drop those that no longer exist."""
-        root, tier, record = self._config.rootpath, self._config.getoption("--tier"), _read_record(self._config)
-        files = record.get(tier, {}) | _add_up((get_file(test), seconds) for test, seconds in self._tests.items())
-        record[tier] = {file: round(seconds, 1) for file, seconds in files.items() if (root / file).exists()}
+        root, (tier,) = self._config.rootpath, TIERS[self._config.getoption("--tier")]
+        record = read_record(root)
+        measured = _add_up((get_file(test), seconds) for test, seconds in self._tests.items())
+        record[tier] |= rescale(measured, record[tier])
+        record["rest"] |= dict.fromkeys(self._tiers.only_long, 0.0)
+        for name, files in record.items():
+            record[name] = {file: round(seconds, 1) for file, seconds in files.items() if (root / file).exists()}
         (root / RECORD).write_text(json.dumps(record, indent=1, sort_keys=True) + "\n")
 
 
-def _read_record(config: pytest.Config) -> dict[str, dict[str, float]]:
-    record: dict[str, dict[str, float]] = json.loads((config.rootpath / RECORD).read_text())
+def read_record(root: Path) -> dict[str, dict[str, float]]:
+    record: dict[str, dict[str, float]] = json.loads((root / RECORD).read_text())
     return record
 
 

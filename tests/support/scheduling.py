@@ -1,4 +1,4 @@
-"""Distributes the tests over the xdist workers, by their recorded durations.
+"""Distributes the tests over machines and xdist workers, by their recorded durations.
 
 A batch is what one worker runs in a row: a file, or neighbouring files that share an expensive fixture. Long batches
 start first, so that the workers finish together. Tests with real daemons mostly wait and the others mostly compute, so
@@ -10,13 +10,14 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any
 
 import pytest
 from xdist.scheduler import LoadScopeScheduling
 
-from tests.support.durations import get_area, get_file, read_durations
-from tests.support.tiers import is_real
+from tests.support.durations import get_area, read_durations
+from tests.support.tiers import get_file, is_real, list_test_files
 
 SHARING = {
     "tests/clients": math.inf,
@@ -66,6 +67,30 @@ def choose_batch(queued: Sequence[Batch], running: Sequence[Batch]) -> Batch:
         # The half rounds to the nearest number of workers. A whole one would favour the larger kind.
         backlog_s[waits] = sum(batch.seconds for batch in queued if batch.waits == waits) / (workers + 0.5)
     return max(queued, key=lambda batch: (backlog_s[batch.waits], batch.seconds))
+
+
+def plan_shards(batches: Iterable[Batch], count: int) -> list[list[Batch]]:
+    """Give each batch, the longest first, to the shard with the least work."""
+    shards: list[list[Batch]] = [[] for _ in range(count)]
+    for batch in sorted(batches, key=lambda batch: batch.seconds, reverse=True):
+        min(shards, key=lambda shard: sum(each.seconds for each in shard)).append(batch)
+    return shards
+
+
+class Shard:
+    """A pytest plugin for ``--shard K/N``, which collects only the files of that shard."""
+
+    def __init__(self, config: pytest.Config, text: str) -> None:
+        number, _, count = text.partition("/")
+        if not (number.isdecimal() and count.isdecimal() and 1 <= int(number) <= int(count)):
+            raise pytest.UsageError(f"--shard: expected K/N with K from 1 to N, got {text!r}")
+        files = list_test_files(config.rootpath)
+        recorded = dict.fromkeys(files, 0.0) | read_durations(config)
+        shard = plan_shards(plan_batches(files, recorded), int(count))[int(number) - 1]
+        self._others = {config.rootpath / file for file in set(files).difference(*(batch.files for batch in shard))}
+
+    def pytest_ignore_collect(self, collection_path: Path) -> bool | None:
+        return collection_path in self._others or None
 
 
 class ByDuration(LoadScopeScheduling):  # type: ignore[misc]  # xdist has no types

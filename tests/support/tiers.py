@@ -1,9 +1,11 @@
 """Sorts the tests into tiers, and leaves out those that cannot run on this machine.
 
-quick    need Python and the programs of any Linux: no root, and nothing installed
-rest     need root or another program, start real daemons, or are `slow`; with the quick ones they are the full suite
+unit     need Python and the programs of any Linux: no root, and nothing installed
+rest     need root or another program, start real daemons, or are `slow`; with the unit tests they are the full suite
 soak     take long, or repeat a shorter test
 virtual  boot virtual machines
+
+The default run has the unit tests of the files in default_run.py.
 """
 
 from __future__ import annotations
@@ -20,9 +22,19 @@ from typing import Any
 
 import pytest
 
+from tests.support import default_run
 from tests.support.history import HistoryMissing
+from tests.support.skips import get_reason
 
-TIERS = {"quick": {"quick"}, "rest": {"rest"}, "full": {"quick", "rest"}, "soak": {"soak"}, "virtual": {"virtual"}}
+TIERS = {
+    "default": {"unit"},
+    "unit": {"unit"},
+    "other-unit": {"unit"},
+    "rest": {"rest"},
+    "full": {"unit", "rest"},
+    "soak": {"soak"},
+    "virtual": {"virtual"},
+}
 """The values of ``--tier`` → the tiers that run."""
 REAL_FOLDERS = ("applications", "clients", "conformance", "dashboard", "e2e", "faults", "integration", "lab", "sweep")
 """The folders of `tests` whose tests start real daemons, hosts or browsers."""
@@ -32,16 +44,37 @@ BASE_PROGRAMS = """
     readlink realpath rm rmdir sed seq setsid sh sha256sum sleep sort stat stty sync tail tar tee test timeout touch tr
     true truncate tty uname uniq wc which xargs yes
 """
-"""All that quick tests find on their PATH, so that they pass where nothing else is installed."""
+"""All that unit tests find on their PATH, so that they pass where nothing else is installed."""
 SOAK_TIMEOUT_S = 3600
 """The limit of a soak that has no `timeout` marker; thousands of seeds outlast the limit of the other tests."""
 _LEFT_OUT = "left_out"
+_ONLY_LONG = "only_long"
 _TESTS = Path(__file__).parents[1]
+_OTHER_RUNS = """\
+Left out                                               To run them
+the unit tests of the other files                      ./scripts/test --unit, or ./scripts/test PATH
+slow tests, and those with Docker and other programs   ./scripts/test --full (as root; installs programs)
+long runs and virtual machines                         ./scripts/test --soak, ./scripts/test --virtual"""
 
 
 def is_real(test: str) -> bool:
     """Return whether a test, or a test file, is in one of the `REAL_FOLDERS`."""
     return test.split("/", 2)[1] in REAL_FOLDERS
+
+
+def get_file(test: str) -> str:
+    return test.partition("::")[0]
+
+
+def list_test_files(root: Path) -> list[str]:
+    return sorted(path.relative_to(root).as_posix() for path in (root / "tests").rglob("test_*.py"))
+
+
+def find_run(config: pytest.Config) -> str | None:
+    """Return the key of `TIERS` for this run. Paths and filters select from all unit tests."""
+    run: str | None = config.getoption("--tier")
+    has_filter = any(config.getoption(name, None) for name in ("keyword", "markexpr", "lf"))
+    return "unit" if run == "default" and (has_filter or config.args_source == config.ArgsSource.ARGS) else run
 
 
 class Tiers:
@@ -53,20 +86,31 @@ class Tiers:
 
     def __init__(self, config: pytest.Config, requirements: Mapping[str, Callable[[], str | None]]) -> None:
         self._config = config
-        self._chosen = TIERS.get(config.getoption("--tier"))
+        self._run = find_run(config)
+        self._chosen = TIERS.get(self._run or "")
         self._requirements = {marker: cache(explain) for marker, explain in requirements.items()}
         self._not_run: dict[str, list[str]] = {}
         """The tests that were chosen and cannot run, by the reason."""
-        if self._chosen == {"quick"} and not hasattr(config, "workerinput"):
+        self.only_long: list[str] = []
+        """The collected files that have no test in the full suite."""
+        if self._chosen == {"unit"} and not hasattr(config, "workerinput"):
             _restrict_path(config)
 
     def pytest_ignore_collect(self, collection_path: Path) -> bool | None:
-        """Importing these folders would take each worker seconds."""
-        is_real_folder = collection_path.parent == _TESTS and collection_path.name in REAL_FOLDERS
-        return True if is_real_folder and self._chosen == {"quick"} else None
+        """Importing files without a chosen test would take each worker seconds."""
+        if self._chosen != {"unit"} or _TESTS not in collection_path.parents:
+            return None
+        path = collection_path.relative_to(_TESTS.parent).as_posix()
+        if self._run == "default":
+            is_ignored = not any(f"{file}/".startswith(f"{path}/") for file in default_run.FILES)
+        else:
+            is_ignored = is_real(path) or (self._run == "other-unit" and path in default_run.FILES)
+        return is_ignored or None
 
     @pytest.hookimpl(wrapper=True, tryfirst=True)
     def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> Generator[None]:
+        in_suite = {get_file(item.nodeid) for item in items if self._find_tier(item) in TIERS["full"]}
+        self.only_long = sorted({get_file(item.nodeid) for item in items} - in_suite)
         # Only what `-m` and `-k` have selected can be missed.
         yield
         kept, others = [], []
@@ -91,7 +135,7 @@ class Tiers:
         markers = {marker.name for marker in item.iter_markers()}
         if long := markers & {"soak", "virtual"}:
             return max(long)
-        return "rest" if is_real(item.nodeid) or markers & {"needs", "slow", *self._requirements} else "quick"
+        return "rest" if is_real(item.nodeid) or markers & {"needs", "slow", *self._requirements} else "unit"
 
     def _list_obstacles(self, item: pytest.Item) -> Iterator[str]:
         for marker in item.iter_markers():
@@ -114,23 +158,30 @@ class Tiers:
     @pytest.hookimpl(optionalhook=True)
     def pytest_testnodedown(self, node: Any) -> None:
         """Every worker leaves out the same, and the run as a whole names it."""
-        self._not_run = getattr(node, "workeroutput", {}).get(_LEFT_OUT, self._not_run)
+        output = getattr(node, "workeroutput", {})
+        self._not_run = output.get(_LEFT_OUT, self._not_run)
+        self.only_long = output.get(_ONLY_LONG, self.only_long)
 
+    @pytest.hookimpl(trylast=True)
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter, exitstatus: int) -> None:
         for reason, names in self._not_run.items():
             terminalreporter.section(f"{len(names)} not run: {reason}", sep="-")
-            for file, count in Counter(name.partition("::")[0] for name in names).items():
+            for file, count in Counter(map(get_file, names)).items():
                 terminalreporter.line(f"{file}: {count}")
-        skipped = Counter(report.longrepr[2] for report in terminalreporter.stats.get("skipped", []))
+        skipped = Counter(map(get_reason, terminalreporter.stats.get("skipped", [])))
         for reason, count in skipped.items():
-            terminalreporter.line(f"{count} skipped: {reason.removeprefix('Skipped: ')}")
+            terminalreporter.line(f"{count} skipped: {reason}")
+        if self._run == "default":
+            files = len(list_test_files(self._config.rootpath))
+            terminalreporter.section(f"this run has the unit tests of {len(default_run.FILES)} of {files} files", "-")
+            terminalreporter.line(_OTHER_RUNS)
         if exitstatus == pytest.ExitCode.NO_TESTS_COLLECTED and self._chosen is not None:
             terminalreporter.line("No test of this tier matches: try scripts/test with --full, --soak or --virtual.")
 
     @pytest.hookimpl(trylast=True)
     def pytest_sessionfinish(self, session: pytest.Session, exitstatus: int) -> None:
         if (worker := getattr(self._config, "workeroutput", None)) is not None:
-            worker[_LEFT_OUT] = self._not_run
+            worker[_LEFT_OUT], worker[_ONLY_LONG] = self._not_run, self.only_long
         if self._not_run and self._config.getoption("--require-all"):
             session.exitstatus = exitstatus or pytest.ExitCode.TESTS_FAILED
 

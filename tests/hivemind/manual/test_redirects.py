@@ -12,7 +12,7 @@ from hivemind.manual.pages import INDEX, pages, redirects, text_of
 from hivemind.manual.site import site
 
 RELEASED = Path(__file__).with_name("released.txt").read_text().split()
-"""Every ``TOPIC`` and ``TOPIC#ANCHOR`` of version 0.5.0."""
+"""Every ``TOPIC`` and ``TOPIC#ANCHOR`` of versions 0.5.0 and 0.6.0."""
 
 
 @pytest.fixture(scope="module")
@@ -44,7 +44,7 @@ def test_help_shows_the_page_that_replaced_a_topic():
 
 @pytest.mark.browser
 def test_browsers_follow_redirects():
-    # The quick tests of this module need no Playwright.
+    # The unit tests of this module need no Playwright.
     from tests.support.browser import chromium
 
     files = site()

@@ -65,7 +65,7 @@ def test_help_shows_the_page_or_suggests_it_first(term, topic):
 
 @pytest.mark.browser
 def test_the_search_lists_the_page_first():
-    # The quick tests of this module need no Playwright.
+    # The unit tests of this module need no Playwright.
     from tests.support.browser import chromium, load
 
     files, found = site(), {}

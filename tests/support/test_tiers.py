@@ -1,0 +1,75 @@
+"""Which tests a run selects, and which skips fail it."""
+
+import subprocess
+import sys
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from tests.support import default_run
+from tests.support.skips import NOT_APPLICABLE, is_not_applicable
+from tests.support.tiers import Tiers, get_file, is_real, list_test_files
+
+ROOT = Path(__file__).parents[2]
+SKIPS = """
+import pytest
+
+@pytest.fixture
+def program():
+    pytest.skip("no program")
+
+def test_in_body(): pytest.skip("no program")
+def test_in_fixture(program): pass
+@pytest.mark.skipif(True, reason="no program")
+def test_by_marker(): pass
+@pytest.mark.xfail(strict=True)
+def test_known_fault(): assert False
+"""
+LISTED = """
+import pytest
+
+@pytest.mark.parametrize("reason", ["older versions cancel such a stream", "no haproxy"])
+def test_a_grpc_stream_that_the_server_ends_first(reason): pytest.skip(reason)
+"""
+
+
+def list_collected(run, source=pytest.Config.ArgsSource.TESTPATHS, **options):
+    options["--tier"] = run
+    config = SimpleNamespace(
+        getoption=options.get, args_source=source, ArgsSource=pytest.Config.ArgsSource, workerinput={}
+    )
+    is_ignored = Tiers(config, {}).pytest_ignore_collect
+    return {file for file in list_test_files(ROOT) if not any(map(is_ignored, (ROOT / file, (ROOT / file).parent)))}
+
+
+def test_the_default_run_and_the_other_unit_tests_have_each_file_once():
+    default, others, unit = map(list_collected, ("default", "other-unit", "unit"))
+    assert (default, others) == (default_run.FILES, unit - default)
+    assert unit == {file for file in list_test_files(ROOT) if not is_real(file)}
+
+
+def test_a_path_or_a_filter_selects_from_all_unit_tests():
+    with_path = list_collected("default", pytest.Config.ArgsSource.ARGS)
+    assert with_path == list_collected("default", keyword="volume") == list_collected("unit")
+
+
+def test_each_case_that_is_not_applicable_exists():
+    for pattern, reason in NOT_APPLICABLE.items():
+        assert f'pytest.skip("{reason}' in (ROOT / get_file(pattern)).read_text()
+    test, reason = "tests/runtime/engine/test_settings.py::test_a", "settings of containers with a root"
+    assert [is_not_applicable(f"{test}[{engine}]", reason) for engine in ("process", "docker")] == [True, False]
+
+
+@pytest.mark.slow
+def test_a_skip_fails_with_require_all_unless_it_is_listed(tmp_path):
+    (tmp_path / "tests/runtime/proxy").mkdir(parents=True)
+    (tmp_path / "tests/durations.json").write_text("{}")
+    (tmp_path / "tests/test_skips.py").write_text(SKIPS)
+    (tmp_path / "tests/test_module.py").write_text("import pytest\npytest.importorskip('no_such_library')\n")
+    (tmp_path / "tests/runtime/proxy/test_http2.py").write_text(LISTED)
+    command = [sys.executable, "-m", "pytest", "-p", "tests.conftest", f"--rootdir={tmp_path}", str(tmp_path)]
+    options = ["--require-all", "--continue-on-collection-errors"]
+    done = subprocess.run([*command, *options], cwd=ROOT, capture_output=True, text=True)
+    assert done.returncode == 1, done.stdout + done.stderr
+    assert "2 failed, 1 skipped, 1 xfailed, 3 errors" in done.stdout
