@@ -12,8 +12,8 @@ permissions:
   contents: read
 
 jobs:
-  # The README's command, as an ordinary user.
-  quick:
+  # The README's test command with Ubuntu's Python, as an ordinary user.
+  default:
     runs-on: ubuntu-24.04
     timeout-minutes: 20
     steps:
@@ -23,11 +23,23 @@ jobs:
           fetch-depth: 0
       - run: ./scripts/test
 
+  # The parts of .ci/run, side by side, with the long one in shards.
   gate:
+    needs: default
+    strategy:
+      fail-fast: false
+      matrix:
+        command:
+          - .ci/bare
+          - ./scripts/check
+          - ./scripts/test --rest --require-all --shard 1/4
+          - ./scripts/test --rest --require-all --shard 2/4
+          - ./scripts/test --rest --require-all --shard 3/4
+          - ./scripts/test --rest --require-all --shard 4/4
     uses: ./.github/workflows/in-debian.yml
     with:
-      command: .ci/run
-      minutes: 90
+      command: ${{ matrix.command }}
+      minutes: 45
 
   newest:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
