@@ -47,7 +47,7 @@ from api.resources.route import Route, RouteTable
 from api.views.container import ContainerItem
 from api.views.health_counts import HealthCounts
 from consensus.apply.draft import Draft
-from consensus.apply.origin import apply_entry
+from consensus.apply.origin import apply_entry, check_guard
 from consensus.commands import AnyCommand, Batch
 from consensus.log.entry import CommandId, Entry
 from consensus.log.features import OWNERS, TRACES
@@ -458,6 +458,19 @@ class Call:
                 raise InvalidRequest("header If-Match: this operation does not change a single resource")
             about = (subject.table, self.path[subject.variable])
         return etags.parse_if_match(if_match, *about)
+
+    def begin_external_step(self, what: str) -> bool:
+        """Check the request before a step outside the log, in a handler that then proposes its one command.
+
+        Returns False if that command is committed already, and only the response is being rebuilt. Raises ApiError.
+        """
+        if self._propose is not None:
+            raise InvalidRequest(f"{what} cannot be part of an atomic batch")
+        if self.attempt is not None and self.attempt.committed is not None:
+            return False
+        if refusal := check_guard(self.state, self._make_guard(None)):
+            raise translate_refusal(refusal)
+        return True
 
     def require_row(self, rows: Mapping[str, T], variable: str, noun: str) -> T:
         """Return the row of `rows` that the path's `variable` names. Raises NotFound."""

@@ -13,19 +13,19 @@ from api.resources.subject import Subject
 from api.routes.archive_reach import describe_archive_reach
 from api.routes.earlier_backups import warn_of_earlier_backups
 from api.routes.stored_dumps import choose_backup, is_dump
-from api.routes.volume_data import choose_data_node, find_local, find_schedule, find_snapshot
-from consensus.commands import UndoVolume
+from api.routes.volume_data import choose_data_node, find_local, find_schedule, find_snapshot, require_node_id
+from consensus.commands import DeleteKeptCopy, UndoVolume
 from consensus.encoding.timestamp import format_utc
 from consensus.model.copy_record import KeptCopy
 from consensus.model.namespace import short
 from consensus.model.quantity import duration_text, size_text
 from consensus.model.volume import Volume
-from consensus.queries.copy_records import describe_absent, find_live_copy, list_active_users, records_copies
+from consensus.queries.copy_records import describe_absent, find_live_copy, is_away, list_active_users, records_copies
 from consensus.queries.recovery import mention_archive
 from consensus.queries.undo import can_undo, describe_keeping, find_undo, get_undo_s
 from consensus.rights.access import Access
 from runtime.volumes.backups.names import parse_name
-from runtime.volumes.gateway import KEEP_LACK
+from runtime.volumes.gateway import KEEP_LACK, UNDO_SYNC, UndoSyncRequest
 from runtime.volumes.results import VolumeUnreachable
 
 _ORDERS = ("restore", "rollback", "reset", "undo")
@@ -64,7 +64,7 @@ class ReplacementAnswer(Struct, frozen=True, kw_only=True):
 class _Source(Struct, frozen=True):
     """`title` begins a sentence. `at_s` is Unix time. `lack` says why the present data cannot be kept.
 
-    `reach` is a sentence about later commits in a WAL archive.
+    `reach` is a sentence about later commits in a WAL archive. `is_partial`: it has only some of the files.
     """
 
     name: str
@@ -73,6 +73,7 @@ class _Source(Struct, frozen=True):
     lack: str = ""
     remark: str = ""
     reach: str = ""
+    is_partial: bool = False
 
 
 async def preview_replacement(call: Call) -> Response:
@@ -95,6 +96,8 @@ async def preview_replacement(call: Call) -> Response:
         sentences.append(absent)
     elif has_data and order != "reset":
         lost = "all of its files" if source is None else "all that was written since"
+        if source is not None and source.is_partial:
+            lost = "later changes to these files, and the files that were added with them; all others stay"
         kept = f"cannot be kept: {lack}" if lack else f"is kept {describe_keeping(state, volume)}"
         sentences += [f"Volume {short(volume.name)} loses {lost}.", f"Its current data {kept}."]
         sentences += [source.remark] if source is not None and source.remark else []
@@ -117,10 +120,11 @@ async def preview_replacement(call: Call) -> Response:
 async def _find_source(call: Call, volume: Volume, order: str) -> _Source | None:
     """Return the data that the volume would get; None if it is a file, or none. Raises ApiError, VolumeError."""
     if order == "undo":
-        copy, apps = _require_undo(call, volume, None), _list_apps(call, volume)
+        copy, apps = _require_undo(call, volume, call.query.text("kept_copy")), _list_apps(call, volume)
         size = "" if copy.size is None else f" ({size_text(copy.size.size_bytes)})"
-        title = f"The data from before {copy.undo and copy.undo.cause}{size}"
-        return _Source(copy.id, title, copy.kept_at_s, remark=apps and f"The undo restarts {apps}.")
+        what = "copy of the changed files" if copy.is_partial else "data"
+        title, remark = f"The {what} from before {copy.undo and copy.undo.cause}{size}", f"The undo restarts {apps}."
+        return _Source(copy.id, title, copy.kept_at_s, remark=apps and remark, is_partial=copy.is_partial)
     if order == "rollback":
         snapshot = find_snapshot(call, volume, call.query.text("snapshot") or "")
         return _Source(short(snapshot.name), f"Snapshot {short(snapshot.name)}", snapshot.created_at_s)
@@ -167,14 +171,29 @@ def _list_apps(call: Call, volume: Volume) -> str:
 async def undo_volume(call: Call) -> Response:
     """Undo the last restore, rollback, reset or folder deploy of a volume.
 
-    Its apps restart with the previous data. The current data is kept in turn, so a second undo returns to it.
+    Outside the storage pool, the undo of a deploy reverts only the files that the deploy changed.
+    The volume's apps restart with the previous data. The current data is kept in turn, so a second undo returns to it.
     """
     volume = find_local(call)
     body = await call.decode_body(UndoBody) if await call.has_body() else UndoBody()
     copy, apps = _require_undo(call, volume, body.kept_copy), _list_apps(call, volume)
-    await call.propose(UndoVolume(volume.name, copy.id))
-    message = f"Volume has its data from before {copy.undo and copy.undo.cause}{apps and f', and {apps} restarts'}"
+    if copy.is_partial:
+        await _revert_files(call, volume, copy)
+    else:
+        await call.propose(UndoVolume(volume.name, copy.id))
+    what = "the changed files" if copy.is_partial else "its data"
+    message = f"Volume has {what} from before {copy.undo and copy.undo.cause}{apps and f', and {apps} restarts'}"
     return Response(Message(name=short(volume.name), message=f"{message}. A second undo takes this one back"))
+
+
+async def _revert_files(call: Call, volume: Volume, copy: KeptCopy) -> None:
+    if call.begin_external_step("the undo of a deploy outside the storage pool"):
+        if is_away(call.state, copy.node_id):
+            raise Conflict(f"the earlier files are on node {copy.node_id}, which is offline")
+        request = UndoSyncRequest(volume.name, copy.node_id, copy.engine_name)
+        await call.deps.nodes.call(require_node_id(volume), UNDO_SYNC, request)
+    # The volume has these files again.
+    await call.propose(DeleteKeptCopy(copy.id))
 
 
 _VOLUME = Subject("volumes", "volume_name")
@@ -192,6 +211,7 @@ ROUTES = (
             Parameter("backup", description="the name of the schedule's backup, by default the newest"),
             Parameter("node", description="as for the restore"),
             Parameter("snapshot", description="for a rollback"),
+            Parameter("kept_copy", description="for an undo, the id of the copy; by default the newest"),
         ),
         answer=ReplacementAnswer,
     ),

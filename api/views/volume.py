@@ -205,6 +205,7 @@ class KeptCopyItem(Struct, frozen=True, kw_only=True):
         changed_at: the time of the newest change in it.
         expires_at: when the copy is deleted at the latest; null unless it is for an undo, or was fully replicated.
         is_undo: whether `POST /volumes/{volume_name}/undo` restores this copy.
+        is_partial: whether it has only the files that a deploy or its undo changed. Only an undo can restore it.
         unreplicated: null unless the copy is from a failover, and its node has compared it.
     """
 
@@ -220,6 +221,7 @@ class KeptCopyItem(Struct, frozen=True, kw_only=True):
     kept_at: str
     expires_at: str | None = None
     is_undo: bool = False
+    is_partial: bool = False
     unreplicated: UnreplicatedCounts | None = None
 
 
@@ -242,5 +244,6 @@ def kept_copy_item(state: State, copy: KeptCopy) -> KeptCopyItem:
         kept_at=format_utc(copy.kept_at_s),
         expires_at=None if end_s == math.inf else format_utc(end_s),
         unreplicated=counts,
+        is_partial=copy.is_partial,
         is_undo=volume is not None and copy.undo is not None and find_undo(state, volume) is copy,
     )

@@ -268,7 +268,8 @@ def keep_for_undo(draft: Draft, command: KeepForUndo) -> AnyOutcome:
     found = FoundCopy(
         volume=volume.name, namespace=volume.namespace, engine_name=command.engine_name, reason="replaced"
     )
-    _keep(draft, command.node_id, found, Undo(cause=command.cause, index=draft.index, is_sync=command.is_sync))
+    order = Undo(cause=command.cause, index=draft.index, is_sync=command.is_sync, is_partial=command.is_partial)
+    _keep(draft, command.node_id, found, order)
     return Done()
 
 

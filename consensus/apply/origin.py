@@ -42,7 +42,7 @@ def apply_entry(draft: Draft, entry: Entry) -> Steps[tuple[Draft, AnyOutcome]]:
     remembered = _remembered(draft, origin)
     if remembered is not None:
         return draft, remembered
-    broken = _revoked(draft.state, origin) or _broken_guard(draft.state, origin.guard)
+    broken = _revoked(draft.state, origin) or check_guard(draft.state, origin.guard)
     if broken is None and isinstance(entry.command, Batch):
         apply_part = _each_within(origin.reach) if origin.reach else apply_command
         outcome = yield from batch.apply_in_steps(draft, entry.command, apply_part)
@@ -129,7 +129,7 @@ def _revoked(state: State, origin: Origin) -> Refusal | None:
     return None
 
 
-def _broken_guard(state: State, guard: Guard | None) -> Refusal | None:
+def check_guard(state: State, guard: Guard | None) -> Refusal | None:
     if guard is None:
         return None
     table: Map[str, object] = getattr(state, guard.table)

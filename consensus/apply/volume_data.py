@@ -28,7 +28,7 @@ from consensus.queries.copy_records import (
 from consensus.queries.lost_replicas import list_succeeded
 from consensus.queries.namespaces import map_namespaces
 from consensus.queries.replica_volumes import make_owner_labels
-from consensus.queries.undo import can_undo, explain_loading
+from consensus.queries.undo import can_undo, describe_partial, explain_loading
 from consensus.queries.volume_groups import find_companions, list_with_data
 from consensus.store import lookups
 from consensus.store.names import find_or_make_key
@@ -66,6 +66,8 @@ def restore_kept(draft: Draft, command: RestoreKeptCopy) -> AnyOutcome:
     copy = state.kept_copies.get(command.copy_id)
     if copy is None:
         return not_found("kept copy", command.copy_id)
+    if copy.is_partial:
+        return conflict(describe_partial(copy))
     if not copy.found or is_away(state, copy.node_id):
         return conflict(f"kept copy {copy.id} is on node {copy.node_id}, which is away or has not reported it yet")
     name = find_or_make_key(map_namespaces(state, "volumes"), copy.namespace, command.volume)
@@ -89,6 +91,8 @@ def undo(draft: Draft, command: UndoVolume) -> AnyOutcome:
         return not_found("volume", command.name)
     if copy is None or copy.undo is None or copy.volume != volume.name:
         return conflict(f"kept copy {command.copy_id} is gone, or has no earlier data of volume {short(volume.name)!r}")
+    if copy.is_partial:
+        return conflict(describe_partial(copy))
     if loading := explain_loading(state, volume):
         return conflict(f"{loading}: wait for its end")
     # What nobody could look at may have been replaced for long, so that the present data is worth as much.

@@ -82,7 +82,7 @@ class ReportComparisons(Command, frozen=True):
 class KeepForUndo(Command, frozen=True, kw_only=True):
     """A node has made `engine_name`, a copy of the volume's live copy `source`, which it is about to change.
 
-    `cause` and `is_sync` are those of `Undo`. Refused if `source` is not live.
+    `cause`, `is_sync` and `is_partial` are those of `Undo`. Refused if `source` is not live.
     """
 
     volume: str
@@ -91,6 +91,7 @@ class KeepForUndo(Command, frozen=True, kw_only=True):
     engine_name: str
     cause: str
     is_sync: bool = False
+    is_partial: bool = False
 
 
 class UndoVolume(Command, frozen=True):

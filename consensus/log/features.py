@@ -393,6 +393,8 @@ OBSERVED_DATABASES = 6
 """From this level on, a database's confirmation ends with its replica, and a failover records that it was lossless."""
 DURABLE_RESPONSES = 6
 """From this level on, a route can delay its responses to writes until these are replicated."""
+PARTIAL_UNDO = 7
+"""Outside the pool, a deploy of a folder keeps only the files that it replaces."""
 COMMANDS_SINCE: Mapping[type[Struct], int] = {
     CreateBackupSchedule: 2,
     UpdateBackupSchedule: 2,
@@ -743,6 +745,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     **{(kind, "lacks_copy"): WRITERS_STAY_UP for kind in (DelayFailover, Failover)},
     **{(VolumeGroup, name): WRITERS_STAY_UP for name in ("lag_bounds", "no_room", "former_addresses")},
     (BindVolume, "cause"): UNDO,
+    (KeepForUndo, "is_partial"): PARTIAL_UNDO,
     (RenewCopy, "load"): UNDO,
     (RemoveNode, "unless_last"): 5,
     (StartNode, "not_serving"): AWAITED_REPLICAS,

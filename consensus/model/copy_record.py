@@ -121,12 +121,14 @@ class Undo(Struct, frozen=True, kw_only=True, omit_defaults=True):
         index: the log index of the order; `volume undo` takes the highest. 0 if it must not take this copy.
         expires: whether the copy is deleted after `volumes.undo_s`. One that nobody could look at does not expire.
         is_sync: whether the order was a deploy of a folder. Those are frequent, so they push out only each other.
+        is_partial: whether the copy has only the files that the order changed. It never becomes a volume's data.
     """
 
     cause: str
     index: int = 0
     expires: bool = True
     is_sync: bool = False
+    is_partial: bool = False
 
 
 class Comparison(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -185,6 +187,10 @@ class KeptCopy(Struct, frozen=True, kw_only=True, omit_defaults=True):
     undo: Undo | None = None
     base: FailoverBase | None = None
     comparison: Comparison | None = None
+
+    @property
+    def is_partial(self) -> bool:
+        return self.undo is not None and self.undo.is_partial
 
     @property
     def expires(self) -> bool:

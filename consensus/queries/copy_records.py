@@ -105,6 +105,8 @@ def describe_reason(copy: KeptCopy) -> str:
     """Say why a copy is not in use."""
     if copy.base is not None:
         return f"the volume failed over; {describe_comparison(copy)}"
+    if copy.undo is not None and copy.undo.is_partial:
+        return f"the changed files from before {copy.undo.cause}"
     return REASONS[copy.reason] if copy.undo is None else f"the data from before {copy.undo.cause}"
 
 

@@ -173,7 +173,7 @@ def describe_missing(state: State, volume: Volume, node_id: str) -> str:
     ways = [
         f"use the copy on node {copy.node_id} with `hivemind volume kept restore {copy.id} {where}`"
         for copy in list_kept_copies(state, volume)
-        if copy.found
+        if copy.found and not copy.is_partial
     ][:_MOST_KEPT_COPIES]
     if node_id == volume.node_id:
         if promotion := suggest_promotion(state, volume):

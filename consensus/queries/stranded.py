@@ -84,7 +84,8 @@ def _suggest_copy(state: State, volume: Volume) -> str:
 
 def suggest_kept_copy(state: State, volume: Volume) -> str:
     """Return the way to go on with the newest kept copy that is within reach; "" if there is none."""
-    kept = (copy for copy in list_kept_copies(state, volume) if copy.found and not is_away(state, copy.node_id))
+    whole = (copy for copy in list_kept_copies(state, volume) if not copy.is_partial)
+    kept = (copy for copy in whole if copy.found and not is_away(state, copy.node_id))
     if (copy := next(kept, None)) is None:
         return ""
     names = sorted({task.app for task in state.list_volume_users(volume.name) if task.app in state.apps})

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections import defaultdict
 
-from consensus.log.features import UNDO
+from consensus.log.features import PARTIAL_UNDO, UNDO
 from consensus.model.copy_record import DumpLoad, KeptCopy
 from consensus.model.namespace import in_command, short
 from consensus.model.node import ConditionKind
@@ -31,6 +31,11 @@ MOST_COPIES = 5
 def can_undo(state: State) -> bool:
     """Return whether the cluster keeps data for an undo, which it does once all nodes are upgraded."""
     return state.feature_level >= UNDO
+
+
+def can_keep_partial(state: State) -> bool:
+    """Return whether a deploy of a folder may keep only the files that it replaces."""
+    return state.feature_level >= PARTIAL_UNDO
 
 
 def get_undo_s(state: State) -> float:
@@ -104,6 +109,15 @@ def describe_keeping(state: State, volume: Volume) -> str:
         return f"until you delete it, as a copy that `hivemind volume kept ls -n {volume.namespace}` lists"
     command = f"hivemind volume undo {in_command(volume.name, volume.namespace)}"
     return f"for {duration_text(get_undo_s(state))}: `{command}` brings it back"
+
+
+def describe_partial(copy: KeptCopy) -> str:
+    """Say why a partial copy cannot become the data of a volume, and what to do instead."""
+    return (
+        f"kept copy {copy.id} has only the files that {copy.undo and copy.undo.cause} replaced: put them back with"
+        f" `hivemind volume undo {in_command(copy.volume, copy.namespace)} --kept-copy {copy.id}`, or download them"
+        f" with `hivemind volume kept backup {copy.id} FILE -n {copy.namespace}`"
+    )
 
 
 def explain_loading(state: State, volume: Volume) -> str:

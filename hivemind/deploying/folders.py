@@ -23,7 +23,7 @@ from hivemind.deploying.events import DeployWarning, Notice, Report
 from hivemind.deploying.folder_archives import Write, index_folder, send_edits, upload
 from runtime.portable_files import make_relative
 from runtime.volumes import archive
-from runtime.volumes.folder_plan import FolderIndex, SyncReport, is_within
+from runtime.volumes.folder_plan import ROOT, FolderIndex, SyncReport, is_within
 
 if TYPE_CHECKING:
     from api.formats.compose.loader.loading import Folder, Project
@@ -67,7 +67,7 @@ def _relate(paths: Sequence[Path], folder: Folder) -> list[str]:
     top, related = Path(os.path.abspath(folder.path)), []
     for path in (Path(os.path.abspath(each)) for each in paths):
         if top.is_relative_to(path):
-            related.append("")
+            related += ["", ROOT] if path == top else [""]
         elif path.is_relative_to(top):
             name = path.relative_to(top).as_posix()
             related += (
@@ -129,6 +129,13 @@ def _describe_differences(name: str, edits: Edits) -> Iterator[str]:
             f" have changed them: {_name_files(top, sync.conflicts)}. To replace them with yours, run"
             f" `{_make_command(edits.choices, '--overwrite', top, sync.conflicts)}`; to copy only your other edits,"
             f" run `{_make_command(edits.choices, '--keep', top, sync.conflicts)}`"
+        )
+    for database in sync.skipped_databases:
+        paths = [database.path]
+        yield (
+            f"skipping {_name_files(top, database.files)}: containers use the database {_show(top / database.path)}"
+            f" ({database.kind}) in volume {name}. To stop them and replace its data with yours, run"
+            f" `{_make_command(edits.choices, '--overwrite', top, paths)}`; --keep instead silences this warning"
         )
     if sync.left:
         yield (
@@ -198,6 +205,9 @@ async def copy_edits(client: Client, edits: Mapping[str, Edits], report: Report)
         if each.changes_files:
             files = _name_files(each.folder.path, [*each.report.copied, *each.report.removed])
             report(Notice(f"updating volume {name}: {files}"))
+        for database in each.report.replaced_databases:
+            path = _show(each.folder.path / database.path)
+            report(Notice(f"stopping the containers that write to volume {name}, to replace the database {path}"))
         paths = each.report.copied if each.report.complete else each.index.entries
         try:
             sync = await send_edits(client, name, each.folder, each.index, paths)

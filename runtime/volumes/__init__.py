@@ -18,6 +18,9 @@ update_snapshots  takes the snapshots that are due before an updated app starts,
 undo_copies  copies a volume in use before a dump or a deploy changes it
 pool_moves   moves volumes that have data into the storage pool
 folder_plan  pure: which edits of a client's folder go to its volume; `folder_sync` copies them
+folder_stores  pure: recognises databases among those files; `folder_store_plan` decides about each as a whole
+folder_guard stops or freezes a volume's writers for such a sync; `open_files` tells whether they have a file open
+folder_undo  keeps the files that a sync replaces, and reverts it
 folder_entries  describes a file for such a sync
 sync_base    stores the record of a folder's last sync
 thread_streams  streams between the event loop and worker threads

@@ -19,7 +19,7 @@ import structlog
 import trio
 
 from consensus.commands import ReportReversion
-from consensus.model.copy_record import is_pooled
+from consensus.model.copy_record import copy_id, is_pooled
 from consensus.queries.copy_records import find_live_copy, records_copies
 from consensus.queries.recovery import describe_missing
 from consensus.queries.undo import describe_keeping
@@ -29,8 +29,9 @@ from runtime.engine.errors import EngineError
 from runtime.volumes import browsing
 from runtime.volumes.archive import MakeWriter, contents, read_archive, write_archive
 from runtime.volumes.cleaner import VolumeCleaner
-from runtime.volumes.directories import copy_contents, replace_contents
+from runtime.volumes.directories import copy_contents, replace_contents, staging_beside
 from runtime.volumes.disk_errors import disk_errors
+from runtime.volumes.folder_guard import FolderGuard
 from runtime.volumes.folder_plan import SyncReport
 from runtime.volumes.folder_sync import sync_folder
 from runtime.volumes.pool import btrfs
@@ -272,29 +273,44 @@ class VolumeData:
 
     async def sync(self, name: str, pieces: AsyncIterator[bytes], *, dry_run: bool) -> SyncReport:
         """Copy the edits of a client's folder to the volume, which containers may use. See `folder_sync`."""
-        if name not in self._changing and self._provider.uses.is_replacing(name):
-            raise VolumeBusy(f"volume {name!r} is being moved: try again")
-        with self._provider.uses.syncing(name), self._reading(name), disk_errors(name):
-            directory, volume = self._directory(name, await self._find(name)), self._provider.find(name)
-            if not dry_run:
-                self._provider.uses.note_write(name)
-            read = cast(IO[bytes], ThreadReader(pieces))
+        async with self._guarding(name, is_write=not dry_run) as (directory, guard):
+            read, volume = cast(IO[bytes], ThreadReader(pieces)), self._provider.find(name)
             created_at_s = 0.0 if volume is None else volume.created_at_s
-
-            def keep(has_own_files: bool) -> str:
-                return trio.from_thread.run(self._keep_before_sync, name, has_own_files)
-
             return await trio.to_thread.run_sync(
-                partial(sync_folder, directory, read, dry_run=dry_run, created_at_s=created_at_s, keep=keep)
+                partial(sync_folder, directory, read, dry_run=dry_run, created_at_s=created_at_s, guard=guard)
             )
 
-    async def _keep_before_sync(self, name: str, has_own_files: bool, cause: str = "a deploy of its folder") -> str:
+    async def undo_sync(self, name: str, pieces: AsyncIterator[bytes]) -> None:
+        """Revert a sync with the archive of its partial copy. The volume's containers are replaced."""
+        async with self._guarding(name, is_write=True) as (directory, guard):
+
+            def undo() -> None:
+                with staging_beside(directory) as staging:
+                    read_archive(staging, cast(IO[bytes], ThreadReader(pieces)))
+                    guard.undo(staging)
+
+            await trio.to_thread.run_sync(undo)
+
+    @asynccontextmanager
+    async def _guarding(self, name: str, *, is_write: bool) -> AsyncIterator[tuple[Path, FolderGuard]]:
+        uses = self._provider.uses
+        with uses.syncing(name), self._reading(name), disk_errors(name), self._engine_errors():
+            if uses.is_replacing(name):
+                raise VolumeBusy(f"volume {name!r} is being moved: try again")
+            found = await self.locate(name)
+            if is_write:
+                uses.note_write(name)
+            async with AsyncExitStack() as stack:
+                keep = partial(self._keep, name)
+                yield Path(found.path), FolderGuard(self._engine, self._provider, name, found, keep, stack)
+
+    async def _keep_before_upload(self, name: str, path: str) -> str:
         found = await self._find(name)
         with self._engine_errors():
-            lack = await self._undo_copies.explain_lack(found, is_load=False, is_routine=not has_own_files)
+            lack = await self._undo_copies.explain_lack(found, is_load=False, is_routine=True)
         if lack or (volume := self._provider.find(name)) is None:
             return f"the replaced files are not kept: {lack}"
-        await self.keep(name, cause, is_sync=True)
+        await self._keep(name, f"the upload of {path[-100:]}", is_sync=True)
         return f"the data from before is kept {describe_keeping(self._provider.state(), volume)}"
 
     async def list_files(self, name: str, path: str) -> browsing.Directory:
@@ -326,7 +342,7 @@ class VolumeData:
 
         def keep() -> None:
             nonlocal remark
-            remark = trio.from_thread.run(self._keep_before_sync, name, False, f"the upload of {path[-100:]}")
+            remark = trio.from_thread.run(self._keep_before_upload, name, path)
 
         async with self.editing(name) as directory:
             read = cast(IO[bytes], ThreadReader(pieces))
@@ -363,16 +379,26 @@ class VolumeData:
         with disk_errors(name), self._engine_errors():
             return await self._undo_copies.explain_lack(found, is_load=True)
 
-    async def keep(self, name: str, cause: str, *, is_sync: bool = False) -> str:
+    async def keep(self, name: str, cause: str) -> str:
         """Copy the volume, which containers may use, so that `cause` can be undone. Returns the kept copy's id."""
+        return copy_id((await self._keep(name, cause, is_sync=False)).name)
+
+    async def _keep(
+        self, name: str, cause: str, *, is_sync: bool, fill: Callable[[Path], None] | None = None
+    ) -> VolumeState:
+        """See `folder_guard.Keep`."""
         found = await self._find(name)
-        new = self._provider.new_name(name, pooled=is_pooled(found.name))
+        new = self._provider.new_name(name, pooled=is_pooled(found.name) and fill is None)
         with self._reading(name):
             async with self._filling(name, new):
                 with disk_errors(name), self._engine_errors():
-                    if not await self._undo_copies.fill(name, found, new):
+                    if fill is not None:
+                        created = await self._provider.create_copy(name, new, like=name)
+                        await trio.to_thread.run_sync(fill, Path(created.path))
+                    elif not await self._undo_copies.fill(name, found, new):
                         cause += " (its files changed while they were copied)"
-            return await self._undo_copies.record(name, found, new, cause, is_sync=is_sync)
+            await self._undo_copies.record(name, found, new, cause, is_sync=is_sync, is_partial=fill is not None)
+        return await self._find(name, new)
 
     async def copy(self, source: str, name: str) -> ArrivedData:
         """Give `name` a new copy with the contents of `source`, which is also on this node."""

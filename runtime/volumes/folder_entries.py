@@ -10,8 +10,11 @@ from runtime.portable_files import READ_UNFOLLOWED, translate_mode
 from runtime.volumes.folder_plan import Entry
 
 
-def describe_file(name: str, status: os.stat_result, folder: int | None = None) -> Entry:
-    """Describe the file whose lstat(2) is `status`. `name` is relative to the descriptor `folder`. Raises OSError."""
+def describe_file(name: str, status: os.stat_result, folder: int | None = None, *, is_read: bool = True) -> Entry:
+    """Describe the file whose lstat(2) is `status`. `name` is relative to the descriptor `folder`. Raises OSError.
+
+    Unless `is_read`, a regular file gets no digest.
+    """
     rest = translate_mode(status.st_mode) & 0o777, status.st_uid, status.st_gid
     if stat.S_ISDIR(status.st_mode):
         return Entry("directory", "", *rest)
@@ -19,6 +22,8 @@ def describe_file(name: str, status: os.stat_result, folder: int | None = None) 
         return Entry("link", os.readlink(name, dir_fd=folder).replace(os.sep, "/"), *rest, status.st_mtime)
     if not stat.S_ISREG(status.st_mode):
         return Entry("other", "", *rest, status.st_mtime)
+    if not is_read:
+        return Entry("file", "", *rest, status.st_mtime)
     with open(os.open(name, READ_UNFOLLOWED, dir_fd=folder), "rb") as file:
         if not stat.S_ISREG(os.fstat(file.fileno()).st_mode):
             return Entry("other", "", *rest, status.st_mtime)

@@ -12,34 +12,56 @@ import os
 import secrets
 import shutil
 import stat
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from pathlib import Path
-from typing import IO
+from posixpath import basename, join
+from typing import IO, Protocol
 
 import msgspec
 from msgspec.structs import replace
 
 from runtime.volumes.archive import ArchiveError, read_archive
+from runtime.volumes.browsing import open_regular
 from runtime.volumes.directories import staging_beside
 from runtime.volumes.folder_entries import describe_file
-from runtime.volumes.folder_plan import INDEX, Entry, FolderIndex, SyncPlan, SyncReport, is_within, plan_sync
-from runtime.volumes.results import VolumeBusy
+from runtime.volumes.folder_plan import (
+    INDEX,
+    Entry,
+    FolderDatabase,
+    FolderIndex,
+    StorePlan,
+    SyncPlan,
+    SyncReport,
+    plan_sync,
+)
+from runtime.volumes.folder_store_plan import list_members, plan_stores
+from runtime.volumes.folder_stores import HEAD_BYTES, Store
+from runtime.volumes.open_files import has_writer
+from runtime.volumes.results import PathMissing, PathRefused, VolumeBusy
 from runtime.volumes.sync_base import read_base, write_base
 
 _MOST_INDEX_BYTES = 128 * 1024 * 1024
 """About 700,000 files."""
+_NAMED_DATABASES = 10
 _FOLDER = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
 _FILE = os.O_NOFOLLOW | os.O_NONBLOCK
 
 
+class Guard(Protocol):
+    """Protects a volume that containers use during a sync. The methods raise VolumeError."""
+
+    def stop_writers(self) -> None:
+        """Return when no container writes to the volume. None starts until the sync has ended."""
+
+    def protect(self, plan: SyncPlan, index: FolderIndex, volume: VolumeFiles) -> AbstractContextManager[str]:
+        """Keep what is needed to undo `plan`, which is applied within the context. Yields `SyncReport.kept`."""
+
+
 def sync_folder(
-    directory: Path, read: IO[bytes], *, dry_run: bool, created_at_s: float, keep: Callable[[bool], str] | None = None
+    directory: Path, read: IO[bytes], *, dry_run: bool, created_at_s: float, guard: Guard | None = None
 ) -> SyncReport:
     """Compare `directory` with the folder that the archive in `read` describes, and copy the edits.
-
-    `keep` is called before files are replaced or removed, with whether containers may have written any of them. It
-    returns `SyncReport.kept`.
 
     Raises:
         ArchiveError: the archive is damaged, or lacks a file. Nothing was changed.
@@ -48,34 +70,60 @@ def sync_folder(
     """
     with staging_beside(directory) as staging:
         read_archive(staging, read)
-        index, recorded = _read_index(staging), _read_base(directory)
-        base = {} if recorded is None and not os.listdir(directory) else recorded
-        volume = _Files(directory)
-        plan = plan_sync(index, base, volume.look, created_at_s=created_at_s)
-        up_to_date = not (plan.copied or plan.removed or plan.conflicts) and plan.base == recorded
-        kept = ""
-        if not (dry_run or plan.conflicts or up_to_date):
-            _check_contents(plan, index, staging)
-            replaced = [path for path in (*plan.copied, *plan.removed) if volume.has_seen(path)]
-            if replaced and keep is not None:
-                kept = keep(any(is_within(path, index.overwrite) for path in replaced))
-            _carry_out(plan, index, volume, staging)
-            write_base(directory, msgspec.msgpack.encode(plan.base))
-        return replace(plan.report(up_to_date=up_to_date), kept=kept)
+        index, recorded = _read_index(staging), load_base(directory)
+        is_empty, sent = not os.listdir(directory), set(os.listdir(staging))
+        base = {} if recorded is None and is_empty else recorded
+
+        def is_sent(entry: Entry) -> bool:
+            return dry_run or entry.content in sent
+
+        def make_plan() -> tuple[SyncPlan, VolumeFiles]:
+            volume = VolumeFiles(directory)
+            stores = plan_stores(index, base, volume, created_at_s=created_at_s, is_sent=is_sent)
+            plan = plan_sync(index, base, volume.look, created_at_s=created_at_s, stores=stores)
+            if not (dry_run or plan.conflicts):
+                _check_contents(plan, index, staging)
+            return plan, volume
+
+        plan, volume = make_plan()
+        if not (dry_run or plan.conflicts) and plan.stores.replaced and guard is not None:
+            guard.stop_writers()
+            plan, volume = make_plan()
+        if dry_run or plan.conflicts:
+            return plan.report(recorded)
+        is_guarded = plan.changes_files and not is_empty
+        with guard.protect(plan, index, volume) if guard and is_guarded else nullcontext("") as kept:
+            for store in plan.stores.idle:
+                volume.require_idle(store)
+            apply_plan(plan, index.entries, volume, staging, mounted=index.parts)
+            if plan.base != recorded:
+                save_base(directory, plan.base)
+        # Older clients print only this field.
+        remarks = (kept, _describe_skipped(plan.stores.skipped))
+        return replace(plan.report(recorded), kept="; ".join(filter(None, remarks)))
+
+
+def _describe_skipped(skipped: Sequence[FolderDatabase]) -> str:
+    names = ", ".join(each.path or "in this folder" for each in skipped[:_NAMED_DATABASES])
+    more = f" and {len(skipped) - _NAMED_DATABASES} more" if len(skipped) > _NAMED_DATABASES else ""
+    return names and f"skipped the live database{'s' * (len(skipped) > 1)} {names}{more}"
 
 
 def compare_with_base(directory: Path, read: IO[bytes]) -> SyncReport:
     """Report as a dry run does, from the base alone: for a volume that only syncs change. Raises as `sync_folder`."""
     with staging_beside(directory) as staging:
         read_archive(staging, read)
-        index, recorded = _read_index(staging), _read_base(directory)
-    plan = plan_sync(index, recorded or {}, (recorded or {}).get, created_at_s=0.0)
-    return plan.report(up_to_date=not (plan.copied or plan.removed or plan.conflicts) and plan.base == recorded)
+        index, recorded = _read_index(staging), load_base(directory)
+    return plan_sync(index, recorded or {}, (recorded or {}).get, created_at_s=0.0, stores=StorePlan()).report(recorded)
 
 
-def _read_base(directory: Path) -> dict[str, Entry] | None:
+def load_base(directory: Path) -> dict[str, Entry] | None:
     base = read_base(directory)
     return None if base is None else msgspec.msgpack.decode(base, type=dict[str, Entry])
+
+
+def save_base(directory: Path, base: Mapping[str, Entry]) -> None:
+    write_base(directory, msgspec.msgpack.encode(base))
 
 
 def _read_index(staging: Path) -> FolderIndex:
@@ -106,28 +154,40 @@ def _check_contents(plan: SyncPlan, index: FolderIndex, staging: Path) -> None:
                     raise ArchiveError(f"{path!r} has changed while it was read")
 
 
-def _carry_out(plan: SyncPlan, index: FolderIndex, volume: _Files, staging: Path) -> None:
-    entries = index.entries
+def apply_plan(
+    plan: SyncPlan,
+    entries: Mapping[str, Entry],
+    volume: VolumeFiles,
+    sources: Path,
+    *,
+    mounted: Collection[str] = (),
+    is_exact: bool = False,
+) -> None:
+    """Change the volume's files. The `content` of a file's entry is its path below `sources`. See `VolumeFiles.put`."""
     for path in plan.modes:
         volume.set_mode(path, entries[path].mode)
     for path in reversed(plan.removed):
         volume.remove(path)
     for path in plan.copied:
-        volume.put(path, entries[path], staging, is_mounted=path in index.parts)
+        entry = entries[path]
+        if (owner := plan.stores.owners.get(path)) is not None:
+            entry = replace(entry, uid=owner[0], gid=owner[1])
+        volume.put(path, entry, sources, is_mounted=path in mounted, is_exact=is_exact)
 
 
-class _Files:
-    """The files of a volume. A file is changed only if it still is what `look` has found."""
+class VolumeFiles:
+    """The files of a volume; a `VolumeView`. A file is changed only if it still is what this object saw first."""
 
     def __init__(self, directory: Path) -> None:
-        self._directory = directory
-        self._seen: dict[str, tuple[int, int, int]] = {}
+        self.directory = directory
+        self._seen: dict[str, os.stat_result | None] = {}
+        self._names: dict[str, frozenset[str]] = {}
 
     @contextmanager
     def _enter(self, path: str) -> Iterator[tuple[int, str]]:
         """Yield the descriptor of the path's directory, and its last part."""
         *parents, name = path.split("/")
-        folder = os.open(self._directory, os.O_RDONLY | os.O_DIRECTORY)
+        folder = os.open(self.directory, os.O_RDONLY | os.O_DIRECTORY)
         try:
             for part in parents:
                 inner = os.open(part, _FOLDER, dir_fd=folder)
@@ -138,19 +198,55 @@ class _Files:
             os.close(folder)
 
     def look(self, path: str) -> Entry | None:
-        try:
-            with self._enter(path) as (folder, name):
-                status = os.lstat(name, dir_fd=folder)
-                self._seen[path] = _identify(status)
-                return describe_file(name, status, folder)
-        except OSError as error:
-            if error.errno not in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP):
-                raise
-            return None
+        return self._describe(path, is_read=True)
 
-    def has_seen(self, path: str) -> bool:
-        """Return whether `look` has found anything at `path`."""
-        return path in self._seen
+    def peek(self, path: str) -> Entry | None:
+        return self._describe(path, is_read=False)
+
+    def _describe(self, path: str, *, is_read: bool) -> Entry | None:
+        with _unless_missing(), self._enter(path) as (folder, name):
+            if path not in self._seen:
+                self._seen[path] = os.lstat(name, dir_fd=folder)
+            if (status := self._seen[path]) is not None:
+                return describe_file(name, status, folder, is_read=is_read)
+        self._seen.setdefault(path, None)
+        return None
+
+    def list_names(self, path: str) -> frozenset[str]:
+        if path not in self._names:
+            self._names[path] = frozenset()
+            with _unless_missing(), self._enter(join(path, ".")) as (folder, _):
+                self._names[path] = frozenset(os.listdir(folder))
+        return self._names[path]
+
+    def open(self, path: str) -> IO[bytes]:
+        """Open a regular file for reading. Raises PathMissing and PathRefused, too."""
+        with self._enter(path) as (folder, name):
+            return os.fdopen(open_regular(folder, name, path, os.O_RDONLY), "rb")
+
+    def read_head(self, path: str) -> bytes | None:
+        if (found := self.peek(path)) is not None and found.kind == "file":
+            with _unless_missing(), suppress(PathMissing, PathRefused), self.open(path) as file:
+                return file.read(HEAD_BYTES)
+        return None
+
+    def is_open_for_writing(self, paths: Collection[str]) -> bool:
+        seen = {path: status for path in paths if (status := self._seen.get(path)) is not None}
+        return has_writer({basename(path) for path in seen}, {(each.st_dev, each.st_ino) for each in seen.values()})
+
+    def require_idle(self, store: Store) -> None:
+        """Raise VolumeBusy if a container has opened the store for writing, or has changed it, since it was seen."""
+        now = VolumeFiles(self.directory)
+        members = list_members(store, now.list_names)
+        files = [path for path in members if (found := now.peek(path)) is not None and found.kind == "file"]
+        if (
+            members != list_members(store, self.list_names)
+            or any(_identify(now._seen[path]) != _identify(self._seen.get(path, now._seen[path])) for path in files)
+            or now.is_open_for_writing(files)
+        ):
+            raise VolumeBusy(
+                f"a container has just opened the database {store.path!r}, which stays as it is: try again"
+            )
 
     def _check(self, path: str, folder: int, name: str) -> os.stat_result | None:
         """Return the status of what is at `path`. Raises VolumeBusy if a container has written it since `look`."""
@@ -158,7 +254,7 @@ class _Files:
             status = os.lstat(name, dir_fd=folder)
         except FileNotFoundError:
             return None
-        if not stat.S_ISDIR(status.st_mode) and self._seen.get(path) != _identify(status):
+        if not stat.S_ISDIR(status.st_mode) and _identify(self._seen.get(path)) != _identify(status):
             raise VolumeBusy(f"a container has just changed {path!r}, which stays as it is: try again")
         return status
 
@@ -183,15 +279,15 @@ class _Files:
                     if error.errno != errno.ENOTEMPTY:
                         raise
 
-    def put(self, path: str, entry: Entry, staging: Path, *, is_mounted: bool) -> None:
-        """Create or replace `path`. A file keeps its owner and permissions, which an entrypoint may have set.
+    def put(self, path: str, entry: Entry, staging: Path, *, is_mounted: bool, is_exact: bool) -> None:
+        """Create or replace `path`. Unless `is_exact`, a file keeps its owner and mode, as an entrypoint has set them.
 
         A file that `is_mounted` alone is rewritten in place. After a rename, its containers would write to a deleted
         file.
         """
         with self._enter(path) as (folder, name):
             old = self._check(path, folder, name)
-            if old is not None and stat.S_ISREG(old.st_mode) and entry.kind == "file":
+            if old is not None and stat.S_ISREG(old.st_mode) and entry.kind == "file" and not is_exact:
                 if is_mounted:
                     _write(os.open(name, os.O_WRONLY | _FILE, dir_fd=folder), staging / entry.content)
                     return
@@ -203,7 +299,7 @@ class _Files:
                 if old is not None and stat.S_ISDIR(old.st_mode):
                     if entry.kind == "directory":
                         return
-                    if path not in self._seen:
+                    if self._seen.get(path) is None:
                         raise VolumeBusy(f"a container has just created {path!r}, which stays as it is: try again")
                     shutil.rmtree(name, dir_fd=folder)
                 elif old is not None and entry.kind == "directory":
@@ -244,5 +340,15 @@ def _write(descriptor: int, source: Path) -> None:
         os.fsync(descriptor)
 
 
-def _identify(status: os.stat_result) -> tuple[int, int, int]:
-    return status.st_ino, status.st_size, status.st_mtime_ns
+def _identify(status: os.stat_result | None) -> tuple[int, int, int] | None:
+    return None if status is None else (status.st_ino, status.st_size, status.st_mtime_ns)
+
+
+@contextmanager
+def _unless_missing() -> Iterator[None]:
+    """End the block if a path does not exist, or leads through a file or a link."""
+    try:
+        yield
+    except OSError as error:
+        if error.errno not in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP):
+            raise

@@ -88,6 +88,14 @@ class SyncRequest(Struct, frozen=True):
     dry_run: bool
 
 
+class UndoSyncRequest(Struct, frozen=True):
+    """Revert the sync of volume `name` that has left the partial copy `engine_name` on `node_id`."""
+
+    name: str
+    node_id: str
+    engine_name: str
+
+
 class FileRequest(Struct, frozen=True, omit_defaults=True):
     """A path in the volume `name`. `version` and `in_place` are for writing; see `browsing.write_file`."""
 
@@ -139,6 +147,7 @@ RESTORE_DUMP = Service("volume.restore_dump", RestoreDumpRequest, LoadedDump, _C
 """Handled by `DumpRestores`."""
 KEEP_LACK = Service("volume.keep_lack", str, str, _READ_TIMEOUT_S, VOLUME_ERRORS)
 """Why the volume's data cannot be kept before a dump is loaded; "" if it can."""
+UNDO_SYNC = Service("volume.undo_sync", UndoSyncRequest, NOTHING, _COPY_TIMEOUT_S, VOLUME_ERRORS)
 SYNC_BASE = declare_download("volume.sync_base", str, VOLUME_ERRORS)
 """The record of the last sync of a volume's folder; no bytes if there is none."""
 READ_STORED = declare_download("volume.read_stored", ReadStoredRequest, VOLUME_ERRORS)
@@ -170,6 +179,7 @@ class VolumeGateway:
         nodes.serve_streaming(BACKUP, self._pack)
         nodes.serve_streaming(RESTORE, local.restore)
         nodes.serve_streaming(SYNC, lambda request, pieces: local.sync(request.name, pieces, dry_run=request.dry_run))
+        nodes.serve(UNDO_SYNC, self._undo_sync)
         nodes.serve(LIST_FILES, lambda request: local.list_files(request.name, request.path))
         nodes.serve_streaming(READ_FILE, lambda request: local.read_file(request.name, request.path))
         nodes.serve_streaming(WRITE_FILE, self._write_file)
@@ -177,6 +187,11 @@ class VolumeGateway:
     async def _write_file(self, request: FileRequest, pieces: AsyncIterator[bytes]) -> WrittenFile:
         name, path, version, in_place = request.name, request.path, request.version, request.in_place
         return WrittenFile(*await self._local.write_file(name, path, pieces, version=version, in_place=in_place))
+
+    async def _undo_sync(self, request: UndoSyncRequest) -> None:
+        # The volume may have moved to this node since the sync.
+        async with self.backup(request.node_id, request.name, "zstd", kept=request.engine_name) as pieces:
+            await self._local.undo_sync(request.name, pieces)
 
     def _pack(self, request: BackupRequest) -> Download:
         return self._local.backup(request.name, request.compression, moving=request.moving, kept=request.kept)

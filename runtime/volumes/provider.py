@@ -31,11 +31,12 @@ from runtime.engine.base import Engine, VolumeState
 from runtime.engine.errors import ContainerNotFound, EngineError, InvalidSpec
 from runtime.user_urls import UserUrls
 from runtime.volumes.directories import is_interrupted, undo_interrupted
+from runtime.volumes.folder_undo import is_unfinished, roll_back_unfinished
 from runtime.volumes.inventory import CREATED, IDENTIFIED, NAMESPACE, is_legacy_data
 from runtime.volumes.mounts import driver_options, is_of_engine
 from runtime.volumes.pool.pool import StoragePool
 from runtime.volumes.pool.volumes import PooledVolumes, PoolFailed
-from runtime.volumes.results import VolumeBusy, VolumeNotHere
+from runtime.volumes.results import VolumeBusy, VolumeError, VolumeNotHere
 from runtime.volumes.uses import ALIVE, VolumeUses
 
 log = structlog.get_logger()
@@ -368,8 +369,13 @@ class VolumeProvider:
 
 
 async def made_whole(name: str, found: VolumeState) -> VolumeState:
-    """Return `found` after undoing a restore that a crash has left half done. Raises VolumeBusy if that fails."""
+    """Return `found` after undoing a restore or a sync that a crash has left half done. Raises VolumeBusy."""
     directory = Path(found.path)
+    if is_unfinished(directory):
+        try:
+            await trio.to_thread.run_sync(roll_back_unfinished, directory)
+        except (OSError, VolumeError) as error:
+            raise VolumeBusy(f"volume {name!r}: an interrupted deploy cannot be rolled back: {error}") from error
     if is_interrupted(directory):
         try:
             await trio.to_thread.run_sync(undo_interrupted, directory)

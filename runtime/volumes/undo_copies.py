@@ -1,7 +1,7 @@
 """Copies a volume that containers use, before a dump or a client's folder changes it, for `volume undo`.
 
 A volume in the storage pool gets a snapshot. Another one is copied file by file, the last time with its containers
-frozen, so that a database recovers from the copy as from a power cut.
+frozen, so that a database recovers from the copy as from a power cut. A sync keeps less there: see `folder_undo`.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import structlog
 import trio
 
 from consensus.commands import KeepForUndo
-from consensus.model.copy_record import copy_id, is_pooled
+from consensus.model.copy_record import is_pooled
 from consensus.model.quantity import size_text
 from consensus.queries.undo import can_undo, get_undo_s
 from runtime.engine.base import Engine, VolumeState
@@ -29,7 +29,7 @@ log = structlog.get_logger()
 
 LONGEST_FREEZE_S = 10.0
 MOST_SYNCED_BYTES = 256 << 20
-"""A larger volume outside the pool is not copied at each deploy, for files that only earlier deploys have written."""
+"""A larger volume outside the pool is not copied for one uploaded file, or below feature level 7 for a routine sync."""
 
 
 class UndoCopies:
@@ -51,14 +51,14 @@ class UndoCopies:
             return "not all nodes are upgraded yet"
         if not get_undo_s(state):
             return "the setting volumes.undo_s is 0"
-        is_instant = await _is_instant(found)
-        if is_instant and not is_load:
+        is_snapshot = await is_instant(found)
+        if is_snapshot and not is_load:
             return ""
         size_bytes = (await trio.to_thread.run_sync(contents, Path(found.path))).size_bytes
         if is_routine and size_bytes > MOST_SYNCED_BYTES:
             return f"it has {size_text(size_bytes)} and is not in the storage pool, and only single files are replaced"
         disk = pool.measure() if pool is not None and is_pooled(found.name) else disks.measure(Path(found.path))
-        needed_bytes = size_bytes * (is_load + (not is_instant))
+        needed_bytes = size_bytes * (is_load + (not is_snapshot))
         if disks.Disk(disk.total, disk.free - needed_bytes).room < 1:
             return f"that needs {size_text(needed_bytes)} and a reserve, and node {self._provider.node_id} has {disk}"
         return ""
@@ -66,7 +66,7 @@ class UndoCopies:
     async def fill(self, name: str, found: VolumeState, engine_name: str) -> bool:
         """Create `engine_name` as a copy of `found`. Returns whether its files are certainly of one instant."""
         source = Path(found.path)
-        if await _is_instant(found):
+        if await is_instant(found):
             # Pages that a program has only mapped are not in a snapshot otherwise.
             await trio.to_thread.run_sync(btrfs.sync, source)
             target = Path((await self._provider.create_from(name, engine_name, source, like=name)).path)
@@ -88,18 +88,26 @@ class UndoCopies:
         await trio.to_thread.run_sync(os.sync)
         return is_exact
 
-    async def record(self, name: str, found: VolumeState, engine_name: str, cause: str, *, is_sync: bool) -> str:
-        """Have the cluster record the filled copy, and return its id. Raises VolumeBusy."""
+    async def record(
+        self, name: str, found: VolumeState, engine_name: str, cause: str, *, is_sync: bool, is_partial: bool
+    ) -> None:
+        """Have the cluster record the filled copy. Raises VolumeBusy."""
         node_id = self._provider.node_id
         await self._provider.record(
             name,
             KeepForUndo(
-                volume=name, node_id=node_id, source=found.name, engine_name=engine_name, cause=cause, is_sync=is_sync
+                volume=name,
+                node_id=node_id,
+                source=found.name,
+                engine_name=engine_name,
+                cause=cause,
+                is_sync=is_sync,
+                is_partial=is_partial,
             ),
         )
         log.info("volume_kept_for_undo", volume=name, cause=cause, engine_name=engine_name)
-        return copy_id(engine_name)
 
 
-async def _is_instant(found: VolumeState) -> bool:
+async def is_instant(found: VolumeState) -> bool:
+    """Return whether a snapshot of the copy can be taken, and would have all its files."""
     return is_pooled(found.name) and not await trio.to_thread.run_sync(btrfs.has_nested, Path(found.path))

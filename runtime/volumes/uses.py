@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
 
 from runtime import labels
-from runtime.engine.base import Engine
+from runtime.engine.base import ContainerState, Engine
 from runtime.engine.errors import EngineError
 from runtime.volumes.results import VolumeBusy, VolumeUnreachable
 
@@ -69,6 +69,16 @@ class VolumeUses:
         finally:
             self._replaced.discard(name)
 
+    def is_starting(self, name: str) -> bool:
+        """Whether something is within `starting` for the volume."""
+        return bool(self._starting[name])
+
+    def is_mounted(self, name: str, container: ContainerState) -> bool:
+        """Whether one of this node's containers mounts the volume."""
+        # The cluster forgets the tasks of a node that counts as lost, while their containers still run.
+        task_id = labels.replica_of(container.labels.get(labels.TASK, ""))
+        return name in self._mounts(task_id) or self._find_copy(name) in container.writes | container.reads
+
     def is_replacing(self, name: str) -> bool:
         """Whether something is within `replacing` for the volume."""
         return name in self._replaced
@@ -116,13 +126,9 @@ class VolumeUses:
             containers = await self._engine.list(self._own)
         except EngineError as error:
             raise VolumeUnreachable(f"the container engine does not answer: {error}") from error
-        copy, users = self._find_copy(name), dict[str, None]()
-        for container in (each for each in containers if each.status in ALIVE):
-            task_id = labels.replica_of(container.labels.get(labels.TASK, ""))
-            # The cluster forgets the tasks of a node that counts as lost, while their containers still run.
-            if name in self._mounts(task_id) or copy in container.writes | container.reads:
-                users[task_id] = None
+        mounting = (each for each in containers if each.status in ALIVE and self.is_mounted(name, each))
+        users = dict.fromkeys(labels.replica_of(each.labels.get(labels.TASK, "")) for each in mounting)
         if users:
             raise VolumeBusy(f"volume {name!r} is used by {', '.join([*users][:5])}: scale its apps to 0 first")
-        if self._starting[name]:
+        if self.is_starting(name):
             raise VolumeBusy(f"a container that uses volume {name!r} is being started")

@@ -24,7 +24,7 @@ BY_HAND: Mapping[str, str] = {
 }
 """And those that answer a stream, text, or a Struct that no client has as a type."""
 
-TAKES_HOURS = frozenset({"POST /databases/{app_name}/restore"})
+TAKES_HOURS = frozenset({"POST /databases/{app_name}/restore", "POST /volumes/{volume_name}/undo"})
 """The operations whose methods wait for the answer beyond the client's time limit."""
 
 

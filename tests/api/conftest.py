@@ -333,6 +333,7 @@ class FakeNodes:
             volumes.FETCH: lambda node, request: world.volumes.fetch(node, *astuple(request)),
             volumes.ARRIVED: lambda node, name: world.volumes.arrived(node, name),
             volumes.KEEP_LACK: lambda node, name: world.volumes.explain_lack(node, name),
+            volumes.UNDO_SYNC: lambda node, request: world.volumes.undo_sync(node, request.engine_name),
             volumes.STORED: lambda node, name: world.volumes.stored(node, name),
             volumes.RESTORE_DUMP: lambda node, request: world.volumes.restore_dump(node, request),
             volumes.RESTORE_STORED: lambda node, request: world.volumes.restore_stored(node, *astuple(request)),

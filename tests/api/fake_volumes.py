@@ -31,6 +31,7 @@ class FakeVolumes:
         self.backups: dict[str, dict[str, bytes]] = {}
         self.arrivals: list[tuple[str, str]] = []
         self.loaded: list[tuple[str, str, str]] = []
+        self.undone: list[tuple[str, str]] = []
         self.fault: Exception | None = None
         self.lack = ""
         """Why the data cannot be kept before a dump is loaded."""
@@ -90,6 +91,9 @@ class FakeVolumes:
         if self.fault is not None:
             raise self.fault
         return SyncReport(copied=[], removed=[], conflicts=[], left=[], complete=True, up_to_date=True)
+
+    async def undo_sync(self, node_id: str, engine_name: str) -> None:
+        self.undone.append((node_id, engine_name))
 
     async def copy(self, node_id: str, source: str, name: str) -> ArrivedData:
         self.held[node_id, name] = self._get(node_id, source)

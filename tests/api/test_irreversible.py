@@ -59,7 +59,7 @@ TABLE = (
     ),
     Row(("BindAdoptedVolumes",), "the replaced data, without an end", "volume undo"),
     Row(("EndDumpLoad",), "what a failed restore has left, while the old data comes back", "volume kept restore"),
-    Row((f"PUT {ONE}/sync",), "the volume from before a deploy that overwrites or removes files", "volume undo"),
+    Row((f"PUT {ONE}/sync",), "a snapshot, or the files that a deploy replaces or removes", "volume undo"),
     Row((f"PUT {ONE}/file",), "the volume from before an upload that replaces a file", "volume undo"),
     Row((f"POST {ONE}/reset", "ResetVolume"), "the data on the absent node, without an end", "volume undo"),
     Row((f"POST {ONE}/undo", "UndoVolume"), "the data from before the undo", "volume undo"),
@@ -223,3 +223,23 @@ async def test_an_undo_returns_to_the_replaced_data_and_a_second_one_back(volume
         await volume.post("/volumes/v/undo")
         assert volume.find_copy() == expected
     assert not volume.world.fsm.state.discarded_copies
+
+
+async def test_the_node_reverts_a_partial_copy_once_and_only_for_an_accepted_request(volume: Volume) -> None:
+    admin, undone, live = volume.admin, volume.world.volumes.undone, volume.find_copy()
+    await volume.world.propose(
+        commands.KeepForUndo(volume="v", node_id="node-2", source=live, engine_name="few", cause="x", is_partial=True)
+    )
+    (kept,) = (await admin.get("/kept-copies"))["kept_copies"]
+    assert (kept["is_undo"], kept["is_partial"]) == (True, True)
+    assert "all others stay" in (await admin.get(f"/volumes/v/replacement?by=undo&kept_copy={kept['id']}"))["message"]
+    batch = {"atomic": True, "operations": [{"method": "POST", "path": "/volumes/v/undo"}]}
+    status, error = await admin.send("POST", "/batch", batch)
+    assert (status, "cannot be part of an atomic batch" in str(error)) == (400, True)
+    other = (await admin.request("GET", "/nodes/node-1"))[2]["ETag"]
+    assert (await admin.request("POST", "/volumes/v/undo", **{"If-Match": other}))[0] == 412
+    assert (await admin.send("POST", f"/kept-copies/{kept['id']}/restore"))[0] == 409
+    assert undone == []
+    for _ in range(2):
+        assert (await admin.request("POST", "/volumes/v/undo", **{"Idempotency-Key": "k"}))[0] == 200
+    assert (undone, volume.find_copy(), dict(volume.world.fsm.state.kept_copies)) == ([("node-2", "few")], live, {})

@@ -137,6 +137,7 @@ class AsyncVolumeMethods(AsyncOperations):
         backup: str | None = None,
         node: str | None = None,
         snapshot: str | None = None,
+        kept_copy: str | None = None,
     ) -> models.Replacement:
         """Preview which data a restore, rollback, reset or undo would replace, and whether it is kept. Changes
         nothing.
@@ -149,6 +150,7 @@ class AsyncVolumeMethods(AsyncOperations):
                 backup=backup,
                 node=node,
                 snapshot=snapshot,
+                kept_copy=kept_copy,
             ),
             models.Replacement,
         )
@@ -156,10 +158,11 @@ class AsyncVolumeMethods(AsyncOperations):
     async def undo_volume(self, name: str, *, kept_copy: str | None = None) -> models.Done:
         """Undo the last restore, rollback, reset or folder deploy of a volume.
 
-        Its apps restart with the previous data. The current data is kept in turn, so a second undo returns to it.
+        Outside the storage pool, the undo of a deploy reverts only the files that the deploy changed. The volume's
+        apps restart with the previous data. The current data is kept in turn, so a second undo returns to it.
         """
         body = given({"kept_copy": kept_copy})
-        return typed(await self.post(f"/volumes/{path_part(name)}/undo", body), models.Done)
+        return typed(await self.post_and_wait(f"/volumes/{path_part(name)}/undo", body), models.Done)
 
     async def kept_copies(self, **query: Scalar) -> Page[models.KeptCopy]:
         """List the kept copies of volumes, oldest first."""

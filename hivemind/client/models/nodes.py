@@ -276,6 +276,20 @@ class VolumeData(Struct, frozen=True, kw_only=True):
     message: str
 
 
+class FolderDatabase(Struct, frozen=True, kw_only=True):
+    """A database in a volume that containers have written to, and that differs in the folder.
+
+    Attributes:
+        path: its main file or its directory; "" is the whole folder.
+        kind: its format, such as SQLite.
+        files: the first ten of the files that the folder has added, changed or lost.
+    """
+
+    path: str
+    kind: str
+    files: list[str]
+
+
 class SyncReport(Struct, frozen=True, kw_only=True):
     """What a sync does with the files of a volume, by their relative paths. With conflicts it does nothing.
 
@@ -285,8 +299,10 @@ class SyncReport(Struct, frozen=True, kw_only=True):
         conflicts: the files that differ, and that containers may have changed.
         left: the files that the folder no longer has, and that stay in the volume.
         complete: whether the lists have all paths. Each is cut at 1 MiB.
-        up_to_date: whether a sync would neither change nor record anything.
-        kept: what has become of the files that were replaced; "" if none were.
+        up_to_date: whether a sync would change, record and skip nothing.
+        kept: what has become of the files that were replaced or skipped; "" if there were none.
+        skipped_databases: the databases that stay as they are. They are no conflicts. At most 100 are listed.
+        replaced_databases: those that `overwrite` names. Their writers are stopped first.
     """
 
     copied: list[str]
@@ -296,6 +312,8 @@ class SyncReport(Struct, frozen=True, kw_only=True):
     complete: bool
     up_to_date: bool
     kept: str = ""
+    skipped_databases: list[FolderDatabase] = field(default_factory=list)
+    replaced_databases: list[FolderDatabase] = field(default_factory=list)
 
 
 class NodeResources(Struct, frozen=True, kw_only=True):

@@ -73,6 +73,7 @@ class KeptCopy(Struct, frozen=True, kw_only=True):
         changed_at: the time of the newest change in it.
         expires_at: when the copy is deleted at the latest; null unless it is for an undo, or was fully replicated.
         is_undo: whether `POST /volumes/{volume_name}/undo` restores this copy.
+        is_partial: whether it has only the files that a deploy or its undo changed. Only an undo can restore it.
         unreplicated: null unless the copy is from a failover, and its node has compared it.
     """
 
@@ -88,6 +89,7 @@ class KeptCopy(Struct, frozen=True, kw_only=True):
     kept_at: datetime
     expires_at: datetime | None = None
     is_undo: bool = False
+    is_partial: bool = False
     unreplicated: UnreplicatedCounts | None = None
 
 

@@ -19,6 +19,7 @@ from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
 from consensus.model.volume_group import StoragePoolReport
 from consensus.outcomes import Refusal
+from consensus.queries.undo import find_undo
 from consensus.replica import snapshot
 from consensus.replica.proposer import Committed
 from consensus.replica.restoring import restore_image
@@ -45,6 +46,7 @@ class World:
         self.folder = folder
         self.feed = Feed(session=cluster_id, id=cluster_id, level=level)
         self.leaderless = False
+        self.hosts: dict[str, Host] = {}
         self._joins = 0
 
     @property
@@ -126,6 +128,7 @@ class Host:
 
     def __init__(self, world: World, node_id: str, disk: Path, pool: StoragePool | None = None) -> None:
         self.world, self.node_id, self.disk, self.pool = world, node_id, disk, pool
+        world.hosts[node_id] = self
         self.engine = ProcessEngine(disk, address="127.0.0.1")
         self.provider = VolumeProvider(
             self.engine,
@@ -189,6 +192,13 @@ class Host:
         }
         archive = pack({"index.json": msgspec.json.encode(index), **files})
         return await self.data.sync(volume, pieces_of(archive.read()), dry_run=False)
+
+    async def undo_sync(self, volume: str) -> None:
+        """Revert the files of the newest partial copy, as the API does."""
+        copy = find_undo(self.world.state, self.world.state.volumes[volume])
+        holder = self.world.hosts[copy.node_id]
+        await self.data.undo_sync(volume, pieces_of(await holder.backup(volume, kept=copy.engine_name)))
+        self.world.feed.accepted(c.DeleteKeptCopy(copy.id))
 
     async def restore(self, volume: str, archive: bytes, *, moved: bool = False) -> None:
         if command := await self.receive(volume, archive, moved=moved):

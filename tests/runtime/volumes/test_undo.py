@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
 from consensus import commands as c
@@ -55,18 +57,37 @@ async def test_a_restore_is_undone_and_so_is_the_undo(host):
     assert await host.rows("v") == {"monday"}
 
 
-async def test_a_sync_that_replaces_files_is_undone_and_the_next_one_copies_them_again(host, tmp_path):
-    local = tmp_path / "local"
+async def test_a_sync_is_undone_and_the_next_one_copies_the_files_again(host, tmp_path):
+    local, state = tmp_path / "local", lambda: host.world.state
     write(local, {"page": "first"})
-    assert (await host.sync("v", local, overwrite=["page"])).kept == "", "it has replaced nothing"
-    write(local, {"page": "second"})
+    await host.sync("v", local, overwrite=["page"])
+    write(local, {"page": "second", "new/page": "new"})
     assert "`hivemind volume undo v" in (await host.sync("v", local)).kept
-    undo(host)
-    assert read(await host.mount("v")) == {"monday": "monday", "page": "first"}
-    assert (await host.sync("v", local)).copied == ["page"]
+    copy = find_undo(state(), state().volumes["v"])
+    kept = read(Path((await host.provider.find_copy(copy.engine_name)).path))
+    assert (kept.keys(), kept["files/page"]) == ({"changes.json", "files/page"}, "first")
+    for command in (c.UndoVolume("v", copy.id), c.RestoreKeptCopy(copy.id, "v")):
+        assert f"volume undo v -n default --kept-copy {copy.id}" in host.world.feed(command).message
+    await host.write("v", "tuesday")
+    await host.undo_sync("v")
+    assert read(await host.mount("v")) == {"monday": "monday", "tuesday": "tuesday", "page": "first"}
+    assert (await host.sync("v", local)).copied == ["new", "new/page", "page"]
 
 
-async def test_a_large_volume_is_copied_only_for_files_that_containers_have_written(host, tmp_path, monkeypatch):
+async def test_a_sync_is_undone_after_its_volume_has_moved(host, tmp_path):
+    write(local := tmp_path / "local", {"monday": "mine"})
+    await host.sync("v", local, overwrite=["monday"])
+    other = host.world.join("b")
+    await other.restore("v", await host.backup("v", moving=True), moved=True)
+    await other.undo_sync("v")
+    assert read(await other.mount("v")) == {"monday": "monday"}
+
+
+async def test_until_all_nodes_are_upgraded_a_large_volume_is_copied_only_for_conflicts(tmp_path, monkeypatch):
+    world = World(tmp_path, level=6)
+    host = world.join("a")
+    world.feed.accepted(c.CreateVolume(Volume(name="v", created_at_s=1.0)))
+    await host.write("v", "monday")
     monkeypatch.setattr(undo_copies, "MOST_SYNCED_BYTES", 1)
     local = tmp_path / "local"
     for text in ("first", "second"):

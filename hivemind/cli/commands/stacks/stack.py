@@ -116,7 +116,8 @@ _add_project_options = combine_options(_OPTIONS)
     "--overwrite",
     multiple=True,
     type=_FILE,
-    help="Overwrite this file or directory with yours, even if containers may have changed it (repeatable).",
+    help="Overwrite this file or directory with yours, even if containers may have changed it (repeatable). A"
+    " database in use is replaced only if you name it; its writers are stopped first.",
 )
 @click.option(
     "--keep", multiple=True, type=_FILE, help="Keep the containers' version of this file or directory (repeatable)."

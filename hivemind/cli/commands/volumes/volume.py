@@ -288,19 +288,20 @@ def reset(session: Session, name: str, yes: bool) -> None:
 
 @volume.command()
 @click.argument("name")
+@click.option("--kept-copy", metavar="ID", help="Revert to this copy of `volume kept ls` (default: the newest).")
 @add_yes_option
 @pass_session
-def undo(session: Session, name: str, yes: bool) -> None:
+def undo(session: Session, name: str, kept_copy: str | None, yes: bool) -> None:
     """Revert the last restore, rollback, reset or directory deploy.
 
     The volume gets its previous data, and its apps restart. The current data is kept, so a second undo returns to it.
     `volume kept ls` lists all earlier data with its size and expiry.
     """
-    path = f"/volumes/{path_part(name)}"
+    path, chosen = f"/volumes/{path_part(name)}", {"kept_copy": kept_copy} if kept_copy else {}
 
     async def send(client: AsyncRequests) -> Any:
-        preview = await announce_loss(client, name, "Revert to it?", yes=yes, by="undo")
-        return await client.post(f"{path}/undo", {"kept_copy": preview.get("source")})
+        preview = await announce_loss(client, name, "Revert to it?", yes=yes, by="undo", **chosen)
+        return await client.post_and_wait(f"{path}/undo", {"kept_copy": kept_copy or preview.get("source")})
 
     show(session.output, session.ask(lambda client: change_own(client, path, lambda: send(client))))
 

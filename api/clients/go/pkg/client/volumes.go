@@ -118,7 +118,7 @@ func (c *Client) UndoVolume(ctx context.Context, name, keptCopy string) (*types.
 	body := struct {
 		KeptCopy string `json:"kept_copy,omitempty"`
 	}{keptCopy}
-	return one[types.Done](ctx, c, post, "/volumes/"+part(name)+"/undo", body)
+	return one[types.Done](withoutTimeLimit(ctx), c, post, "/volumes/"+part(name)+"/undo", body)
 }
 
 // KeptCopies lists the kept copies of volumes, oldest first.

@@ -63,7 +63,7 @@ function RowActions({ copy }) {
     ${showsFiles && html`<${Dialog} wide title=${`Unreplicated changes of volume ${copy.volume}`} close=${() => setShowsFiles(false)}><${Files} copy=${copy} /><//>`}
     <${Action} needs="GET /kept-copies/{copy_id}/backup" namespace=${namespace} label="Download" title=${`Download copy ${id}`} disabled=${away} command=${["volume", "kept", "backup", id, file, ...where]}
       about="A compressed tar archive of its files." run=${() => download(`${path}/backup`, file)} done="Copy downloaded" />
-    <${Action} needs="POST /kept-copies/{copy_id}/restore" namespace=${namespace} label="Restore" title=${`Restore copy ${id}?`} disabled=${away}
+    <${Action} needs="POST /kept-copies/{copy_id}/restore" namespace=${namespace} label="Restore" title=${`Restore copy ${id}?`} disabled=${away || copy.is_partial}
       command=${["volume", "kept", "restore", id, ...(name === copy.volume ? [] : ["--volume", name || "NAME"]), ...where]} opened=${() => setVolume(copy.volume)}
       about=${`The volume gets the data of this copy, on node ${copy.node_id}. Its current data becomes a kept copy. Stop the app that uses it first.`}
       run=${() => post(`${path}/restore`, { volume: name })} done=${`${name} restored from the copy`}>

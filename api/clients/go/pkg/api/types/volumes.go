@@ -242,10 +242,24 @@ type SyncReport struct {
 	Left []string `json:"left"`
 	// Complete: whether the lists have all paths. Each is cut at 1 MiB.
 	Complete bool `json:"complete"`
-	// UpToDate: whether a sync would neither change nor record anything.
+	// UpToDate: whether a sync would change, record and skip nothing.
 	UpToDate bool `json:"up_to_date"`
-	// Kept: what has become of the files that were replaced; "" if none were.
+	// Kept: what has become of the files that were replaced or skipped; "" if there were none.
 	Kept string `json:"kept"`
+	// SkippedDatabases: the databases that stay as they are. They are no conflicts. At most 100 are listed.
+	SkippedDatabases []FolderDatabase `json:"skipped_databases"`
+	// ReplacedDatabases: those that overwrite names. Their writers are stopped first.
+	ReplacedDatabases []FolderDatabase `json:"replaced_databases"`
+}
+
+// FolderDatabase is a database in a volume that containers have written to, and that differs in the folder.
+type FolderDatabase struct {
+	// Path: its main file or its directory; "" is the whole folder.
+	Path string `json:"path"`
+	// Kind: its format, such as SQLite.
+	Kind string `json:"kind"`
+	// Files: the first ten of the files that the folder has added, changed or lost.
+	Files []string `json:"files"`
 }
 
 // StoredSource is the scheduled backup from which a volume is restored.
@@ -297,6 +311,8 @@ type KeptCopy struct {
 	ExpiresAt *time.Time `json:"expires_at"`
 	// IsUndo: whether POST /volumes/{volume_name}/undo restores this copy.
 	IsUndo bool `json:"is_undo"`
+	// IsPartial: whether it has only the files that a deploy or its undo changed. Only an undo can restore it.
+	IsPartial bool `json:"is_partial"`
 	// Unreplicated: null unless the copy is from a failover, and its node has compared it.
 	Unreplicated *UnreplicatedCounts `json:"unreplicated"`
 }

@@ -1,0 +1,253 @@
+"""Recognises the stores in a folder: groups of files that are valid only together, such as a database and its WAL.
+
+Pure. A store of one main file is recognised by that file's first bytes or by its companions, whatever its name. A store
+in a directory is recognised by the names that its program gives to the files there.
+"""
+
+from __future__ import annotations
+
+import codecs
+import re
+from collections.abc import Callable, Collection
+from functools import cache
+from posixpath import join, split
+
+from msgspec import Struct
+
+HEAD_BYTES = 512
+"""How much of a file `StoreFinder` needs."""
+SQLITE = "SQLite"
+_ALL = "(?s:.*)"
+
+
+class Store(Struct, frozen=True, kw_only=True):
+    """The entries of `directory` whose names match the regular expression `members`, with all that is below them.
+
+    Attributes:
+        path: what users call the store: its main file, or its directory if that holds nothing else.
+        markers: regular expressions that each match a name in `directory`, unless the store is incomplete.
+    """
+
+    kind: str
+    path: str
+    directory: str
+    members: str
+    markers: tuple[str, ...]
+
+    @property
+    def fills_directory(self) -> bool:
+        """Whether the directory itself is a member, with every file in it."""
+        return self.members == _ALL
+
+    def contains(self, path: str) -> bool:
+        if path == self.directory:
+            return self.fills_directory
+        prefix = self.directory and f"{self.directory}/"
+        return path.startswith(prefix) and bool(re.fullmatch(self.members, path[len(prefix) :].partition("/")[0]))
+
+    def is_named_by(self, path: str) -> bool:
+        """Return whether `path` is a file that cannot be anything but a part of this store."""
+        directory, name = split(path)
+        patterns = self.markers if self.fills_directory else (self.members,)
+        return directory == self.directory and any(re.fullmatch(pattern, name) for pattern in patterns)
+
+    def is_complete(self, names: Collection[str]) -> bool:
+        """Return whether a directory with these names has the store's essential files."""
+        return _has_markers(self.markers, names)
+
+    def is_configuration(self, path: str) -> bool:
+        """Return whether `path` is named like a file that people put into a database's directory, and edit."""
+        directory, name = split(path)
+        is_at_top = directory == self.directory or name.endswith((".conf", ".cnf"))
+        return self.fills_directory and is_at_top and bool(_CONFIGURATION.fullmatch(name))
+
+
+class _Layout(Struct, frozen=True):
+    """A directory has this store if each of `markers` matches one of its names. `{stem}` is the same in all."""
+
+    kind: str
+    markers: tuple[str, ...]
+    members: str = _ALL
+
+
+_LAYOUTS = (
+    _Layout("PostgreSQL", ("PG_VERSION",)),
+    _Layout("MySQL or MariaDB", (r"ibdata1|mysql\.ibd|aria_log_control",)),
+    _Layout("MongoDB", (r"WiredTiger(\.wt|\.turtle)?|mongod\.lock|storage\.bson",)),
+    _Layout("SQL Server", (r"master\.mdf",)),
+    _Layout("ClickHouse", ("uuid", "metadata", "store")),
+    _Layout("CouchDB", (r"_dbs\.couch",)),
+    _Layout("Chroma", (r"chroma\.sqlite3",), r"chroma\.sqlite3.*|[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"),
+    _Layout("Derby", (r"service\.properties", "seg0")),
+    _Layout("Elasticsearch", (r"node\.lock", "_state")),
+    _Layout("InfluxDB", (r"influxd\.bolt",)),
+    _Layout("Kafka", (r"meta\.properties", r"[a-z-]+-checkpoint")),
+    _Layout(
+        "Lucene",
+        (r"segments_[0-9a-z]+", r"_[0-9a-z]+\.si|write\.lock"),
+        r"(pending_)?segments_.+|_[0-9a-z]+[._].+|write\.lock",
+    ),
+    _Layout("Meilisearch", ("VERSION", "auth", "tasks", "update_files")),
+    _Layout("MinIO", (r"\.minio\.sys",)),
+    _Layout("Neo4j", (r"neostore|store_lock",)),
+    _Layout("Prometheus", ("chunks_head", "wal")),
+    _Layout("Qdrant", (r"raft_state\.json",)),
+    _Layout("RabbitMQ", (r"schema\.DAT|node-type\.txt",)),
+    _Layout(
+        "LevelDB or RocksDB",
+        (r"MANIFEST-\d+",),
+        r"CURRENT(\..*)?|LOCK|LOG(\.old.*)?|IDENTITY|(MANIFEST|OPTIONS)-\d+.*|marker\..*|\d+\.\w+|archive|lost",
+    ),
+    _Layout("Badger", ("MANIFEST", r"KEYREGISTRY|\d+\.vlog"), r"MANIFEST(-REWRITE)?|KEYREGISTRY|DISCARD|LOCK|\d+\.\w+"),
+    _Layout("LMDB", (r"data\.mdb|lock\.mdb",), r"data\.mdb|lock\.mdb"),
+    _Layout("Redis", (r".+\.(rdb|aof|aof\.manifest)|appendonlydir",), r".+\.(rdb|aof|aof\.manifest)|appendonlydir"),
+    _Layout("Berkeley DB", (r"__db\.\d{3}|log\.\d{10}",), r"__db\..+|log\.\d{10}|.+\.b?db"),
+    _Layout("H2", (r"{stem}\.(mv|h2)\.db",), r"{stem}\.(mv|h2|trace|lock|temp)\.db"),
+    _Layout(
+        "HSQLDB", (r"{stem}\.script", r"{stem}\.properties"), r"{stem}\.(script|properties|data|log|backup|lck|lobs)"
+    ),
+    _Layout("dbm", (r"{stem}\.dir", r"{stem}\.(dat|pag)"), r"{stem}\.(dir|dat|pag|bak)"),
+)
+_ETCD = _Layout("etcd", ("snap", "wal"))
+"""Only in a directory named `member`: source code may have these names, too."""
+_ANY_MARKER = re.compile(
+    "|".join(f"(?:{marker.replace('{stem}', '.+')})" for layout in (*_LAYOUTS, _ETCD) for marker in layout.markers)
+)
+_CONFIGURATION = re.compile(
+    r"(?!(.*[.-])?auto\.c(on|n)f$).+\.(conf|cnf|cfg|ini|ya?ml|toml|xml|env|sh|sql|js|py|php|md|pem|crt|key)"
+)
+"""Without the files in which PostgreSQL and MySQL keep their own state."""
+
+_MAGIC = (
+    (SQLITE, 0, b"SQLite format 3\0"),
+    ("bbolt", 16, (0xED0CDAED).to_bytes(4, "little")),
+    ("LMDB", 16, (0xBEEFC0DE).to_bytes(4, "little")),
+    ("DuckDB", 8, b"DUCK"),
+    ("Redis", 0, b"REDIS00"),
+    ("LiteDB", 32, b"** This is a LiteDB file **"),
+    *(("Berkeley DB", 12, number.to_bytes(4, "little")) for number in (0x053162, 0x061561)),
+    *(("GDBM", 0, number.to_bytes(4, "little")) for number in (0x13579ACD, 0x13579ACE, 0x13579ACF)),
+)
+_SQLITE_SUFFIXES = ("-wal", "-wal2", "-shm", "-journal")
+_JOURNAL_SUFFIXES = (*_SQLITE_SUFFIXES, ".wal", ".journal", "-lock")
+"""A binary file with such a companion is a store, also if it is encrypted or of an unknown format."""
+_SUFFIX = r"-wal2?|-shm|-journal|-mj[0-9A-F]{6,}|[.-]lock|\.wal|\.journal|\.tmp"
+_COMPANION = re.compile(rf"(?s:(.+))(?:{_SUFFIX})")
+_DATABASE_NAME = re.compile(r".+\.(db3?|s3db|sqlite3?|duckdb|bolt|boltdb|mdb|fdb|realm)", re.IGNORECASE)
+
+
+class StoreFinder:
+    """Finds stores in the union of a volume and a client's folder: either may have only a part of a store.
+
+    Args:
+        list_names: returns the names in a directory of either.
+        read_head: returns the first HEAD_BYTES of a file in the volume; None if there is no such file.
+        is_client_file: whether the client has or had a regular file at a path.
+    """
+
+    def __init__(
+        self,
+        list_names: Callable[[str], Collection[str]],
+        read_head: Callable[[str], bytes | None],
+        is_client_file: Callable[[str], bool],
+    ) -> None:
+        self._list_names = cache(list_names)
+        self._read_head = read_head
+        self._is_client_file = is_client_file
+        self._find_in = cache(self._match_layouts)
+
+    def find(self, path: str) -> Store | None:
+        """Return the outermost store that `path` belongs to."""
+        parts = path.split("/")
+        for count in range(len(parts) + 1):
+            for store in self._find_in("/".join(parts[:count])):
+                if store.contains(path):
+                    return store
+        return self.find_by_main_file(path)
+
+    def find_by_main_file(self, path: str) -> Store | None:
+        """Return the store of which `path` is the main file or a companion."""
+        directory, name = split(path)
+        companion = _COMPANION.fullmatch(name)
+        mains = [companion[1]] if companion else []
+        if "-log" in name and self._identify(join(directory, main := "".join(name.rsplit("-log", 1)))) == "LiteDB":
+            mains.append(main)
+        for main in (*mains, name):
+            if kind := self._identify(join(directory, main)):
+                members = f"{re.escape(main)}(?:{_SUFFIX})?"
+                if kind == "LiteDB":
+                    stem, dot, extension = main.rpartition(".")
+                    members += "|" + re.escape(f"{stem}-log.{extension}" if dot else f"{main}-log")
+                markers = (re.escape(main),)
+                return Store(
+                    kind=kind, path=join(directory, main), directory=directory, members=members, markers=markers
+                )
+        return None
+
+    def _identify(self, path: str) -> str:
+        """Return the kind of store whose main file is `path`; "" if it is none."""
+        directory, name = split(path)
+        if name in ("", ".", ".."):
+            return ""
+        names, head = self._list_names(directory), self._read_head(path)
+        for kind, offset, magic in _MAGIC:
+            if head is not None and head.startswith(magic, offset):
+                return kind
+        if head is None and not self._is_client_file(path):
+            # It will belong to the database that a container creates there.
+            is_orphan = name not in names and any(self._is_client_file(path + each) for each in ("-wal", "-shm"))
+            return SQLITE if is_orphan else ""
+        if head and _is_text(head):
+            return ""
+        if any(name + suffix in names for suffix in _SQLITE_SUFFIXES):
+            return SQLITE
+        has_journal = any(name + suffix in names for suffix in _JOURNAL_SUFFIXES)
+        return "unknown format" if has_journal or _DATABASE_NAME.fullmatch(name) else ""
+
+    def _match_layouts(self, directory: str) -> list[Store]:
+        names = self._list_names(directory)
+        if not (markers := sorted(filter(_ANY_MARKER.fullmatch, names))):
+            return []
+        stores = []
+        for layout in (*_LAYOUTS, _ETCD) if split(directory)[1] == "member" else _LAYOUTS:
+            for each in _fill_in_stems(layout, markers):
+                if _has_markers(each.markers, markers):
+                    is_alone = all(re.fullmatch(each.members, name) for name in names)
+                    first = next(name for name in markers if re.fullmatch(each.markers[0], name))
+                    path = directory if is_alone else join(directory, first)
+                    stores.append(
+                        Store(
+                            kind=each.kind, path=path, directory=directory, members=each.members, markers=each.markers
+                        )
+                    )
+        return stores
+
+
+def uses_wal(head: bytes) -> bool:
+    """Return whether a file that begins with `head` is a SQLite database in WAL mode."""
+    return head.startswith(_MAGIC[0][2]) and head[18:19] == b"\2"
+
+
+def _fill_in_stems(layout: _Layout, names: Collection[str]) -> list[_Layout]:
+    if "{stem}" not in layout.members:
+        return [layout]
+    matches = (re.fullmatch(layout.markers[0].replace("{stem}", "(.+)"), name) for name in names)
+    return [
+        _Layout(
+            layout.kind,
+            tuple(marker.replace("{stem}", stem) for marker in layout.markers),
+            layout.members.replace("{stem}", stem),
+        )
+        for stem in sorted({re.escape(match[1]) for match in matches if match})
+    ]
+
+
+def _has_markers(markers: Collection[str], names: Collection[str]) -> bool:
+    return all(any(re.fullmatch(marker, name) for name in names) for marker in markers)
+
+
+def _is_text(head: bytes) -> bool:
+    try:
+        return "\0" not in codecs.getincrementaldecoder("utf-8")().decode(head)
+    except UnicodeDecodeError:
+        return False
