@@ -17,6 +17,7 @@ have the same order of hashes (`hash_order`).
 from __future__ import annotations
 
 import contextvars
+import gc
 import math
 import os
 import re
@@ -38,7 +39,7 @@ from click.testing import CliRunner
 from api.auth import passwords
 from consensus import apply
 from consensus.raft import durability
-from consensus.raft.journal import Flush
+from consensus.raft import node as raft_node
 from hivemind.cli.commands.admin.daemon import daemon
 from hivemind.cli.main import cli
 from hivemind.config import ConfigError, load
@@ -61,12 +62,14 @@ from tests.support.simulated.lockstep import LockstepLoop
 from tests.support.simulated.loop import SimulatedLoop, open_loop
 from tests.support.simulated.network import BLOCK, SimulatedNetwork
 from tests.support.simulated.programs import PROGRAMS, Process, Program
+from tests.support.simulated.raft_disk import SimulatedCommitMark, SimulatedFlushes
 from tests.support.simulated.randomness import seed_randomness
 
 LAG_S = 0.005
 START_S = 1_748_854_800.0
 """When a cluster with a seed starts: Monday, 2025-06-02, 09:00 UTC. Files keep real times, which must be later, so that
 the product never takes a file for unchanged because of its age."""
+_YOUNG_OBJECTS = 50_000
 
 current_node = contextvars.ContextVar["SimulatedNode"]("current_node")
 """The node whose daemon runs the calling code. With it, a test's patch can affect one node only."""
@@ -256,6 +259,12 @@ class SimulatedCluster(Cluster):
 
     def _open_repeatably(self, seed: int) -> None:
         self._stack.enter_context(seed_randomness(seed))
+        # Scripts lack the plugin that keeps the collector away from the modules.
+        if not gc.get_freeze_count():
+            gc.collect()
+            gc.freeze()
+        self._stack.callback(gc.set_threshold, *gc.get_threshold())
+        gc.set_threshold(_YOUNG_OBJECTS)
         # The daemons need these replacements until they have ended with the loop.
         replacements = self._stack.enter_context(ExitStack())
         self.loop = loop = LockstepLoop(seed)
@@ -291,47 +300,6 @@ def _log_at_node(_: object, method: str, event: structlog.typing.EventDict) -> s
     raise structlog.DropEvent
 
 
-class _SimulatedFlushes:
-    """Stands in for Raft's thread of writes, whose pace would be the real disk's. Only a fault makes them slow."""
-
-    def __init__(self, ended: Callable[[Flush, BaseException | None], None]) -> None:
-        self._ended = ended
-        self._node = current_node.get()
-        self._context = contextvars.copy_context()
-        self._slow_flushes = 0
-        self._slow_flush_ended = trio.Event()
-
-    def submit(self, flush: Flush) -> None:
-        if self._node.host.fsync_s:
-            self._slow_flushes += 1
-            self._context.copy().run(self._node.loop.nursery.start_soon, self._flush_slowly, flush)
-        else:
-            flush.run()
-            trio.lowlevel.current_trio_token().run_sync_soon(self._context.copy().run, self._ended, flush, None)
-
-    def run_briefly(self, flush: Flush, patience_s: float) -> tuple[Flush, None] | None:
-        if self._node.host.fsync_s:
-            self.submit(flush)
-            return None
-        flush.run()
-        return flush, None
-
-    async def _flush_slowly(self, flush: Flush) -> None:
-        with trio.CancelScope(shield=True):
-            await trio.sleep(self._node.host.fsync_s)
-        flush.run()
-        self._slow_flushes -= 1
-        self._slow_flush_ended.set()
-        self._slow_flush_ended = trio.Event()
-        self._ended(flush, None)
-
-    async def aclose(self) -> None:
-        with trio.CancelScope(shield=True):
-            await trio.lowlevel.checkpoint()
-            while self._slow_flushes:
-                await self._slow_flush_ended.wait()
-
-
 def _get_lag_s() -> float:
     # Commands on a node's machine use the peer channel, too.
     return node.lag_s if (node := current_node.get(None)) else 0
@@ -362,7 +330,8 @@ def _replace_machine(patch: pytest.MonkeyPatch, folder: Path) -> None:
     patch.setattr(engine_choice, "select_engine", open_engine)
     patch.setattr(engine_choice, "open_engine", open_engine)
     patch.setattr(waiting, "PAUSE_SHARE", 0.25)
-    patch.setattr(durability, "FlushThread", _SimulatedFlushes)
+    patch.setattr(durability, "FlushThread", lambda ended: SimulatedFlushes(current_node.get().loop.nursery, ended))
+    patch.setattr(raft_node, "CommitMark", SimulatedCommitMark)
     patch.setattr(memory_folder, "usual_path", lambda name: folder / "run" / name)
     patch.setattr(process, "_announce", lambda text: current_node.get().write_log(text))
     # These are expensive on purpose.

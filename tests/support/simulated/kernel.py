@@ -16,9 +16,6 @@ import pytest
 import trio
 
 from consensus import clock
-from consensus.raft import node as raft_node
-from consensus.raft.commit_mark import write_commit_mark
-from consensus.raft.journal import Journal
 from hivemind.cluster import clock_watch
 from hivemind.node import cluster_parts, daemon, fence_parts
 from hivemind.reboots import machine
@@ -70,7 +67,6 @@ def replace_kernel(stack: ExitStack, loop: LockstepLoop, get_engine: Callable[[]
     patch.setattr(fence_parts, "LinuxKernel", lambda: _FenceKernel(get_engine()))
     patch.setattr(fence_parts, "_find_obstacle", lambda core: "")
     patch.setattr(fence_parts, "reset_connections", reset_connections)
-    patch.setattr(raft_node, "CommitMark", _CommitMark)
     for name in ("fsync", "fdatasync", "sync"):
         patch.setattr(os, name, sync)
     _replace_clocks(patch, loop)
@@ -156,24 +152,6 @@ def _guard_backup_targets(patch: pytest.MonkeyPatch) -> None:
         return translate_errors(store)
 
     patch.setattr(DirectoryStore, "_store_errors", fail_if_blocked)
-
-
-class _CommitMark:
-    """Stands in for Raft's thread of commit marks. Even a killed daemon closes it, so only the last mark is written."""
-
-    def __init__(self, data_dir: Path, journal: Journal, index: int, pause_s: float) -> None:
-        self._data_dir, self._journal, self._index = data_dir, journal, index
-        self._term: int | None = None
-
-    def advance(self, commit_index: int) -> None:
-        index = min(commit_index, self._journal.durable_index)
-        if index > self._index and self._journal.holds(index):
-            self._index, self._term = index, self._journal.at(index).term
-
-    async def aclose(self) -> None:
-        if self._term is not None:
-            write_commit_mark(self._data_dir, self._index, self._term)
-        await trio.lowlevel.cancel_shielded_checkpoint()
 
 
 class _FenceKernel:

@@ -40,7 +40,6 @@ class LockstepLoop(SimulatedLoop):
     def __init__(self, seed: int) -> None:
         super().__init__()
         self._seed = seed
-        self._thread: int | None = None
         self._test_waits = True
         self._requests = SimpleQueue[Callable[[], Awaitable[Any]]]()
         self._results = SimpleQueue[outcome.Outcome[Any]]()

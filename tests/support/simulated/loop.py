@@ -13,6 +13,7 @@ import contextvars
 import math
 import select
 import socket
+import sys
 import threading
 import time
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator
@@ -23,10 +24,11 @@ from typing import Any, TypeVar
 
 import pytest
 import trio
-from trio.testing import MockClock, wait_all_tasks_blocked
+from trio.testing import wait_all_tasks_blocked
 
 from tests.support.simulated import wall_clock
 from tests.support.simulated.host import current_host
+from tests.support.simulated.timers import Timers
 
 T = TypeVar("T")
 Rule = Callable[[trio.lowlevel.Task], bool]
@@ -34,8 +36,16 @@ Rule = Callable[[trio.lowlevel.Task], bool]
 _BLOCKED_WORK_S = 2.0
 """Work that has taken this much real time may be waiting for a task that sleeps, so the clock takes one step. The step
 is no longer than this, because the machine may only have stalled, and the next deadline may be the test's timeout."""
-_LATE_S = 1e-9
-"""Timers end a little late, as real ones do. Code that sleeps until `now > deadline` would otherwise spin for good."""
+_BRIEF_WORKERS = frozenset(
+    {
+        "membership.store",
+        "runtime.health.listener_check",
+        "runtime.health.port_check",
+        "runtime.history.sampler",
+        "runtime.volumes.backups.directory_store",
+    }
+)
+"""Modules with frequent work that only touches small local files. It runs in the loop, since a thread costs more."""
 _in_worker = contextvars.ContextVar("in_worker", default=False)
 
 
@@ -46,15 +56,16 @@ class SimulatedLoop:
     _token: trio.lowlevel.TrioToken
 
     def __init__(self) -> None:
-        self._clock = MockClock()
-        self._clock.jump = self._jump  # type: ignore[method-assign]
+        self._timers = Timers(lambda: _BLOCKED_WORK_S if self._working else math.inf)
+        self._clock = self._timers.clock
+        self._thread: int | None = None
         self._test_waits = False
         self._working = 0
         self._holder = _Holder()
         self._test = threading.get_ident()
 
     def elapsed_s(self) -> float:
-        return self._clock.current_time()
+        return self._timers.now_s
 
     def run(self, function: Callable[..., Awaitable[T]], *arguments: Any) -> T:
         """Run an async function in the loop, and let time pass until it returns."""
@@ -131,9 +142,6 @@ class SimulatedLoop:
     def _prepare(self, patch: pytest.MonkeyPatch) -> None:
         """Called before the loop starts."""
 
-    def _jump(self, seconds: float) -> None:
-        MockClock.jump(self._clock, (min(seconds, _BLOCKED_WORK_S) if self._working else seconds) + _LATE_S)
-
     def _adjust_clock(self) -> None:
         busy_s = _BLOCKED_WORK_S if self._working else 0.0
         self._clock.autojump_threshold = busy_s if self._test_waits else math.inf
@@ -144,7 +152,7 @@ class SimulatedLoop:
 
     def _serve(self, started: Future[None]) -> None:
         async def serve() -> None:
-            self._token = trio.lowlevel.current_trio_token()
+            self._token, self._thread = trio.lowlevel.current_trio_token(), threading.get_ident()
             async with trio.open_nursery() as self.nursery:
                 started.set_result(None)
                 await trio.sleep_forever()
@@ -181,8 +189,27 @@ class SimulatedLoop:
 
             return from_thread(pause_work if _in_worker.get() else partial(function, *arguments), **options)
 
-        patch.setattr(trio.to_thread, "run_sync", partial(self._work, to_thread))
+        async def run_in_loop(function: Callable[..., T], *arguments: Any, **_: object) -> T:
+            await trio.lowlevel.checkpoint()
+            return function(*arguments)
+
+        def run_worker(*arguments: Any, **options: Any) -> Awaitable[Any]:
+            is_brief = (
+                sys._getframe(1).f_globals["__name__"] in _BRIEF_WORKERS and threading.get_ident() == self._thread
+            )
+            return run_in_loop(*arguments, **options) if is_brief else self._work(to_thread, *arguments, **options)
+
+        patch.setattr(trio.to_thread, "run_sync", run_worker)
         patch.setattr(trio.from_thread, "run", call_back)
+
+    def _replace_sleep(self, patch: pytest.MonkeyPatch) -> None:
+        sleep = trio.sleep
+
+        async def choose(seconds: float) -> None:
+            is_timer = 0 < seconds < math.inf and threading.get_ident() == self._thread
+            await (self._timers.sleep(seconds) if is_timer else sleep(seconds))
+
+        patch.setattr(trio, "sleep", choose)
 
     def _simulate_waits(self, patch: pytest.MonkeyPatch, addresses: Collection[str]) -> None:
         """Simulate the calling thread's sleeps, monotonic clock and socket timeouts. Its `trio.run` uses this loop."""
@@ -288,6 +315,7 @@ def open_loop(
         threading.Thread(target=serve, name="simulated-loop", daemon=True).start()
         started.result()
         loop._replace_threads(patch)
+        loop._replace_sleep(patch)
         patch.setattr(trio, "run_process", partial(loop._work, trio.run_process))
         loop._simulate_waits(patch, addresses)
         try:
@@ -296,4 +324,8 @@ def open_loop(
             # A task's error may have ended the loop already.
             with suppress(trio.RunFinishedError):
                 loop.call(loop._end)
-            ended.result()
+            try:
+                ended.result()
+            finally:
+                # Modules may have kept the replacements, and a later thread may get the same number.
+                loop._thread = None
