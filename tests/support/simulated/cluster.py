@@ -70,6 +70,7 @@ START_S = 1_748_854_800.0
 """When a cluster with a seed starts: Monday, 2025-06-02, 09:00 UTC. Files keep real times, which must be later, so that
 the product never takes a file for unchanged because of its age."""
 _YOUNG_OBJECTS = 50_000
+_UNREPEATABLE = re.compile(r" at 0x[0-9a-f]+| size_bytes=\d+")
 
 current_node = contextvars.ContextVar["SimulatedNode"]("current_node")
 """The node whose daemon runs the calling code. With it, a test's patch can affect one node only."""
@@ -200,10 +201,11 @@ class SimulatedCluster(Cluster):
     def trace(self) -> list[str]:
         """The daemons' logs, the starts and ends of containers, and all notes. The same seed gives the same trace.
 
-        The parent of `data_dir` is written as ``$TMP``. Without a seed it is empty.
+        The parent of `data_dir` is written as ``$TMP``. Left out are memory addresses, and the sizes of backups, which
+        depend on the real times and owners of their files. Without a seed, it is empty.
         """
         folder = str(self.data_dir.parent)
-        return [re.sub(r" at 0x[0-9a-f]+", "", line.replace(folder, "$TMP")) for line in self._trace]
+        return [_UNREPEATABLE.sub("", line.replace(folder, "$TMP")) for line in self._trace]
 
     def note(self, text: str, source: str = "test") -> None:
         """Add a line to the trace."""
