@@ -31,8 +31,10 @@ class Availability:
         return self._down_since_s is not None and not self._is_excused(self._down_since_s)
 
     def was_down(self, at_s: float) -> bool:
+        """Return whether the site was down for more than a restart of its database."""
         current = [] if self._down_since_s is None else [(self._down_since_s, trio.current_time())]
-        return any(began_s <= at_s <= ended_s for began_s, ended_s in (*self._outages, *current))
+        lasting = [each for each in (*self._outages, *current) if each[1] - each[0] > _COMMAND_DELAY_S]
+        return any(began_s <= at_s <= ended_s for began_s, ended_s in lasting)
 
     def observe(self, *, is_serving: bool) -> None:
         now_s = trio.current_time()
@@ -62,7 +64,7 @@ class Availability:
             record.fail("no-gap", f"{web} is stopped before another replica serves", container=web)
 
     def _is_excused(self, since_s: float) -> bool:
-        record, now_s = self._record, trio.current_time()
+        record = self._record
         if not self._outages:
             return True
         recent_s = since_s - _COMMAND_DELAY_S
@@ -82,7 +84,7 @@ class Availability:
         if is_starting and record.list_running("migrate"):
             return True
         is_lost = record.list_operations(Effect.LOSES_NODE, recent_s)
-        return bool(is_lost) and self._is_cordoned(now_s)
+        return bool(is_lost) and self._is_cordoned(recent_s)
 
     def _is_doomed(self, deploy: Operation) -> bool:
         return deploy.version is not None and not self._record.projects[deploy.version].can_succeed
@@ -98,9 +100,9 @@ class Availability:
         was_stopped = self._record.list_operations(Effect.STOPS, at_s - _COMMAND_DELAY_S, at_s + _COMMAND_DELAY_S)
         return self.was_down(at_s) or bool(was_stopped) or may_be_mixed(self._record, min(at_s, restore.began_s))
 
-    def _is_cordoned(self, now_s: float) -> bool:
-        """Return whether a lost container may have no node: its data's node, or every working one, takes none."""
-        record = self._record
+    def _is_cordoned(self, since_s: float) -> bool:
+        """Return whether a container that was lost since then may have no node that takes it."""
+        record, now_s = self._record, trio.current_time()
         cordoned: set[int | None] = set()
         for each in record.operations:
             if each.name == "activate" and each.status == "done":
@@ -108,5 +110,6 @@ class Availability:
             elif each.effect & Effect.CORDONS and each.status != "refused":
                 cordoned.add(each.node)
         lost = {each.node for each in record.list_operations(Effect.LOSES_NODE, now_s)}
+        hit = {each.node for each in record.list_operations(Effect.LOSES_NODE, since_s)}
         home = next(each.node for each in reversed(record.containers) if each.role == "db")
-        return home in cordoned or len(cordoned | lost) >= record.history.nodes or (bool(cordoned) and home in lost)
+        return len(cordoned | lost) >= record.history.nodes or (bool(cordoned) and home in (hit & cordoned) | lost)

@@ -8,6 +8,7 @@ from typing import Any
 
 import trio
 
+from tests.sim.cluster.histories.migrations import check_backup
 from tests.sim.cluster.histories.project import STACK
 from tests.sim.cluster.histories.record import Effect, Operation
 from tests.sim.cluster.histories.user import User
@@ -15,6 +16,7 @@ from tests.sim.cluster.histories.user import User
 CLONE = "staging"
 PASSPHRASE = "correct horse"
 SCHEDULE = "nightly"
+DEPLOY_OPTIONS = ("now", "prune")
 ROLES = ("data", "data", "web", "migration", "leader", "spare")
 
 
@@ -125,14 +127,14 @@ _STACK = "/stacks/{stack_name}"
 
 @_command("deploy", f"POST {_STACK}/compose", f"PUT {_STACK}", effect=Effect.DEPLOYS)
 async def _deploy(call: Call) -> None:
-    """The arguments are edits of the project, and `now` for an immediate deploy."""
+    """The arguments are edits of the project, and the `DEPLOY_OPTIONS`: `now` for an immediate deploy, and `prune`."""
     user, operation = call.user, call.operation
-    project = user.project = user.project.edit(each for each in call.arguments if each != "now")
+    project = user.project = user.project.edit(each for each in call.arguments if each not in DEPLOY_OPTIONS)
     user.record.projects[project.version] = project
     operation.version, operation.is_atomic = project.version, "now" not in call.arguments
     read = await call.send(project.make_files())
     body = {"compose": read["compose"], "source": read["source"], "atomic": operation.is_atomic}
-    await call.follow_deploy(await call.send(body))
+    await call.follow_deploy(await call.send(body | ({"prune": True} if "prune" in call.arguments else {})))
 
 
 @_command("rollback", f"POST {_STACK}/revert", effect=Effect.DEPLOYS)
@@ -217,6 +219,8 @@ async def _back_up(call: Call) -> None:
         return data is None or data["status"] not in ("waiting", "queued", "running")
 
     await call.user.watch(f"/backups/stacks/{STACK}", has_ended)
+    if call.operation.status == "succeeded":
+        check_backup(call.user.record, call.operation)
 
 
 @_command("restore", f"POST {_STACK}/restores", effect=Effect.RESTORES, choices=("", "", "first"))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 
 from tests.sim.cluster.histories.commands import COMMANDS, ROLES
 from tests.sim.cluster.histories.faults import FAULTS
@@ -11,9 +11,9 @@ from tests.sim.cluster.histories.notation import VOLUME_KINDS, History, Step, pa
 from tests.sim.cluster.histories.project import EDITS, MIGRATION_S, Project
 
 _WEIGHTS = {"deploy": 30, "restore": 14, "undo": 16, "rollback": 8, "drain": 7, "backup": 4, "rollback-data": 6}
-_WEIGHTS |= {"cancel": 6, "move": 3, "redeploy": 4, "restart": 2, "cordon": 2, "reboot": 2, "stop": 2, "start": 6}
+_WEIGHTS |= {"cancel": 6, "move": 3, "redeploy": 4, "restart": 2, "cordon": 2, "reboot": 2, "stop": 3, "start": 6}
 """Commands that start long operations, or undo them, are drawn more often. All others have the weight 1."""
-_EDIT_WEIGHTS = {"migration": 3, "slow-migration": 3, "bad-migration": 2, "broken": 2, "secret": 3, "db": 2}
+_EDIT_WEIGHTS = {"migration": 3, "slow-migration": 4, "bad-migration": 3, "broken": 2, "secret": 3, "db": 2}
 _RESTORES = ("restore", "rollback-data", "undo")
 _PREREQUISITES = {
     **dict.fromkeys(("rollback", "rollback-data", "redeploy", "cancel"), ("deploy",)),
@@ -28,6 +28,19 @@ _PREREQUISITES = {
     "backup-init": ("backup-disable",),
 }
 """Without one of these steps before it, a command is mostly refused, and so is rarely drawn."""
+_THEMES: Mapping[str, Collection[str]] = {
+    "all": list(COMMANDS),
+    "deploys": ("deploy", "rollback", "cancel", "redeploy", "restart", "stop", "start", "secret-update"),
+    "restores": ("deploy", "backup", *_RESTORES),
+    "nodes": ("deploy", "restore", "drain", "cordon", "activate", "leave", "reboot", "move", "move-cancel"),
+    "faults": ("deploy", "restore", "drain"),
+    "volumes": [name for name, each in COMMANDS.items() if any("volume" in route for route in each.routes)]
+    + ["stop", "start", "schedule", "kept-restore", "kept-rm"],
+}
+"""Each history draws from one set of commands. A few commands meet in more ways than many (swarm testing)."""
+_INVERSES = {"deploy": "rollback", "stop": "start", "schedule": "volume-restore", "snapshot": "volume-rollback"}
+_INVERSES |= dict.fromkeys(_RESTORES, "undo")
+"""People often take back what they have just done."""
 _NEEDS_NODES = ("move", "move-cancel", "promote", "leave", "node-rm", "reboot", "reboot-cancel", "copies")
 
 SITUATIONS: Mapping[str, str] = {
@@ -47,15 +60,16 @@ SITUATIONS: Mapping[str, str] = {
 
 def draw_history(seed: int, nodes: int | None = None) -> History:
     rng = random.Random(seed)
-    drawn = rng.choice((1, 1, 1, 3, 3))
+    theme = rng.choice(["all", *_THEMES])
+    drawn = rng.choice({"faults": (3,), "nodes": (1, 3, 3), "all": (1, 3), "volumes": (1, 1, 3)}.get(theme, (1,)))
     nodes, has_migration = nodes or drawn, rng.random() < 0.5
     volume = rng.choice(VOLUME_KINDS[:2] if nodes == 1 else (*VOLUME_KINDS, "copies"))
     project = Project(migration_s=MIGRATION_S * has_migration)
     steps: list[Step] = []
-    for _ in range(rng.randint(3, 8)):
+    for _ in range(rng.randint(3, 6)):
         is_in_phase = bool(steps) and steps[-1][0] == "until"
-        is_fault = rng.random() < (0.08 if nodes == 1 else 0.4 if is_in_phase else 0.15)
-        step = _draw_fault(rng, nodes) if is_fault else _draw_command(rng, nodes, steps)
+        is_fault = rng.random() < ((0.9 if is_in_phase else 0.2) if theme == "faults" else 0.05 * nodes)
+        step = _draw_fault(rng, nodes) if is_fault else _draw_command(rng, _THEMES[theme], nodes, steps)
         if step[0] == "deploy":
             project = project.edit(word for word in step[1:] if word in EDITS)
         steps += [step, *_draw_pause(rng, step, _list_phases(step[0], project, nodes))]
@@ -78,23 +92,32 @@ def _fits(name: str, nodes: int) -> bool:
     return nodes >= (FAULTS[name].min_nodes if name in FAULTS else 3 if name in _NEEDS_NODES else 1)
 
 
-def _draw_command(rng: random.Random, nodes: int, earlier: list[Step]) -> Step:
+def _draw_command(rng: random.Random, theme: Collection[str], nodes: int, earlier: list[Step]) -> Step:
     def weigh(name: str) -> float:
+        if name == "deploy" and [step[0] for step in earlier[-2:]] == ["deploy", "until"]:
+            # Other commands must get their share of a deploy's phases.
+            return _WEIGHTS[name] / 4
         if name not in _PREREQUISITES:
             return _WEIGHTS.get(name, 1)
         return _WEIGHTS.get(name, 2) if any(step[0] in _PREREQUISITES[name] for step in earlier) else 0.2
 
-    names = [name for name in COMMANDS if _fits(name, nodes)]
+    if earlier[-1:] == [("settle",)] and earlier[-2][0] in _INVERSES and rng.random() < 0.5:
+        return (_INVERSES[earlier[-2][0]],)
+    names = [name for name in theme if _fits(name, nodes)]
     (name,) = rng.choices(names, list(map(weigh, names)))
     if name != "deploy":
         return (name, *rng.choice(COMMANDS[name].choices).split())
-    edits = rng.choices(list(EDITS), [_EDIT_WEIGHTS.get(each, 1) for each in EDITS], k=rng.randint(1, 2))
-    return (name, *dict.fromkeys(edits), *["now"] * (rng.random() < 0.1))
+    edits = rng.choices(list(EDITS), [_EDIT_WEIGHTS.get(each, 1) for each in EDITS], k=rng.randint(1, 3))
+    option = rng.random()
+    return (name, *dict.fromkeys(edits), *(["now"] if option < 0.1 else ["prune"] if option > 0.8 else []))
 
 
 def _draw_fault(rng: random.Random, nodes: int) -> Step:
     names = [name for name in FAULTS if _fits(name, nodes)]
-    return (*rng.choices(names, [5 if each == "power-off" else 1 for each in names]), rng.choice((*ROLES, "web")))
+    return (
+        *rng.choices(names, [5 if each == "power-off" else 1 for each in names]),
+        rng.choice((*ROLES, "web", "web")),
+    )
 
 
 def _list_phases(name: str, project: Project, nodes: int) -> list[str]:
@@ -112,6 +135,6 @@ def _draw_pause(rng: random.Random, step: Step, phases: list[str]) -> list[Step]
     wait = ("wait", str(rng.choice((1, 3, 8, 15))))
     if step[0] in FAULTS:
         return rng.choice(([], [wait], [wait, ("heal",)], [("wait", "15"), ("heal",)]))
-    if phases and rng.random() < 0.6:
+    if phases and rng.random() < (0.75 if step[0] == "deploy" else 0.45):
         return [("until", rng.choice(phases))]
-    return rng.choice(([], [wait], [("settle",)]))
+    return rng.choice(([], [wait], [("settle",)], [("settle",)]))

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
+from tests.sim.cluster.histories.project import PROGRESS_DEADLINE_S
 from tests.sim.cluster.histories.record import Effect, Operation, Record, Violation
 
 _RECENT_S = 10.0
@@ -108,8 +109,9 @@ def _moves_under_migration(record: Record, violation: Violation) -> bool:
 )
 def _awaits_newer_migration(record: Record, violation: Violation) -> bool:
     """Nothing records that the old version's migration has completed, so its lost replica waits for the new one."""
-    running = {each.role for each in violation.running}
-    return running == {"db", "migrate"} and bool(record.list_operations(Effect.LOSES_NODE, violation.since_s))
+    lost = {each.node for each in record.list_operations(Effect.LOSES_NODE, violation.since_s)}
+    running = {each.role for each in violation.running if each.role != "web" or each.node not in lost}
+    return bool(lost) and running == {"db", "migrate"}
 
 
 @_known("restore-to-cordoned-node", ["site-recovers"], "1 plain; cordon data; restore")
@@ -118,12 +120,13 @@ def _restores_to_cordoned_node(record: Record, violation: Violation) -> bool:
     home = next(each.node for each in reversed(record.containers) if each.role == "db")
     is_cordoned = any(each.node == home for each in record.list_operations(Effect.CORDONS))
     has_db = any(each.role == "db" for each in violation.running)
-    return is_cordoned and not has_db and bool(record.list_operations(Effect.RESTORES, violation.since_s))
+    restores = record.list_operations(Effect.RESTORES, violation.since_s - _RECENT_S)
+    return is_cordoned and not has_db and bool(restores)
 
 
 @_known(
     "undo-installs-half-deploy",
-    ["one-version", "status-is-true"],
+    ["one-version", "status-is-true", "site-recovers", "operation-ends", "can-be-restored"],
     "1 plain; deploy migration secret; until migrating; restore; settle; undo",
 )
 def _undoes_to_half_deploy(record: Record, violation: Violation) -> bool:
@@ -139,7 +142,12 @@ def _undoes_to_half_deploy(record: Record, violation: Violation) -> bool:
 )
 def _reruns_for_secret(record: Record, violation: Violation) -> bool:
     """A new version of a secret updates all that mount it, without regard to their running or completed migration."""
-    return bool(record.list_operations(Effect.CHANGES_SECRET, violation.since_s - _RECENT_S))
+    old = record.projects[_find_deploy(record, violation).version or 0]
+    deploys = record.list_operations(Effect.DEPLOYS, violation.at_s)
+    coming = [record.projects[each.version] for each in deploys if each.version]
+    # A deploy deletes a migration only at its end.
+    is_by_deploy = any(not each.migration_s and each.password != old.password for each in coming)
+    return is_by_deploy or bool(record.list_operations(Effect.CHANGES_SECRET, violation.since_s - _RECENT_S))
 
 
 @_known(
@@ -184,9 +192,21 @@ def _rolls_database_back(record: Record, violation: Violation) -> bool:
     return bool(is_aborted) and databases[-1].started_s > deploy.began_s
 
 
-@_known("rollback-stops-drained-replica", ["no-gap"], "1 plain+; drain web; deploy")
+@_known("rollback-stops-drained-replica", ["no-gap", "site-recovers"], "1 plain+; drain web; deploy")
 def _stops_drained_replica(record: Record, violation: Violation) -> bool:
     """During a rollback, a drain stops the replica that it otherwise keeps because no other node takes it."""
-    assert violation.container is not None
-    is_drained = any(each.node == violation.container.node for each in _list_named(record, ["drain"]))
-    return is_drained and bool(record.list_operations(Effect.DEPLOYS, violation.at_s - _RECENT_S))
+    stopped = violation.container or next(each for each in reversed(record.containers) if each.role == "db")
+    drains = [each for each in _list_named(record, ["drain"]) if each.node == stopped.node]
+    deploys = record.list_operations(Effect.DEPLOYS, violation.since_s - PROGRESS_DEADLINE_S - _RECENT_S)
+    later = [each for each in deploys if drains and each.began_s > drains[0].began_s and each.status != "succeeded"]
+    return bool(later) and stopped not in violation.running
+
+
+@_known("drain-fails-database-update", ["site-recovers"], "3 plain+; deploy db; until migrating; drain data")
+def _rolls_back_on_drained_node(record: Record, violation: Violation) -> bool:
+    """A drain fails the finished update of a database, whose rollback stops it on a node that starts no containers."""
+    db = next(each for each in reversed(record.containers) if each.role == "db")
+    deploys = record.list_operations(Effect.DEPLOYS, db.started_s, db.started_s)
+    drains = [each for each in record.list_operations(Effect.CORDONS, db.started_s) if each.node == db.node]
+    is_stopped_by_deploy = any(each.ended_s >= db.ended_s - _RECENT_S for each in deploys)
+    return bool(drains) and is_stopped_by_deploy and not any(each.role == "db" for each in violation.running)

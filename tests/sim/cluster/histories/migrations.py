@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.sim.cluster.histories.record import Container, Effect, Record
+from tests.sim.cluster.histories.record import Container, Effect, Operation, Record
 from tests.sim.cluster.histories.versions import list_possible_versions
 
 _INTERRUPTS = Effect.STOPS | Effect.RESTORES | Effect.RESTARTS | Effect.LOSES_NODE
@@ -38,6 +38,15 @@ def check_stop(record: Record, container: Container) -> None:
         elif container.role == "db":
             message = f"{container} is stopped under {migration}"
             record.fail("migration-keeps-database", message, since_s=migration.started_s, container=migration)
+
+
+def check_backup(record: Record, backup: Operation) -> None:
+    """Check a backup that has just succeeded: it must not pair a deploy's half-migrated data with any code."""
+    is_deploying = any(each.is_open for each in record.list_operations(Effect.DEPLOYS, until_s=backup.began_s))
+    for migration in record.list_running("migrate"):
+        if is_deploying and migration.started_s < backup.began_s:
+            message = f"{backup} has succeeded during {migration}"
+            record.fail("backup-awaits-migration", message, since_s=migration.started_s, container=migration)
 
 
 def _is_lost(record: Record, migration: Container) -> bool:

@@ -14,7 +14,7 @@ import trio
 
 from hivemind.reboots import machine
 from runtime.backups.repository.repository import Repository
-from tests.sim.cluster.histories.commands import COMMANDS, ROLES, SCHEDULE, run_command
+from tests.sim.cluster.histories.commands import COMMANDS, DEPLOY_OPTIONS, ROLES, SCHEDULE, run_command
 from tests.sim.cluster.histories.faults import FAULTS, begin_fault, heal_faults
 from tests.sim.cluster.histories.notation import History, Step, parse_steps
 from tests.sim.cluster.histories.phases import PHASES
@@ -49,7 +49,7 @@ class Result:
 
 def check_steps(history: History) -> None:
     """Raises ValueError for a step that does not exist."""
-    arguments = {"until": list(PHASES), "deploy": [*EDITS, "now"], "settle": [], "heal": []}
+    arguments = {"until": list(PHASES), "deploy": [*EDITS, *DEPLOY_OPTIONS], "settle": [], "heal": []}
     arguments |= {name: [*ROLES, "1", "2", "3"] for name in FAULTS}
     for name, *words in history.steps:
         if name not in (names := [*arguments, *COMMANDS, "wait"]):
@@ -219,8 +219,9 @@ class _Run:
             self._send(("reboot-cancel",))
         if any(each.name == "backup-disable" for each in record.operations):
             await self._expect("can-be-restored", "backup-init")
-        if not self._site.availability.is_serving or may_be_mixed(record, trio.current_time()):
-            await self._repair()
+        lacks_data = any(each.name in ("leave", "volume-rm") for each in record.list_operations(Effect.STOPS))
+        if lacks_data or not self._site.availability.is_serving or may_be_mixed(record, trio.current_time()):
+            await self._repair(lacks_data=lacks_data)
         await self._expect("can-be-restored", "backup; rm volumes")
         await _wait(lambda: not record.list_running(), _CONVERGENCE_S)
         await self._expect("can-be-restored", "restore last")
@@ -229,19 +230,19 @@ class _Run:
             record.fail("can-be-restored", "the restore has succeeded, but the site is down")
         self._site.ledger.check_restored(record.operations[-1], record.list_running("db"))
         await self._converge(find_untruth)
-        await self._expect("can-be-restored", "deploy")
+        await self._expect("can-be-restored", "deploy prune")
         await self._converge(find_untruth)
         await self._remove_all()
         await self._converge(find_leftover)
 
-    async def _repair(self) -> None:
-        """Deploy a stack that the user has stopped or broken. If its data has left with a node, start without."""
-        if any(each.name in ("leave", "volume-rm") for each in self._record.list_operations(Effect.STOPS)):
+    async def _repair(self, *, lacks_data: bool) -> None:
+        """Deploy a stack that the user has stopped or broken. If the user has given up its data, start again."""
+        if lacks_data:
             self._send(("rm", "volumes"))
             await self._settle()
             for volume in await self._user.list("/volumes"):
                 await self._user.request("DELETE", f"/volumes/{volume['name']}", query={"force": True})
-        await self._expect("deploy-repairs", "deploy")
+        await self._expect("deploy-repairs", "deploy prune")
         await self._settle()
 
     async def _remove_all(self) -> None:

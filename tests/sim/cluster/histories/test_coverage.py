@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from api.catalog import all_routes
-from tests.sim.cluster.histories.commands import COMMANDS
+from tests.sim.cluster.histories.commands import COMMANDS, DEPLOY_OPTIONS
 from tests.sim.cluster.histories.faults import FAULTS
 from tests.sim.cluster.histories.generation import draw_history, list_overlaps
 from tests.sim.cluster.histories.notation import parse_history
@@ -53,7 +53,7 @@ def test_random_histories_have_every_step_and_replay_from_their_text():
     histories = [draw_history(seed) for seed in range(1000)]
     steps = {step for history in histories for step in history.steps}
     assert {step[0] for step in steps} == {*COMMANDS, *FAULTS, "wait", "until", "settle", "heal"}
-    assert {word for step in steps if step[0] == "deploy" for word in step[1:]} == {*EDITS, "now"}
+    assert {word for step in steps if step[0] == "deploy" for word in step[1:]} == {*EDITS, *DEPLOY_OPTIONS}
     assert {step[1] for step in steps if step[0] == "until"} == set(PHASES)
     for history in (*histories, *(history for _, history in list_overlaps())):
         assert parse_history(str(history)) == history

@@ -30,11 +30,11 @@ GUARDS = {
     "consensus.apply.stack_rollouts:_list_migrations": (
         empty,
         "migration-keeps-database",
-        "1 plain+; deploy slow-migration; until migrating; deploy db",
+        "1 plain+; deploy; until migrating; deploy no-migration db",
     ),
     "consensus.queries.drain:awaits_migration": (
         nothing,
-        "migration-finishes",
+        "one-migration",
         "3 plain+; deploy; until migrating; drain migration",
     ),
     "api.formats.apply.restoring:_has_completed": (
@@ -44,12 +44,12 @@ GUARDS = {
     ),
     "api.formats.apply.stages:hold_back": (nothing, "no-gap", "1 plain; deploy rename broken"),
     "api.formats.apply.stages:_may_stay": (true, "one-writer", "1 plain; deploy rename-db"),
-    "consensus.apply.volume:used_by": (nothing, "data-stays", "1 plain; volume-rm; wait 5; restart"),
+    "consensus.apply.volume:used_by": (nothing, "one-writer", "1 plain; volume-rm; wait 5; restart"),
     "hivemind.orchestrator.stack_deploys:_may_roll_back": (nothing, "deploy-is-atomic", "1 plain; deploy broken db"),
     "consensus.queries.stack_backups:explain_delay": (
         nothing,
-        "one-version",
-        "1 plain; deploy migration db; until migrating; backup; settle; restore",
+        "backup-awaits-migration",
+        "1 plain+; deploy; until migrating; backup",
     ),
     "consensus.queries.endings:_is_restored": (
         nothing,

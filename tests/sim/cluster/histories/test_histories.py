@@ -11,8 +11,11 @@ from tests.sim.cluster.histories.runner import Result, run_history
 
 pytestmark = pytest.mark.slow
 
-REGRESSIONS = ["3 copies+; power-off data; wait 15"]
-SEEDS = [2, 8]
+REGRESSIONS = [
+    "1 plain; deploy rename rename-db",
+    "3 copies; isolate data; wait 15",
+]
+SEEDS = [9, 12]
 
 
 class KnownViolation(Exception):

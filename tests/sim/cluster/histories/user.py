@@ -60,13 +60,18 @@ class User:
         params = {name: value for name, value in {**scope, **(query or {})}.items() if value is not None}
         for attempt in range(_ATTEMPTS):
             await trio.sleep(attempt)
-            url = f"{self.cluster.node(self._choose_node()).url}/api{path}"
+            number = self._choose_node()
+            url = f"{self.cluster.node(number).url}/api{path}"
             try:
                 raw = await self._client.request(method, url, headers=headers, params=params, **content)
             except httpx2.TransportError as error:
                 response = Response(0, message=repr(error))
                 continue
             response = _decode(raw)
+            if response.status == 500 and number in self._list_faulty():
+                # A simulated daemon that is killed still closes its requests. A real one would be silent.
+                response = Response(0, message=f"node {number} was killed")
+                continue
             if response.status == 500:
                 self.record.fail("no-server-error", f"{method} {path}: {response.message}")
             if response.status not in _TEMPORARY:
@@ -109,8 +114,11 @@ class User:
     def read_time(self, text: str) -> float:
         return datetime.fromisoformat(text).timestamp() - self._epoch_s
 
+    def _list_faulty(self) -> set[int | None]:
+        return {each.node for each in self.record.list_operations(Effect.LOSES_NODE, trio.current_time())}
+
     def _choose_node(self) -> int:
-        faulty = {each.node for each in self.record.list_operations(Effect.LOSES_NODE, trio.current_time())}
+        faulty = self._list_faulty()
         running = [node.number for node in self.cluster.nodes if self.cluster.node(node.number).is_running()]
         working = [number for number in running if number not in faulty | self.departed] or running or [1]
         return working[len(self.record.operations) % len(working)]
