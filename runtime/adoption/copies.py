@@ -18,6 +18,8 @@ from consensus.model.quantity import size_text
 from runtime.node import disks
 from runtime.volumes.folder_entries import describe_file
 from runtime.volumes.folder_plan import Entry
+from runtime.volumes.folder_stores import StoreFinder
+from runtime.volumes.folder_sync import VolumeFiles
 from runtime.volumes.sizes import count_allocated
 from runtime.volumes.sync_base import write_base
 from runtime.volumes.tree_copy import TreeCopy
@@ -64,6 +66,8 @@ class ProjectCopy:
     def _index(self) -> None:
         """Describe the target's files. Only those that this pass has changed are read."""
         known, self._entries, waiting = self._entries, {}, [""]
+        files = VolumeFiles(self.target)
+        stores = StoreFinder(files.list_names, files.read_head, lambda path: False)
         while waiting:
             folder = waiting.pop()
             for name in os.listdir(self.target / folder):
@@ -71,11 +75,16 @@ class ProjectCopy:
                 path = folder + name
                 status = os.lstat(place := f"{self.target}/{path}")
                 stamp = status.st_ino, status.st_ctime_ns, status.st_size
-                entry = known[path][1] if path in known and known[path][0] == stamp else describe_file(place, status)
-                # Deploys describe neither special files nor names that are not UTF-8.
-                if entry.kind != "other" and _is_utf8(name + entry.content):
-                    self._entries[path] = stamp, entry
-                    waiting += [f"{path}/"] if stat.S_ISDIR(status.st_mode) else []
+                if path in known and known[path][0] == stamp:
+                    entry = known[path][1]
+                elif (entry := describe_file(place, status)).kind == "other" or not _is_utf8(name + entry.content):
+                    # Deploys describe neither special files nor such names.
+                    continue
+                elif entry.kind == "file" and (store := stores.find(path)) and not store.is_configuration(path):
+                    # Containers have written this database, so no deploy may replace it: see `folder_store_plan`.
+                    entry = replace(entry, kind="other")
+                self._entries[path] = stamp, entry
+                waiting += [f"{path}/"] if stat.S_ISDIR(status.st_mode) else []
 
     def _check(self) -> None:
         """End the pass before the disk is full, since the project and the daemon write to it, too."""

@@ -6,6 +6,8 @@ import itertools
 import json
 import os
 import socket
+import sqlite3
+from contextlib import closing
 
 import pytest
 import trio
@@ -134,6 +136,20 @@ def test_later_deploys_copy_code_and_leave_data_alone(project):
     run(project, "deploy")
     found = {each.name: each.read_text() for each in project.locate_new("web", "/site").iterdir()}
     assert found == {"index.php": "edited", "visits.log": "production"}
+
+
+def test_an_adopted_database_counts_as_written_although_the_stack_has_not_touched_it(project):
+    def execute(folder, statement):
+        with closing(sqlite3.connect(folder / "app.db", isolation_level=None)) as database:
+            return database.execute(statement).fetchall()
+
+    project.add_service("web", SLEEP, ["./data:/data"])
+    execute(local := project.folder / "data", "CREATE TABLE orders AS SELECT 1042")
+    run(project, "deploy", "--adopt")
+    assert "app.db" not in run(project, "deploy")
+    execute(local, "DELETE FROM orders")
+    assert "skipping" in run(project, "deploy")
+    assert execute(project.locate_new("web", "/data"), "SELECT * FROM orders") == [(1042,)]
 
 
 def test_a_deploy_without_the_flag_warns(project):
