@@ -152,6 +152,36 @@ def test_nested_and_written_folders(project: Project) -> None:
     assert project.shell("app", "cat data/page data/x.conf data/uploads/new") == "mine three photo"
 
 
+@pytest.mark.parametrize("is_pooled", [False, pytest.param(True, marks=pytest.mark.btrfs)])
+def test_databases_in_folders(project: Project, is_pooled: bool) -> None:
+    project.name += "_pooled" * is_pooled
+    project.write({"data/app.db": b"\0seed", "data/page": "one"})
+    project.declare(web=["./data:/data"])
+    if is_pooled:
+        compose = json.loads((project.folder / "compose.yaml").read_text())
+        project.write({"compose.yaml": json.dumps({**compose, "x-hivemind": {"pooled": True}})})
+    project.deploy()
+
+    def wait_for(expected: str) -> None:
+        def read() -> str:
+            script = "cat data/* | tr -d '\\0'"
+            return project.cluster.cli(1, "exec", "-n", project.name, "web", "--", "sh", "-c", script).stdout
+
+        wait_until(lambda: read() == expected, 90, read, poll_s=0.5)
+
+    project.write({"data/app.db": b"\0second"})
+    assert "skipping" not in project.deploy()
+    project.shell("web", "exec 3>>data/app.db; sleep 600 >/dev/null 2>&1 </dev/null &")
+    project.write({"data/app.db": b"\0third", "data/page": "two"})
+    said = project.deploy()
+    wait_for("secondtwo")
+    project.shell("web", "printf orders > data/app.db-wal")
+    project.deploy(*shlex.split(re.findall(r"`hivemind (stack deploy .*?)`", said)[0]))
+    wait_for("thirdtwo")
+    assert project.run("volume", "undo", "data", "-n", project.name).exit_code == 0
+    wait_for("secondorderstwo")
+
+
 def test_paths_of_the_nodes(project: Project, tmp_path_factory: pytest.TempPathFactory, monkeypatch) -> None:
     home = tmp_path_factory.mktemp("home")
     monkeypatch.setenv("HOME", str(home))
