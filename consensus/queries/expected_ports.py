@@ -12,7 +12,7 @@ from msgspec import Struct
 
 from consensus.log.features import INFERRED_PORTS
 from consensus.model.app_spec import STACK_LABEL, AppSpec
-from consensus.model.findings import FindingKind
+from consensus.model.findings import MOST_RESTARTS, FindingKind
 from consensus.model.task import Task, TaskState
 from consensus.queries.stack_deploys import find_open_deploy
 from consensus.store import lookups
@@ -65,10 +65,10 @@ def find_expected_ports(state: State, task: Task) -> ExpectedPorts | None:
 
 
 def awaits_inferred_port(task: Task) -> bool:
-    """Return whether only the node's limited wait for a port keeps the first run of a replica from serving."""
+    """Return whether only the node's limited wait for a port keeps a replica from serving."""
     status = task.status
-    is_first_run = task.wanted and status.state is TaskState.RUNNING and not status.restart_count
-    return is_first_run and status.find(FindingKind.INFERRED_PORT) is not None
+    runs = task.wanted and status.state is TaskState.RUNNING and status.restart_count < MOST_RESTARTS
+    return runs and status.find(FindingKind.INFERRED_PORT) is not None
 
 
 def _may_be_worker(state: State, spec: AppSpec) -> bool:

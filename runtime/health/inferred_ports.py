@@ -48,8 +48,8 @@ class PortWait(Struct, frozen=True, kw_only=True):
     """The wait of one run of a container.
 
     Attributes:
-        source: the predecessor's `ports` and the declared ones are all awaited. Of an image's, one is enough, because
-            images expose ports for optional features.
+        source: the predecessor's `ports` and the declared ones are all awaited. With those of an image, any port is
+            enough, because images expose optional ports, and settings choose others.
         alternatives: declared ports that the predecessor did not use. The service may have moved to one of them.
         is_postgres: whether any port is that of a PostgreSQL.
         limit_s: since the container's start.
@@ -67,9 +67,7 @@ class PortWait(Struct, frozen=True, kw_only=True):
         missing, others = self.ports - seen, seen - self.ports
         if not seen:
             return False
-        if self.is_postgres or not self.alternatives.isdisjoint(seen):
-            return True
-        if self.source == "image" and missing != self.ports:
+        if self.is_postgres or self.source == "image" or not self.alternatives.isdisjoint(seen):
             return True
         # The kernel chooses another number at each start for a program that binds port 0.
         random = [port for port in others if port >= FIRST_EPHEMERAL_PORT]

@@ -51,6 +51,8 @@ class Observations:
         # Whether this run is past its wait for inferred ports, and the verdict during that wait.
         self._has_waited = False
         self._inferred: Verdict | None = None
+        # Whether a run has ended cleanly during that wait, like a worker with a time limit.
+        self._needs_no_port = False
         # None until the first result in this run.
         self._ports: Verdict | None = None
         self._probed: PortTarget | None = None
@@ -79,6 +81,8 @@ class Observations:
 
     def note_exit(self, reason: str, *, ran_s: float, is_crash: bool) -> None:
         self._crash = (reason, ran_s) if is_crash and ran_s < _LONGEST_CRASH_S else None
+        if self._inferred is not None and not is_crash:
+            self._needs_no_port, self._inferred = True, None
 
     def note_start(self, restart_count: int, now_s: float) -> list[Effect]:
         """Begin a run. In a crash loop it is doubted until it has lasted twice as long as the one before."""
@@ -102,6 +106,7 @@ class Observations:
         """Return `status` with the result. A replica that has listened once stays a server."""
         self._inferred = None if self._has_waited else result.waiting
         self._has_waited = self._inferred is None
+        self._needs_no_port &= not result.ports
         if result.listens is None:
             return status
         return replace(
@@ -118,7 +123,7 @@ class Observations:
         reports_ports = expected is not None
         if self._checks_listeners == reports_ports:
             return []
-        if expected is not None and not self._has_waited:
+        if expected is not None and not (self._has_waited or self._needs_no_port):
             is_disabled = spec.health_check is not None and spec.health_check.disable
             wait = plan_wait(
                 expected,

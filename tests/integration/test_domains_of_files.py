@@ -95,6 +95,30 @@ def test_domains_of_files(three: Cluster, tmp_path: Path) -> None:
                 wait_until(lambda answer=answer, expected=expected: answer() == expected, 60, url, poll_s=0.1)
 
 
+def test_every_node_serves_the_domain_as_soon_as_a_restore_has_succeeded(three: Cluster, tmp_path: Path) -> None:
+    def run(*words: str) -> None:
+        done = three.cli(1, *words, timeout_s=120)
+        assert done.returncode == 0, done.stderr
+
+    web = '{image: hivemind/whoami, x-hivemind: {routes: ["http://wiki.example.com=80"]}}'
+    (tmp_path / "compose.yaml").write_text(f"services: {{web: {web}}}")
+    (tmp_path / "passphrase").write_text("correct horse\n")
+    (tmp_path / "backups").mkdir()
+    run("stack", "deploy", "-f", str(tmp_path / "compose.yaml"), "wiki")
+    passphrase = ("--passphrase-file", str(tmp_path / "passphrase"))
+    run("backup", "init", str(tmp_path / "backups"), *passphrase, "--schedule", "off")
+    run("backup", "run", "wiki")
+    with httpx2.Client(verify=False, trust_env=False, timeout=10) as client, three.client(1) as api:
+        run("backup", "restore", "wiki", "--detach")
+
+        def has_succeeded() -> bool:
+            return bool(api.get("/api/stacks/wiki/restores/1").json()["data"]["status"] == "succeeded")
+
+        wait_until(has_succeeded, 120, "the restore", poll_s=0.01)
+        responses = [answered(client, node.address, "http://wiki.example.com/a") for node in three.nodes]
+    assert responses == ["200 /a"] * 3
+
+
 def answered(client: httpx2.Client, address: str, url: str, password: str = "") -> str:
     """The status, and the path that the app got; "" while the node does not answer `url`."""
     scheme, _, rest = url.partition("://")

@@ -71,7 +71,7 @@ def test_without_a_reason_nothing_is_awaited(facts):
         ({"previous": [80, 40000]}, [41000], 60),
         ({"previous": [50051]}, [], None),
         ({"declared": [80, 81]}, [80], 10),
-        ({"image": [80, 443]}, [80], 0),
+        ({"image": [80, 443]}, [8080], 0),
         ({"is_postgres": True, "has_check": True}, [], None),
         ({"is_postgres": True}, [5433], 0),
     ],

@@ -37,7 +37,9 @@ class Shop:
         return [Listener("tcp", IPv4Address("0.0.0.0"), port)] * (container.name in self.listening)
 
     async def _serve(self, process):
-        await trio.sleep(float(process.env.get("START", "inf")))
+        await trio.sleep(float(process.env.get("EXIT") or process.env.get("START", "inf")))
+        if "EXIT" in process.env:
+            return 0
         self.listening[process.spec.name] = process.env["VERSION"]
         try:
             await trio.sleep_forever()
@@ -103,6 +105,12 @@ def test_a_port_that_never_opens_delays_one_deploy_and_fails_none(shop):
     assert 60 <= shop.deploy(1, worker=worker) < 80
     assert shop.deploy(2, worker=worker) < 20
     assert 20 <= shop.deploy(2, "--timeout", "40", worker=worker, other=worker) < 40
+
+
+def test_a_worker_that_exits_on_purpose_before_the_wait_ends_is_ready(shop):
+    shop.deploy(1, worker={"expose": [8000], "restart": "always", "EXIT": 30})
+    wait_until(lambda: shop.read_container()["health"]["status"] == "none", 20, "a run without the wait", poll_s=1)
+    assert shop.read_container()["unexpected_restarts"] == 0
 
 
 def test_workers_of_an_image_with_expose_are_not_slowed_down(shop):

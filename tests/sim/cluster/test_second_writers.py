@@ -98,5 +98,5 @@ def test_the_catalogue_and_pushes(simulate, tmp_path_factory):
         git.push("A rename", {"compose.yaml": shop.file.read_text()})
         shop.run("stack", "deploy", "shop", "--repository", git.url, "-d")
         # The child process starts in real time, while simulated minutes pass.
-        wait_until(lambda: shop.writing == ["pg"], 3000, "the push", poll_s=5)
+        wait_until(lambda: shop.writing == ["pg"], 30_000, "the push", poll_s=5)
         shop.check("pg")
