@@ -1,4 +1,4 @@
-"""Fetches an image from another node's engine, when its registry has dropped the digest."""
+"""Fetches an image from another node's engine, when its digest cannot be pulled from the registry."""
 
 from __future__ import annotations
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import copy
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from functools import partial
 from typing import Protocol
 
@@ -14,7 +14,15 @@ from msgspec.structs import replace
 
 from consensus.model.image import digest_in, pinned, repository, tag_for_digest
 from runtime.engine.base import Engine, ImageRef, PullPolicy, PullProgress
-from runtime.engine.errors import EngineError, ImageNotFound, ImagePullFailed, RegistryRefused
+from runtime.engine.errors import (
+    EngineError,
+    EngineUnavailable,
+    ForeignImage,
+    ImageNotFound,
+    ImagePullFailed,
+    LoginUnavailable,
+    RegistryRefused,
+)
 from runtime.engine.registry_login import NoLogins, RegistryLogin, RegistryLogins, refusal
 from runtime.tasks.lent_names import LentNames
 
@@ -134,7 +142,7 @@ class ImagePulls:
     def name_on_engine(self, image: str, namespace: str) -> str:
         """The name with which this node's engine creates containers of `image` for `namespace`."""
         if self._source is not None and (held := self._source.name(image, namespace)):
-            return held
+            image = held
         return tag_for_digest(image) if self._fetched and tag_for_digest(image) in self._fetched else image
 
     @property
@@ -150,29 +158,46 @@ class ImagePulls:
         source = None if self._source is None else self._source.find(request.image, request.namespace)
         if source is not None:
             try:
-                return await self._shared(replace(request, image=source.name), source.login, on_progress)
+                found = await self._shared(replace(request, image=source.name), source.login, on_progress)
             except ImagePullFailed as error:
                 reason = next((hint for words, hint in _HINTS.items() if words in str(error)), None)
                 if reason is None:
                     raise
                 reason = reason.format(place=source.login.place)
                 raise ImagePullFailed(f"cannot pull {request.image}, which the cluster holds: {reason}") from error
-        wanted = request.policy != "never"
-        login = await self._logins.login_for(request.image, request.namespace) if wanted else None
-        found = await self._shared(request, login, on_progress)
+        else:
+            found = await self._from_registry(request, on_progress)
         self._resolved[self.name_on_engine(request.image, request.namespace)] = found
         return found
 
-    async def _shared(self, request: ImageRequest, login: RegistryLogin | None, on_progress: Listener) -> ImageRef:
+    async def _from_registry(self, request: ImageRequest, on_progress: Listener) -> ImageRef:
+        try:
+            wanted = request.policy != "never"
+            login = await self._logins.login_for(request.image, request.namespace) if wanted else None
+        except LoginUnavailable as error:
+            return await self._shared(request, None, on_progress, failure=error)
+        return await self._shared(request, login, on_progress)
+
+    async def _shared(
+        self,
+        request: ImageRequest,
+        login: RegistryLogin | None,
+        on_progress: Listener,
+        *,
+        failure: EngineError | None = None,
+    ) -> ImageRef:
+        """`failure`: why the registry cannot be asked."""
         key = _Key(_same_image(request.image), request.policy, platform=request.platform)
         key = replace(key, namespace=request.namespace) if login is None else replace(key, login=login.source)
         refused = None if request.by_user else self._refusals.get(key)
         if refused is not None and refused.login == login and trio.current_time() < refused.until_s:
-            raise RegistryRefused(refused.message)
+            failure = RegistryRefused(refused.message)
+        if failure is not None and not self._may_fetch(request, failure):
+            raise failure
         while True:
             pull = self._pulls.get(key)
             if pull is None:
-                return await self._lead(key, request, login, on_progress)
+                return await self._lead(key, request, login, on_progress, failure)
             pull.listeners.append(on_progress)
             try:
                 await pull.done.wait()
@@ -185,7 +210,12 @@ class ImagePulls:
                 raise copy.copy(pull.result) from pull.result
 
     async def _lead(
-        self, key: _Key, request: ImageRequest, login: RegistryLogin | None, on_progress: Listener
+        self,
+        key: _Key,
+        request: ImageRequest,
+        login: RegistryLogin | None,
+        on_progress: Listener,
+        failure: EngineError | None,
     ) -> ImageRef:
         pull = self._pulls[key] = _Pull()
         pull.listeners.append(on_progress)
@@ -196,14 +226,15 @@ class ImagePulls:
                 listener(progress)
 
         try:
-            async with self._limiter:
-                pull.result = await self._pull_or_fetch(request, login, notify)
-            self._refusals.pop(key, None)
+            # Peers ask with the policy `never`. Two nodes that fetch from each other must not wait for a free slot.
+            async with nullcontext() if request.policy == "never" else self._limiter:
+                if failure is None:
+                    pull.result = await self._pull_or_fetch(key, request, login, notify)
+                else:
+                    pull.result = await self._fetch(request, login, notify, failure)
             self._resolved[request.image] = pull.result
             return pull.result
         except EngineError as error:
-            if isinstance(error, RegistryRefused):
-                self._note_refusal(key, _Refusal(login, str(error), trio.current_time() + REFUSAL_S))
             pull.result = error
             raise
         finally:
@@ -215,32 +246,56 @@ class ImagePulls:
         current = {key: known for key, known in self._refusals.items() if known.until_s > now_s}
         self._refusals = {**current, key: refusal}
 
-    async def _pull_or_fetch(self, request: ImageRequest, login: RegistryLogin | None, notify: Listener) -> ImageRef:
-        """Pull. If the registry has dropped the image's digest, take the image from this node or another."""
+    async def _pull_or_fetch(
+        self, key: _Key, request: ImageRequest, login: RegistryLogin | None, notify: Listener
+    ) -> ImageRef:
         name = tag_for_digest(request.image)
+        if name in self._fetched and request.policy == "missing" and not (request.by_user or request.platform):
+            # Otherwise each container would wait for the timeout of a registry that is still down.
+            with suppress(ImageNotFound):
+                return await self._pull(replace(request, image=name, policy="never"), None, notify)
         try:
             image = await self._pull(request, login, notify)
-        except (ImageNotFound, ImagePullFailed) as error:
-            if self.fetch is None or not digest_in(request.image) or request.by_user or request.platform:
+        except EngineError as error:
+            if isinstance(error, RegistryRefused):
+                self._note_refusal(key, _Refusal(login, str(error), trio.current_time() + REFUSAL_S))
+            if not self._may_fetch(request, error):
                 raise
-            failure = error
-        else:
+            return await self._fetch(request, login, notify, error)
+        self._refusals.pop(key, None)
+        self._fetched.discard(name)
+        return image
+
+    def _may_fetch(self, request: ImageRequest, failure: EngineError) -> bool:
+        """Return whether another source could help. A digest names the same image everywhere, unlike a tag."""
+        is_local = isinstance(failure, EngineUnavailable | ForeignImage) or _DISK_FULL in str(failure)
+        is_pinned = bool(digest_in(request.image))
+        return self.fetch is not None and is_pinned and not (is_local or request.by_user or request.platform)
+
+    async def _fetch(
+        self, request: ImageRequest, login: RegistryLogin | None, notify: Listener, failure: EngineError
+    ) -> ImageRef:
+        """Take the image from this node or another, after the `failure` of its registry. Raises that if none has it."""
+        name = tag_for_digest(request.image)
+        with suppress(ImageNotFound):
+            image = await self._pull(replace(request, policy="never"), None, notify)
             self._fetched.discard(name)
             return image
-        is_dropped = isinstance(failure, ImageNotFound) and request.policy != "never"
-        for own in (request.image, name) if is_dropped else (name,):
-            with suppress(ImageNotFound):
-                image = await self._pull(replace(request, image=own, policy="never"), None, notify)
-                if own == name:
-                    self._fetched.add(name)
-                return image
-        if not is_dropped:
+        with suppress(ImageNotFound):
+            image = await self._pull(replace(request, image=name, policy="never"), None, notify)
+            self._fetched.add(name)
+            return image
+        if request.policy == "never" or self.fetch is None:
             raise failure
+        is_dropped = isinstance(failure, ImageNotFound)
         if not await self.fetch(request.image, request.namespace, name):
-            raise ImageNotFound(f"{failure}; {_DROPPED}") from failure
+            if is_dropped:
+                raise ImageNotFound(f"{failure}; {_DROPPED}") from failure
+            raise failure
         image = replace(await self._engine.ensure_image(name, policy="never"), pulled=True)
         if self._keeper is not None:
-            await self._keeper.note_pull(image, request.namespace, name, login=login is not None)
+            # Unless the registry has responded without credentials, the image may be private.
+            await self._keeper.note_pull(image, request.namespace, name, login=login is not None or not is_dropped)
         self._fetched.add(name)
         return image
 

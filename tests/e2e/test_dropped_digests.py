@@ -1,4 +1,4 @@
-"""An image whose digest the registry has dropped reaches a second machine from the first."""
+"""An image whose digest cannot be pulled reaches a second machine from the first."""
 
 from __future__ import annotations
 
@@ -16,6 +16,11 @@ from tests.support.registry import Registry
 
 pytestmark = pytest.mark.lab
 CLASSIC, CONTAINERD = "installed", "docker-28-containerd"
+ERRORS = (
+    (403, "DENIED", "requested access to the resource is denied"),
+    (429, "TOOMANYREQUESTS", "you have reached your pull rate limit"),
+    (503, "UNAVAILABLE", "service unavailable"),
+)
 
 
 @pytest.mark.parametrize(
@@ -34,9 +39,10 @@ def test_a_node_gets_the_image_from_another(tmp_path, sender, receiver):
     with ExitStack() as stack:
         stack.enter_context(lab)
         # Engines speak plain HTTP only with their own loopback. The second registry never has the image.
-        for number in (2, 1):
-            with enter_network(lab.host(number)):
-                registry = stack.enter_context(Registry(port=5000))
+        with enter_network(lab.host(2)):
+            failing = stack.enter_context(Registry(port=5000))
+        with enter_network(lab.host(1)):
+            registry = stack.enter_context(Registry(port=5000))
         cluster = stack.enter_context(LabCluster(lab, data_dir=tmp_path))
         # Padded, because containerd neither downloads nor exports a layer that it has unpacked already.
         old = registry.push("web:1", layer=busybox_layer() + bytes(1024), command=["sleep", "3600"], RELEASE="old")
@@ -60,6 +66,16 @@ def test_a_node_gets_the_image_from_another(tmp_path, sender, receiver):
         run("scale", "web=2")
         assert len({each["node_id"] for each in cluster.wait_running(1, "web", 2)}) == 2
         assert read_releases() == ["old", "old"]
+
+        for error in ERRORS if sender == receiver == CLASSIC else ERRORS[:1]:
+            failing.error, name = error, f"status-{error[0]}"
+            registry.push(f"{name}:1", command=["sleep", "3600"], RELEASE=name)
+            for node in cluster.nodes:
+                app, place = f"{name}-{node.name}", ("--node-affinity", f"node.id == {node.name}")
+                run("deploy", "--name", app, *place, "--stop-signal", "SIGKILL", "--image", f"{registry.host}/{name}:1")
+                cluster.wait_running(1, app, 1)
+            run("app", "rm", *(f"{name}-{node.name}" for node in cluster.nodes))
+        failing.error = None
 
         # The image stays when unused ones go, and the next daemon finds it without another node.
         second.sigterm()

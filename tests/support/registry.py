@@ -44,6 +44,8 @@ class Registry:
         self.port = port
         self.asked: list[str] = []
         self.silent = threading.Event()
+        self.error: tuple[int, str, str] | None = None
+        """The status, code and message with which all requests for images fail."""
         self._closing = threading.Event()
         self._credentials = credentials
         self._blobs: dict[str, tuple[str, bytes]] = {}
@@ -176,6 +178,9 @@ class _Handler(BaseHTTPRequestHandler):
             return
         if self.path == "/v2/":
             self._send(200, "application/json", b"{}")
+            return
+        if registry.error is not None:
+            self._refuse(*registry.error)
             return
         blob = registry.find(self.command, self.path)
         if blob is None:
