@@ -21,6 +21,7 @@ from consensus.model.anonymous_volume import (
     upgraded,
 )
 from consensus.model.app_spec import AppSpec
+from consensus.model.data_paths import find_misplaced_mount, stays_unused
 from consensus.model.namespace import short
 from consensus.model.node import Node, NodeStatus
 from consensus.model.task import Task
@@ -162,15 +163,25 @@ def describe_loss(
             volumes of the app's replicas tell.
         is_kept: false while the cluster's feature level is too low to keep the data through updates.
     """
-    passed_on, paths = list_inherited_mounts(state, app, spec), dict[str, None]()
+    passed_on, paths = list_inherited_mounts(state, app, spec), dict[str, tuple[str, str] | None]()
     for name, container in containers_of(upgraded(spec)).items():
         known = image_paths.get(name, [mount.path for mount in passed_on if mount.container == name])
-        paths |= dict.fromkeys(container_paths(spec, container, known))
-    if not paths or (spec.keep_lost and is_kept):
+        used = (path for path in container_paths(spec, container, known) if not stays_unused(container, path))
+        paths |= {path: find_misplaced_mount(container, path) for path in used}
+    misplaced = next(((path, *mount) for path, mount in paths.items() if mount is not None), None)
+    if not paths or (spec.keep_lost and is_kept and misplaced is None):
         return ""
     fate = "Updates and restarts keep it, but a replica whose node is lost starts empty on another node"
     if not is_kept:
         fate = "Until all nodes are upgraded, each update, restart and loss of a node loses it"
+    if misplaced is not None:
+        path, wrong_path, source = misplaced
+        source = source if source.startswith("/") else short(source)
+        return (
+            f"{short(spec.name)} mounts {source} at the wrong path, {wrong_path}, where it gets no data: the image"
+            f" writes to {path}, which is an anonymous volume. Mount {source}:{path} instead. If the service has run"
+            " already, copy its data there first (see `hivemind help volumes`)"
+        )
     return (
         f"{short(spec.name)} has its data at {', '.join(paths)} in an anonymous volume. {fate}."
         f" To make it wait for its data, name the volume: NAME:{next(iter(paths))} (see `hivemind help volumes`)"

@@ -19,11 +19,13 @@ from consensus.model.app_spec import STACK_LABEL, AppSpec
 STACK = {"compose": {"services": {"notes": {"image": "nginx", "volumes": [{"type": "volume", "target": "/notes"}]}}}}
 POD = {"containers": [{"name": "cache", "image": "redis"}]}
 MANIFESTS = {"objects": [{"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "cache"}, "spec": POD}]}
+PG = "/var/lib/postgresql"
+IMAGES = {"redis": ["/data"], "pg17": [f"{PG}/data"], "pg18": [PG], "mongo": ["/data/configdb", "/data/db"]}
+"""The `VOLUME` paths of the images that the node has."""
 
 
 async def image_volumes(image: str, namespace: str) -> Sequence[str] | None:
-    """The node has only the image `redis`."""
-    return ["/data"] if image == "redis" else None
+    return IMAGES.get(image)
 
 
 @pytest.fixture
@@ -58,6 +60,31 @@ async def test_a_deploy_warns_beforehand(path: str, fields: dict[str, Any], path
     found = await warnings(admin, "POST", path, {"name": "db", **fields})
     assert [text.partition(" in an anonymous")[0] for text in found] == ([f"db has its data at {paths}"] * bool(paths))
     assert all("whose node is lost starts empty" in text and f"NAME:{paths}" in text for text in found)
+
+
+@pytest.mark.parametrize(
+    ("image", "mounted", "fields", "expected"),
+    [
+        ("pg18", f"{PG}/data", {}, f"Mount data:{PG} instead"),
+        ("pg17", PG, {}, f"db mounts data at the wrong path, {PG}, where it gets no data"),
+        ("pg17", f"{PG}/", {"keep_lost": True}, f"Mount data:{PG}/data instead"),
+        ("pg17", PG, {"env": {"PGDATA": f"{PG}/data/pgdata"}}, f"Mount data:{PG}/data instead"),
+        ("pg17", PG, {"env": {"PGDATA": f"{PG}/pgdata"}}, ""),
+        ("pg17", "/data", {"env": {"PGDATA": "/data/pgdata"}}, ""),
+        ("pg18", f"{PG}/data", {"env": {"PGDATA": f"{PG}/data"}}, ""),
+        ("pg18", "/backups", {}, f"db has its data at {PG} in"),
+        ("mongo", "/data/db", {}, ""),
+        ("mongo", "/data/db", {"args": ["--configsvr"]}, "db has its data at /data/configdb in"),
+        ("mongo", "/data", {}, "Mount data:/data/db instead"),
+        ("mongo", "/backups", {}, "db has its data at /data/db in"),
+    ],
+)
+async def test_the_warning_knows_where_a_database_writes(
+    image: str, mounted: str, fields: dict[str, Any], expected: str, admin: Any
+) -> None:
+    body = {"name": "db", "image": image, "volumes": [{"name": "data", "mount_path": mounted}], **fields}
+    found = await warnings(admin, "POST", "/deploy?dry_run=true", body)
+    assert [expected in text for text in found] == [True] * bool(expected), found
 
 
 async def test_the_volumes_of_an_unknown_image_are_known_once_it_runs(world: Any, admin: Any) -> None:
