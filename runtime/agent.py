@@ -24,6 +24,7 @@ from consensus.model.task import Task, TaskStatus
 from consensus.queries.awaited_ports import find_awaited_ports
 from consensus.queries.endings import must_complete
 from consensus.queries.expected_ports import find_expected_ports
+from consensus.queries.hostnames import find_hostname
 from consensus.queries.singletons import needs_listener_check
 from consensus.queries.volume_groups import find_policy, list_task_groups
 from consensus.queries.writers import find_contested_volume, follows_when_ready
@@ -174,6 +175,7 @@ class Agent:
             data=data,
             images=images,
             find_holding=self._find_holding,
+            find_hostname=self._find_hostname,
             fences=fences,
         )
         self._data = data
@@ -193,6 +195,10 @@ class Agent:
         state = self._fsm.state
         task = state.tasks.get(labels.replica_of(task_id))
         return [] if task is None else [mount.name for mount in state.resolve_spec(task).all_volumes]
+
+    def _find_hostname(self, task_id: str) -> str | None:
+        task = self._fsm.state.tasks.get(task_id)
+        return None if task is None else find_hostname(self._fsm.state, task)
 
     def _find_holding(self, task_id: str) -> Holding | None:
         node = self._fsm.state.nodes.get(self._node_id)

@@ -42,6 +42,7 @@ from consensus.queries.copy_records import (
 from consensus.queries.namespaces import map_namespaces
 from consensus.queries.recovery import mention_archive
 from consensus.queries.undo import can_undo, describe_keeping
+from consensus.queries.volume_groups import can_have_pool
 from consensus.rights.access import Access
 from consensus.store import lookups
 from consensus.store.names import find_or_make_key
@@ -338,10 +339,14 @@ def choose_data_node(call: Call, volume: Volume, requested: str | None) -> str:
 
 
 def _choose_any_node(call: Call, volume: Volume) -> str:
-    """Return this node, or another one if this one is not for the volume's tenant."""
+    """Return this node, or another one if this one is not for the volume's tenant, or cannot have a storage pool.
+
+    A deploy fills its folders before the cluster knows whether they belong in the pool.
+    """
     own = call.deps.cluster.node_id
     ready = sorted(node.id for node in call.state.nodes.values() if node.schedulable)
-    return next((each for each in (own, *ready) if may_hold(call.state, volume.namespace, each)), own)
+    allowed = [each for each in (own, *ready) if may_hold(call.state, volume.namespace, each)]
+    return next((each for each in allowed if can_have_pool(call.state, each)), next(iter(allowed), own))
 
 
 async def clone(call: Call) -> Response:

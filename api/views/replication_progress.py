@@ -15,7 +15,14 @@ from consensus.model.volume import Volume
 from consensus.model.volume_group import VolumeGroup
 from consensus.queries.copy_records import find_live_copy, is_away
 from consensus.queries.databases import map_confirmers
-from consensus.queries.volume_groups import awaits_pool_move, find_group, is_in_pool, merge_policies
+from consensus.queries.volume_groups import (
+    awaits_pool_move,
+    find_group,
+    find_initializing_user,
+    is_in_pool,
+    merge_policies,
+)
+from consensus.queries.volume_moves import explain_initializing
 from consensus.store.state import State
 
 
@@ -40,6 +47,9 @@ def make_progress(state: State, volume: Volume, users: Iterable[Task]) -> Replic
         return None
     if copy.status == "missing" or is_away(state, copy.node_id):
         return ReplicationProgress("blocked", f"its data on node {copy.node_id} is not available")
+    if group is not None and group.handover is not None and (task := find_initializing_user(state, group)):
+        stage: Literal["blocked", "starting"] = "blocked" if task.failing else "starting"
+        return ReplicationProgress(stage, f"its move waits: {explain_initializing(state, task)}")
     if any(awaits_pool_move(state, name) for name in together):
         has_begun = group is not None and group.handover is not None
         return ReplicationProgress("moving" if has_begun else "preparing", "moving into the storage pool")

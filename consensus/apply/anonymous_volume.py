@@ -7,6 +7,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from consensus.apply import copy_record
 from consensus.apply.draft import Draft
 from consensus.apply.task import retire
 from consensus.apply.volume import bind_empty
@@ -75,6 +76,9 @@ def claim(draft: Draft, command: ClaimAnonymousVolumes) -> AnyOutcome:
     slot = replace(slot, used=tuple(m for m in slot.used if m not in dropped), unused=(*slot.unused, *dropped))
     _put_slot(draft, task, _with_used(slot, mounts), left_behind)
     _put_task_mounts(draft, task, mounts)
+    for mount in mounts:
+        # Only now is it known with which other volumes a new one is mounted.
+        copy_record.correct_place(draft, mount.volume, command.node_id)
     return Done()
 
 

@@ -13,12 +13,13 @@ from consensus.commands import (
     RotateTokenKey,
     StepCaRotation,
 )
-from consensus.log.features import GUARDED_PLACEMENT, MEASURED_STATES
+from consensus.log.features import GUARDED_PLACEMENT, MEASURED_STATES, SAFE_RESTARTS
 from consensus.model.cluster import Cluster
 from consensus.model.secret import DataKey
 from consensus.model.upgrade import Upgrade
 from consensus.outcomes import AnyOutcome, Done, conflict
 from consensus.queries import sealed
+from consensus.queries.hostnames import map_engine_hostnames
 from consensus.queries.isolation_needs import find_unguarded
 
 
@@ -114,5 +115,14 @@ def raise_feature_level(draft: Draft, command: RaiseFeatureLevel) -> AnyOutcome:
             cluster = msgspec.structs.replace(cluster, unguarded=find_unguarded(draft.state))
         if cluster.feature_level < MEASURED_STATES <= command.level and draft.state.apps:
             draft.put(Upgrade(str(MEASURED_STATES), draft.index))
+        if cluster.feature_level < SAFE_RESTARTS <= command.level:
+            _record_hostnames(draft)
         draft.put_cluster(msgspec.structs.replace(cluster, feature_level=command.level))
     return Done()
+
+
+def _record_hostnames(draft: Draft) -> None:
+    """The data of running replicas may be tied to the hostnames that their engines chose."""
+    for name, app in sorted(draft.state.apps.items()):
+        if hostnames := map_engine_hostnames(draft.state, name):
+            draft.put_app(msgspec.structs.replace(app, hostnames=hostnames))

@@ -22,6 +22,7 @@ from consensus.commands import (
     ReportCopies,
     ReportReversion,
 )
+from consensus.log.features import SAFE_RESTARTS
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.copy_record import (
     CopyName,
@@ -34,6 +35,7 @@ from consensus.model.copy_record import (
     LiveCopy,
     Undo,
     copy_id,
+    is_pooled,
     legacy_name,
     live_id,
     unique_name,
@@ -67,6 +69,17 @@ def allow_new(draft: Draft, volume: str, node_id: str) -> None:
         pooled = can_have_pool(draft.state, node_id) and belongs_in_pool(draft.state, volume)
         engine_name = unique_name(_cluster_id(draft), node_id, volume, line, pooled=pooled)
         _put_live(draft, volume, node_id, engine_name, line, "new")
+
+
+def correct_place(draft: Draft, volume: str, node_id: str) -> None:
+    """Choose the place of a copy again that the node has yet to create, if it belongs in the pool by now."""
+    state = draft.state
+    copy = find_live_copy(state, volume, node_id)
+    if state.feature_level < SAFE_RESTARTS or copy is None or copy.status != "new" or is_pooled(copy.engine_name):
+        return
+    # The copy of an adoption is tied to its line.
+    if volume not in state.volume_adoptions and can_have_pool(state, node_id) and belongs_in_pool(state, volume):
+        allow_new(draft, volume, node_id)
 
 
 def make_live(

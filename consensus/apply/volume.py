@@ -85,6 +85,8 @@ def bind_first(draft: Draft, task: Task) -> None:
                 draft.put(mount.policy.apply_to(make_default_policy(draft.state, name)))
         if volume is not None and volume.type == "local" and volume.node_id is None:
             bind_empty(draft, volume, task)
+        elif volume is not None and task.node_id is not None:
+            copy_record.correct_place(draft, name, task.node_id)
 
 
 def bind_empty(draft: Draft, volume: Volume, task: Task) -> None:

@@ -23,7 +23,7 @@ from consensus.commands import (
     StopForHandover,
 )
 from consensus.encoding.timestamp import format_utc
-from consensus.log.features import OBSERVED_DATABASES, UNDO, WRITERS_STAY_UP
+from consensus.log.features import OBSERVED_DATABASES, SAFE_RESTARTS, UNDO, WRITERS_STAY_UP
 from consensus.model.copy_record import DumpLoad, FailoverBase, copy_id, is_pooled
 from consensus.model.event import EventType
 from consensus.model.namespace import short
@@ -35,9 +35,11 @@ from consensus.queries.durable_responses import explain_missing_writes, list_con
 from consensus.queries.undo import explain_loading
 from consensus.queries.volume_groups import (
     can_have_pool,
+    describe_initializing,
     explain_spread,
     find_companions,
     find_group,
+    find_initializing_user,
     find_promotable,
     has_lost_writer,
     is_in_pool,
@@ -149,6 +151,8 @@ def stop_for_handover(draft: Draft, command: StopForHandover) -> AnyOutcome:
     users = list_placed_users(draft.state, group)
     if run := next((each.run for each in users if each.run), ""):
         return conflict(f"run {run} uses the volumes, so the move waits for its end")
+    if (initializing := find_initializing_user(draft.state, group)) is not None:
+        return conflict(f"{describe_initializing(initializing)}, so the move waits for it")
     for name in group.volumes:
         if loading := explain_loading(draft.state, draft.state.volumes[name]):
             return conflict(f"{loading}, so the move waits for its end")
@@ -291,7 +295,10 @@ def finish_failover(draft: Draft, command: FinishFailover) -> AnyOutcome:
 def _make_base(draft: Draft, group: VolumeGroup, volume: str, snapshot: str, line: str) -> FailoverBase:
     lossless = (draft.state.databases[name].data for name in group.lossless_databases)
     directories = tuple(data.directory for data in lossless if data is not None and data.volume == volume)
-    return FailoverBase(key=group.keys[volume], snapshot=snapshot, line=line, databases=directories)
+    kept = group.kept_responses and draft.state.feature_level >= SAFE_RESTARTS
+    return FailoverBase(
+        key=group.keys[volume], snapshot=snapshot, line=line, databases=directories, kept_responses=kept
+    )
 
 
 # -- both

@@ -395,6 +395,8 @@ DURABLE_RESPONSES = 6
 """From this level on, a route can delay its responses to writes until these are replicated."""
 PARTIAL_UNDO = 7
 """Outside the pool, a deploy of a folder keeps only the files that it replaces."""
+SAFE_RESTARTS = 7
+"""From this level on, no move stops a replica that is initializing its data, and such replicas keep their hostname."""
 COMMANDS_SINCE: Mapping[type[Struct], int] = {
     CreateBackupSchedule: 2,
     UpdateBackupSchedule: 2,

@@ -78,6 +78,7 @@ class App(Struct, frozen=True, kw_only=True, omit_defaults=True):
         confined: whether a user of only some namespaces has written it. The process engine then runs it only on nodes
             that trust its namespace.
         pages: by domain. They are not in the spec, so that a deploy does not end a maintenance.
+        hostnames: by `slot_key`, those that replicas with data had when the cluster reached feature level 7.
     """
 
     spec: AppSpec
@@ -96,6 +97,7 @@ class App(Struct, frozen=True, kw_only=True, omit_defaults=True):
     followed: dict[str, str] = field(default_factory=dict)
     confined: bool = False
     pages: dict[str, DomainPage] = field(default_factory=dict)
+    hostnames: dict[str, str] = field(default_factory=dict)
 
     def is_in_maintenance(self, domain: str) -> bool:
         return domain in self.pages and self.pages[domain].maintenance

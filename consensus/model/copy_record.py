@@ -158,12 +158,14 @@ class FailoverBase(Struct, frozen=True, kw_only=True, omit_defaults=True):
         key, snapshot: name the promoted snapshot among the rounds of the former writer.
         line: the `LiveCopy.line` of the volume after the failover.
         databases: the data directories of the databases that lost no acknowledged commit. They are not compared.
+        kept_responses: whether the replica had every write that a durable response acknowledged; from level 7.
     """
 
     key: str
     snapshot: str
     line: str
     databases: tuple[str, ...] = ()
+    kept_responses: bool = False
 
 
 class KeptCopy(Struct, frozen=True, kw_only=True, omit_defaults=True):

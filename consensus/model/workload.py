@@ -92,7 +92,7 @@ class WorkloadSpec(ContainerSettings, frozen=True, kw_only=True, forbid_unknown_
         stop_grace_period: how long a container may run after the stop signal.
         keep_lost: replicas must not run twice: they wait for a lost node, and stop before their successors start unless
             the update strategy overrides that. A fenced replica still fails over with its volumes.
-        hostname: by default the engine's choice.
+        hostname: by default a generated one, which the only writer of a volume keeps.
         extra_hosts: additional ``/etc/hosts`` entries: name → address, or ``host-gateway`` for the node.
         dns: DNS servers that replace the cluster's service discovery.
         dns_search: additional search domains.

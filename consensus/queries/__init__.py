@@ -21,6 +21,7 @@ endpoints.py        whether the name of a service leads to its virtual address, 
 first_start.py      whether the first replicas of a new app work
 followed_apps.py    apps that restart after an app that they depend on was updated or restarted
 git_stacks.py       the stacks that follow a git repository; stack_drift.py: how they differ from their commit
+hostnames.py        the hostname that a replica with data passes on to its successors
 image_policy.py     what the security policies say of images
 image_updates.py    which tags of an app are watched, and which new images it lacks
 interruptions.py    whether an app that does not serve is about to, and which sites that affects
@@ -41,7 +42,7 @@ owners.py           whether an object may act for its owner; delegates.py: the a
 pipeline_turns.py   which pipeline runs must queue behind others of their tenant
 undo.py             the copies that are kept to undo a restore or a deploy
 failover_losses.py  what former writers have that their replicas did not get
-pool_moves.py       rollouts that share their restart with a move into the storage pool
+pool_moves.py       first starts and rollouts that wait for a move into the storage pool
 previews.py         what is due for the previews of pull requests
 progress.py         the progress of a deployment; deadline.py: when it fails for lack of progress
 singletons.py       compose services whose replica stops before its successor starts

@@ -19,7 +19,7 @@ from consensus.model.task import Task, TaskState
 from consensus.queries.endings import list_awaited_apps, list_dependency_replicas, must_complete
 from consensus.queries.expected_ports import awaits_inferred_port
 from consensus.queries.migrations import find_lost_node
-from consensus.queries.pool_moves import find_move_failed_at_s, rollout_awaits_move
+from consensus.queries.pool_moves import awaits_move, find_move_failed_at_s
 from consensus.queries.stack_deploys import find_open_deploy
 from consensus.queries.stop_order import compute_longest_stop_s, may_run
 from consensus.store.state import State
@@ -74,9 +74,7 @@ def awaits_work(state: State, app: App, awaited: Sequence[App]) -> bool:
     """Return whether a migration, a move into the pool, or the rollout of an `awaited` app suspends the deadline."""
     # A rollback can restore a dependency that closes a cycle, in which each app would wait for the others forever.
     awaits_rollout = all(each.name != app.name for each in awaited) and any(_rolls_out(state, each) for each in awaited)
-    return (
-        awaits_rollout or rollout_awaits_move(state, app) or any(_is_migrating(state, each) for each in (app, *awaited))
-    )
+    return awaits_rollout or any(awaits_move(state, each) or _is_migrating(state, each) for each in (app, *awaited))
 
 
 def find_patience_s(state: State, app: App, strategy: BaseStrategy) -> float:

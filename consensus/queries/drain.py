@@ -16,7 +16,7 @@ from consensus.queries.addresses import list_departing
 from consensus.queries.lost_replicas import omit_succeeded
 from consensus.queries.stranded import describe_stranded
 from consensus.queries.volume_groups import list_task_groups
-from consensus.queries.volume_moves import explain_move, find_carrying_group, list_holds
+from consensus.queries.volume_moves import explain_initializing, explain_move, find_carrying_group, list_holds
 from consensus.queries.writers import list_single_writer_volumes
 from consensus.store.state import State
 
@@ -133,6 +133,8 @@ def _explain_remaining(state: State, task: Task) -> Remaining:
     app = state.apps.get(task.app)
     if app is not None and awaits_migration(state, app, task):
         return Remaining(task.id, task.app, "it is a migration, which runs to its end")
+    if state.is_initializing(task):
+        return Remaining(task.id, task.app, explain_initializing(state, task), blocked=task.failing)
     if app is not None and _stays_for_data(state, app, task) and (reason := describe_stranded(state, task)):
         return Remaining(task.id, task.app, reason, blocked=True, pinned=True)
     successors = [

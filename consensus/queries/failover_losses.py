@@ -54,6 +54,12 @@ def describe_losses(copies: Sequence[KeptCopy]) -> str:
         steps.append(f"copy missing files back with `hivemind volume kept recover {argument}`")
     if any(each.problem for each in results):
         steps.append(f"download all files with `hivemind volume kept backup {argument} old.backup`")
+    if all(copy.base is not None and copy.base.kept_responses for copy in copies):
+        return (
+            f"a failover in {namespace} lost no write that a durable response acknowledged. Only unacknowledged or"
+            f" non-HTTP writes can be in {', '.join(named)}. If you need them, {', '.join(steps)}."
+            f" Delete the copy with `hivemind volume kept rm {argument}`"
+        )
     return (
         f"a failover in {namespace} left the last writes behind, in {', '.join(named)}:"
         f" {', '.join(steps)}, and then delete the copy with `hivemind volume kept rm {argument}`"

@@ -21,7 +21,7 @@ from consensus.model.volume_group import LEAST_NODES_TO_FENCE, VolumeGroup, Volu
 from consensus.model.volume_settings import VolumeSettings
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import Refusal, conflict, invalid, not_found
-from consensus.queries.copy_records import find_live_copy, is_away
+from consensus.queries.copy_records import find_live_copy, is_away, list_live_copies
 from consensus.queries.writers import writes_from_afar
 from consensus.store import lookups
 from consensus.store.state import State
@@ -69,6 +69,17 @@ def list_placed_users(state: State, group: VolumeGroup) -> list[Task]:
     """Return the tasks whose containers may use the group's volumes, now or after a restart."""
     placed = (each for each in list_group_tasks(state, group) if each.node_id is not None)
     return [each for each in placed if not each.is_ended_attempt and not state.has_done_its_work(each)]
+
+
+def find_initializing_user(state: State, group: VolumeGroup) -> Task | None:
+    """Return a replica that keeps a move from stopping the group's tasks. A shutdown would stop it anyway."""
+    if group.handover is not None and (group.handover.reason == "shutdown" or group.is_stopping):
+        return None
+    return next(filter(state.is_initializing, list_placed_users(state, group)), None)
+
+
+def describe_initializing(task: Task) -> str:
+    return f"{task.name} has never been ready and may be initializing its data"
 
 
 def find_policy(state: State, volume: str) -> VolumePolicy:
@@ -125,7 +136,7 @@ def awaits_pool_move(state: State, volume: str) -> bool:
     if group is not None:
         return group.setback is None and not has_lost_writer(state, group)
     # Volumes with other data on each node get no group.
-    return not explain_spread(state, find_companions(state, volume), state.nodes)
+    return all(len(list_live_copies(state, name)) <= 1 for name in find_companions(state, volume))
 
 
 def merge_policies(state: State, volumes: Collection[str]) -> VolumePolicy:

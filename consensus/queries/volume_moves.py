@@ -12,6 +12,8 @@ from consensus.model.task import Task
 from consensus.model.volume_group import VolumeGroup
 from consensus.queries.copy_records import is_away
 from consensus.queries.volume_groups import (
+    describe_initializing,
+    find_initializing_user,
     has_lost_writer,
     is_in_pool,
     list_task_groups,
@@ -94,6 +96,8 @@ def explain_move(state: State, group: VolumeGroup) -> Hold:
     if has_lost_writer(state, group):
         message = f"the data of {volume} is out of reach, and no copy has taken over: see {_suggest_info(name, group)}"
         return Hold(name, message, blocked=True)
+    if handover is not None and (task := find_initializing_user(state, group)) is not None:
+        return Hold(name, f"the move of {volume} waits: {explain_initializing(state, task)}", blocked=task.failing)
     if handover is not None and handover.reason == "pool":
         return Hold(name, f"{volume} moves into the storage pool first")
     if handover is not None and group.is_stopping:
@@ -112,6 +116,12 @@ def explain_move(state: State, group: VolumeGroup) -> Hold:
         attempt = f"its move to node {setback.to} was given up, and will be tried again: " if setback.to else ""
         return Hold(name, f"{volume} stays for now: {attempt}{setback.problem}", blocked=True)
     return Hold(name, f"{volume} is about to move")
+
+
+def explain_initializing(state: State, task: Task) -> str:
+    """Say why no move stops the task, and what does."""
+    stop = f"hivemind stop {in_command(task.app, state.resolve_spec(task).namespace)}"
+    return f"{describe_initializing(task)}; `{stop}` stops it anyway"
 
 
 def list_last_copies(state: State, node_id: str) -> Iterator[Hold]:

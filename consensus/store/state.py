@@ -64,13 +64,14 @@ from consensus.model.service import Service
 from consensus.model.setting import Setting
 from consensus.model.stack_checkpoint import StackCheckpoint
 from consensus.model.stack_deploy import StackDeploy
-from consensus.model.task import Task
+from consensus.model.task import Task, TaskState
 from consensus.model.tenant import Tenant, Use
 from consensus.model.update_snapshot import UpdateSnapshots
 from consensus.model.upgrade import Upgrade
 from consensus.model.user import ApiKey, RevokedToken, User
 from consensus.model.volume import Volume
 from consensus.model.volume_group import DiscardedMirror, StoragePoolReport, VolumeGroup, VolumePolicy
+from consensus.model.wait import AwaitsWriter
 from consensus.model.workload import intolerable
 from consensus.store import lookups
 from consensus.store.anonymous_volumes import list_anonymous_mounts
@@ -85,6 +86,7 @@ _WithNamespace = (
 _NONE: Keys = Map()
 _NO_OWNERS: Map[str, str] = Map()
 _COMPLETED_STAY = 4
+_SAFE_RESTARTS = 7
 """From this feature level on, completed replicas outlive their node. `features` imports this module."""
 
 
@@ -430,7 +432,7 @@ class State(Struct, frozen=True, kw_only=True):
         - its node cannot run its image, or another program there uses a port that the task publishes;
         - it does not serve, and its node lacks a path that it mounts.
 
-        Nothing about its node outdates a replica that has done its work.
+        Nothing about its node outdates a replica that has done its work, or that `is_initializing`.
         """
         app = self.apps.get(task.app)
         if app is not None and (task.generation < app.generation or not self.is_live(app, task.revision)):
@@ -440,6 +442,9 @@ class State(Struct, frozen=True, kw_only=True):
         node = None if task.node_id is None else self.nodes.get(task.node_id)
         if node is None or self.has_done_its_work(task):
             return False
+        return self._must_leave(node, app, task) and not self.is_initializing(task)
+
+    def _must_leave(self, node: Node, app: App | None, task: Task) -> bool:
         if app is not None and app.architectures and not node.facts.runs(app.architectures.get(task.revision, "")):
             return True
         if node.taken_ports and not task.bound_to and self.resolve_spec(task).host_ports.intersection(node.taken_ports):
@@ -453,6 +458,26 @@ class State(Struct, frozen=True, kw_only=True):
         if not (node.draining or node.taints):
             return False
         return node.draining or intolerable(node.taints, self.resolve_spec(task).tolerations, ("NoExecute",))
+
+    def is_initializing(self, task: Task) -> bool:
+        """Return whether the task is a replica with data that has never been ready, so that no move may stop it.
+
+        Entrypoints of databases skip their initialization once its first file exists, so an interrupted one is never
+        completed. A container may start at any moment after its placement. One that has failed has nothing to lose.
+        """
+        if task.serving_since_s is not None or task.first_served_at_s is not None or task.run or not task.wanted:
+            return False
+        node = self.nodes.get(task.node_id or "")
+        if self.feature_level < _SAFE_RESTARTS or node is None or not node.holds_tasks or node.evacuated:
+            return False
+        statuses = (task.status, *task.containers.values())
+        if task.status.state.terminal or any(
+            each.state is TaskState.FAILED or each.keeps_crashing for each in statuses
+        ):
+            return False
+        # It cannot start while its predecessor runs, whose end may in turn wait for the move.
+        predecessor = self.tasks.get(task.waits_for.task_id) if isinstance(task.waits_for, AwaitsWriter) else None
+        return not (predecessor is not None and predecessor.wanted) and bool(self.resolve_spec(task).written_volumes)
 
     def has_done_its_work(self, task: Task) -> bool:
         """Return whether the task is a completed replica that only keeps its slot, so that no successor runs again.

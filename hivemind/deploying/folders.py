@@ -32,7 +32,6 @@ if TYPE_CHECKING:
 ALL_NODES = "*"
 """Stands for the node of a volume of type `folder`."""
 _CLEANUP_S = 30.0
-_EXTENSION = "x-hivemind"
 _NAMED_FILES = 10
 
 
@@ -268,26 +267,8 @@ async def _create_volume(client: Client, project: Project, name: str, folder: Fo
                 raise
         else:
             return True
-    await client.post("/volumes/create", body | _read_pool_settings(project, name))
+    await client.post("/volumes/create", body)
     return False
-
-
-def _read_pool_settings(project: Project, name: str) -> dict[str, Any]:
-    """Return the settings that put the volume into the storage pool, so that its files need not move there later."""
-    services = project.document["services"]
-    users = (services[each] for each, mount in _list_mounts(project) if mount["source"] == name)
-    is_global = any((service.get("deploy") or {}).get("mode") == "global" for service in users)
-    own = (project.document.get("volumes") or {}).get(name) or {}
-    given = {**({} if is_global else project.document.get(_EXTENSION) or {}), **(own.get(_EXTENSION) or {})}
-    # Variables make texts of the values. The dry run has checked them.
-    copies, pooled = str(given.get("copies", "")), str(given.get("pooled", "")).lower()
-    return (
-        {"copies": int(copies)}
-        if copies.isdecimal() and int(copies) > 1
-        else {"pooled": True}
-        if pooled == "true"
-        else {}
-    )
 
 
 def _describe_copying(project: Project, name: str, *, on_all_nodes: bool) -> str:

@@ -1,7 +1,8 @@
 """Chooses the nodes of global apps, which have one replica on each node that fits.
 
 A node in maintenance or with a NoSchedule taint keeps its replica, but gets no new one. A node loses its replica if it
-drains, has a NoExecute taint or no longer matches the node affinity, or if it is lost and no longer awaited.
+drains, has a NoExecute taint or no longer matches the node affinity, or if it is lost and no longer awaited. One
+that is initializing its data stays until it is ready.
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ def _fitting(state: State, app: App, *, paused: bool) -> list[str]:
         return []
     current = frozenset(app.places.values())
     awaited = current if spec.keep_lost or paused else {task.node_id for task in state.list_app_tasks(app.name)}
-    return sorted(
+    fitting = {
         node.id
         for node in state.nodes.values()
         if _may_stay(node, spec, terms)
@@ -52,7 +53,13 @@ def _fitting(state: State, app: App, *, paused: bool) -> list[str]:
         and (may_run_on(state, app.name, spec, node) or (node.id in current and not state.is_isolated(spec.namespace)))
         and (not app.confined or is_open_to_roles(node, spec.namespace))
         and (_may_begin(node, spec) or (node.id in current and (node.holds_tasks or _is_waited_for(node, awaited))))
+    }
+    leaving = (
+        task for task in state.list_app_tasks(app.name) if task.bound_to in current and task.bound_to not in fitting
     )
+    # A replica that a deploy or a restart has outdated is stopped on a user's request.
+    staying = {task.bound_to for task in leaving if state.is_initializing(task) and not state.is_outdated(task)}
+    return sorted(fitting | staying)
 
 
 def accepts(state: State, app: App, node: Node) -> bool:

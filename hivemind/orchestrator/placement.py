@@ -22,9 +22,9 @@ from consensus.log.features import FIELDS_SINCE
 from consensus.model.namespace import short
 from consensus.model.task import Task
 from consensus.model.wait import AwaitsDevice, AwaitsMove, AwaitsPort, AwaitsRoom, AwaitsWriter, Wait, sentence
+from consensus.queries.pool_moves import map_awaited_moves
 from consensus.queries.restores import is_task_held
 from consensus.queries.stranded import describe_stranded
-from consensus.queries.volume_groups import find_stopping_volume
 from consensus.queries.writers import find_contested_volume, follows_when_ready, map_blockers
 from consensus.store.state import State
 from hivemind.orchestrator import dependencies
@@ -44,7 +44,7 @@ def basis(state: State) -> tuple[Any, ...]:
     anonymous = state.app_volumes, state.task_volumes
     data = state.volumes, state.backup_schedules, state.volume_groups, state.volume_policies, state.storage_pools
     rules = state.restores, state.stack_deploys, state.settings, state.network_policies, state.tenants
-    return (state.nodes, state.task_ids_by_node, state.unplaced_task_ids, *data, *rules, *anonymous)
+    return (state.nodes, state.task_ids_by_node, state.unplaced_task_ids, state.live_copies, *data, *rules, *anonymous)
 
 
 def plan(state: State, node_metrics: NodeMetrics, cache: ReservedCache | None = None) -> list[PlaceTasks | RemoveTasks]:
@@ -60,7 +60,7 @@ def plan(state: State, node_metrics: NodeMetrics, cache: ReservedCache | None = 
         held = [_waiting(task, wait) for task, _ in pending if (wait := awaited_apps.get((task.app, task.revision)))]
         commands += _place_tasks(state, [decision for decision in held if _is_news(state, decision)])
         pending = [(task, wish) for task, wish in pending if (task.app, task.revision) not in awaited_apps]
-    if moving := {task.id: volume for task, _ in pending if (volume := find_stopping_volume(state, task))}:
+    if moving := map_awaited_moves(state, [task for task, _ in pending]):
         held = [_waiting(task, AwaitsMove(short(moving[task.id]))) for task, _ in pending if task.id in moving]
         commands += _place_tasks(state, [decision for decision in held if _is_news(state, decision)])
         pending = [(task, wish) for task, wish in pending if task.id not in moving]

@@ -57,6 +57,7 @@ from hivemind.orchestrator.pipeline_schedules import PipelineSchedules
 from hivemind.orchestrator.rewinding import Rewinding
 from hivemind.orchestrator.scheduler.capacity import ReservedCache
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
+from hivemind.orchestrator.scheduler.preempt import list_spared
 from hivemind.orchestrator.verifications import VerificationWatch
 from runtime.supervision.containment import contained, leave_out_failing
 
@@ -125,6 +126,7 @@ class Plans:
         self._evacuation_due_at_s = INF
         self._alerts_refreshed_s = self._alerts_rechecked_s = -INF
         self._placed_on: tuple[object, ...] | None = None
+        self._spared: list[str] = []
         self._judged_by: tuple[object, object] = (state.image_scans, state.image_policies)
         self._awaited_apps: dict[tuple[str, int], AwaitsApps] = {}
         self.everything(state)
@@ -350,8 +352,11 @@ class Plans:
             self._placed_on is not None
             and all(a is b for a, b in zip(basis, self._placed_on, strict=True))
             and awaited_apps == self._awaited_apps
+            and all(task_id in state.tasks and state.is_initializing(state.tasks[task_id]) for task_id in self._spared)
         )
         self._placed_on, self._awaited_apps = basis, awaited_apps
+        if not unchanged:
+            self._spared = _plan_unplaced(state, list_spared)
         if unchanged or not state.unplaced_task_ids:
             return None
         node_metrics = self._node_metrics()

@@ -56,7 +56,7 @@ def list_dependent_rollouts(state: State) -> list[str]:
         if deployment is None:
             return []
         old, new = state.apps[name].spec, state.specs[name, deployment.new_revision]
-        may_await_move = state.volume_policies and old.all_volumes
+        may_await_move = state.volume_policies and (old.all_volumes or new.all_volumes)
         changes_volumes = old.written_volumes.keys() != new.written_volumes.keys()
         return [name] if may_await_move or new.depends_on or changes_volumes else []
 

@@ -147,10 +147,12 @@ def _list_remaining(state: State, run: RebootRun, node: Node) -> Iterator[str]:
         task = state.tasks.get(each.task_id)
         is_leaving = task is not None and (not task.wanted or bool(task.run))
         is_stuck = each.blocked if each.volume else each.pinned or each.app in blocked_apps
-        if run.accept_gap and is_stuck and not is_leaving:
+        # A user who accepts downtime does not accept half-initialized data.
+        is_initializing = task is not None and state.is_initializing(task)
+        if run.accept_gap and is_stuck and not (is_leaving or is_initializing):
             continue
         # The successor of a broken replica may never be healthy, and the replica answers no requests.
-        if task is not None and not (is_leaving or task.serving or each.volume or each.pinned):
+        if task is not None and not (is_leaving or is_initializing or task.serving or each.volume or each.pinned):
             continue
         yield each.message if each.volume or task is None else f"container {task.name}: {each.message}"
 

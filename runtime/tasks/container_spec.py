@@ -52,6 +52,7 @@ class Replica(Struct, frozen=True, kw_only=True):
         engine_names: the engine's names of the volumes that the container mounts.
         service_links: the variables of `service_links`. Those of the spec replace them.
         holding: the GPUs and CDI devices that the replica has got.
+        hostname: the one that it takes over from its predecessors; see `find_hostname`.
     """
 
     task: Task
@@ -65,6 +66,7 @@ class Replica(Struct, frozen=True, kw_only=True):
     engine_names: Mapping[str, str] = {}
     service_links: Mapping[str, str] = {}
     holding: Holding | None = None
+    hostname: str | None = None
 
 
 def container_spec(
@@ -204,7 +206,7 @@ def _connected(container: ContainerSpec, replica: Replica) -> ContainerSpec:
         dns_search=search,
         dns_opt=options,
         extra_hosts=spec.extra_hosts,
-        hostname=spec.hostname or spec.stable_name(replica.task.slot),
+        hostname=spec.hostname or spec.stable_name(replica.task.slot) or replica.hostname,
     )
 
 

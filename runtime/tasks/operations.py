@@ -60,6 +60,7 @@ class Operations:
         data: delivers secrets and configs; without it, containers that mount any are refused.
         images: pulls images; by default without logins.
         find_holding: returns the devices that a task has got on this node.
+        find_hostname: returns the hostname that a task takes over from its predecessors.
         fences: are put around the replicas whose volumes fail over by themselves.
     """
 
@@ -85,10 +86,12 @@ class Operations:
         data: DataDelivery | None = None,
         images: ImagePulls | None = None,
         find_holding: Callable[[str], Holding | None] = lambda task_id: None,
+        find_hostname: Callable[[str], str | None] = lambda task_id: None,
         fences: Fences | None = None,
     ) -> None:
         self.fences = fences or Fences()
         self._find_holding = find_holding
+        self._find_hostname = find_hostname
         self._container = container
         self._doubt = doubt
         self._make_service_links = make_service_links
@@ -269,6 +272,7 @@ class Operations:
             address=operation.address or None,
             service_links=self._make_service_links(spec.namespace) if spec.service_links else {},
             holding=self._find_holding(task_id),
+            hostname=self._find_hostname(task_id),
         )
         require_safe_mounts(self._engine, self._volumes, container, task.app, spec.namespace)
         image = self._images.resolved(spec.pinned_image, spec.namespace)

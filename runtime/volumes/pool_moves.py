@@ -21,7 +21,7 @@ from consensus.model.copy_record import copy_id, is_pooled, unique_name
 from consensus.model.namespace import short
 from consensus.model.volume_group import VolumeGroup
 from consensus.queries.copy_records import find_live_copy
-from consensus.queries.volume_groups import list_placed_users
+from consensus.queries.volume_groups import find_initializing_user, list_placed_users
 from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
@@ -207,13 +207,20 @@ class _Move:
             before_s = trio.current_time()
             await self._copy_once()
             durations_s.append(trio.current_time() - before_s)
-            if not is_worth_another_pass(durations_s):
+            if not is_worth_another_pass(durations_s) and self._awaits_initialization():
+                await self._wait_until(lambda: not self._awaits_initialization())
+                # The passes so far lack what was written meanwhile.
+                began_s, durations_s = trio.current_time(), []
+            elif not is_worth_another_pass(durations_s):
                 await self._refuse_strangers()
                 await try_command(
                     self._parts.proposer, StopForHandover(self._group.id, self._read_group().epoch, self._key[1])
                 )
                 with trio.move_on_after(RETRY_S + 4 * durations_s[-1]):
                     await self._wait_until(lambda: self._read_group().is_stopping)
+
+    def _awaits_initialization(self) -> bool:
+        return find_initializing_user(self._provider.state(), self._read_group()) is not None
 
     async def _wait_until(self, is_reached: Callable[[], bool]) -> None:
         watch = self._parts.fsm.watch

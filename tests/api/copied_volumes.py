@@ -17,8 +17,8 @@ from tests.api.conftest import NOW_S, World
 
 
 class CopyWorld(World):
-    async def start(self, nodes: int = 3) -> CopyWorld:
-        await self.found()
+    async def start(self, nodes: int = 3, **of_cluster: Any) -> CopyWorld:
+        await self.found(**of_cluster)
         for number in range(1, nodes + 1):
             if number > 1:
                 await self.add_node(f"node-{number}")

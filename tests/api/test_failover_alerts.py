@@ -5,11 +5,15 @@ import itertools
 import pytest
 
 from consensus import commands as c
-from consensus.model.copy_record import Comparison
+from consensus.log.features import LEVEL
+from consensus.model.app_spec import Port
+from consensus.model.copy_record import Comparison, copy_id
+from consensus.model.http_route import HttpRoute
 from hivemind.orchestrator import undo_copies
 from tests.api.conftest import NOW_S
 from tests.api.copied_volumes import CopyWorld
 from tests.api.test_scopes import scoped
+from tests.consensus.making import spec
 
 SAME, NEWER = Comparison(is_identical=True), Comparison(missing=3)
 QUIET = (SAME, Comparison())
@@ -45,6 +49,25 @@ async def test_each_combination_of_results(world):
         alerts = sorted(list_alerts(world), key=lambda each: each.id)
         assert [{key for key in keys if key in each.message} for each in alerts] == list(filter(None, expected))
         assert list_expiring(world) == {key for key in keys if results[key] == SAME}
+
+
+@pytest.mark.parametrize(
+    ("level", "is_in_sync", "is_lossless"), [(LEVEL, True, True), (LEVEL, False, False), (6, True, False)]
+)
+async def test_the_alert_says_if_durable_responses_lost_nothing(level, is_in_sync, is_lossless):
+    world = await CopyWorld().start(feature_level=level)
+    await world.copy("a")
+    route = HttpRoute(domain="shop.example.com", durable_responses=True)
+    await world.do(c.DeployApp(spec(replicas=0, ports=[Port(80)], routes=[route])))
+    group, name = world.find_group("a"), world.name_copy("a")
+    await world.do(c.SetInSync(group.id, group.epoch, 0, ("node-2",) * is_in_sync))
+    await world.lose("node-1")
+    await world.do(c.PromoteCopy("a"))
+    await world.finish_failover("a", "node-2", snapshots={"a": "round"})
+    await world.do(c.ReportComparisons("node-1", {copy_id(name.engine_name): NEWER}))
+    (alert,) = list_alerts(world)
+    assert ("Only unacknowledged or non-HTTP writes" in alert.message) is is_lossless
+    assert ("left the last writes behind" in alert.message) is not is_lossless
 
 
 async def test_a_tenant_sees_its_alert_until_the_last_copy_is_deleted(world):

@@ -87,6 +87,8 @@ async def test_a_redeploy_sets_what_the_file_names_and_keeps_the_rest(admin, wor
 async def test_a_deploy_warns_of_the_restart_and_of_too_few_nodes(admin, world):
     await world.fill("shop/data")
     text = DB + "volumes: {data: {x-hivemind: {copies: 4}}}"
+    assert "pool before its apps start" in (await put(admin, text, dry_run=True))["warnings"][0]
+    await put(admin, DB + "volumes: {data: }")
     assert "restarts its apps once" in (await put(admin, text, dry_run=True))["warnings"][0]
     assert "volume data: copies: only 3 nodes can have" in " ".join((await put(admin, text))["warnings"])
 

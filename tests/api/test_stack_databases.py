@@ -108,7 +108,7 @@ async def test_the_copies_are_announced_once(has_data: bool) -> None:
     for options in ({"dry_run": True}, {}):
         said = await warn(admin, describe(**LINE), **options)
         assert "volume data: gets the storage pool and 2 copies, as db is a database" in said
-        assert ("restarts its apps once" in said) == has_data
+        assert ("its data moves into the pool before its apps start" in said) == has_data
     assert [(each.copies, each.pooled) for each in world.fsm.state.volume_policies.values()] == [(2, True)]
     assert "volume data" not in await warn(admin, describe(**LINE))
     assert "keeps its 2 copies" in await warn(admin, describe(), dry_run=True)

@@ -8,13 +8,16 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 
+from consensus.model.copy_record import is_pooled
 from scripts.drill.database import ApiFailed
 from tests.e2e.copied_databases import WAIT_S, Site
 from tests.e2e.managed_postgres import Postgres, describe_s3, open_postgres_site, start_postgres
 from tests.hivemind.manual.outside import serve_s3
+from tests.support.cli import command_line
 from tests.support.postgres_images import name_image, why_missing
 from tests.support.waiting import wait_until
 
@@ -24,6 +27,24 @@ pytestmark = [
     pytest.mark.skipif(why_missing(15, 18) is not None, reason=why_missing(15, 18) or ""),
     pytest.mark.timeout(900),
 ]
+
+WITH_INIT_FOLDER = f"""
+name: init
+services:
+  db:
+    image: {name_image(18)}
+    environment: {{POSTGRES_PASSWORD: change-me}}
+    volumes: ["data:/var/lib/postgresql", "./init:/docker-entrypoint-initdb.d"]
+    healthcheck: {{test: pg_isready -h 127.0.0.1, interval: 1s, start_period: 10m}}
+    x-hivemind: {{database: postgres}}
+volumes:
+  data:
+"""
+INIT_SCRIPT = """
+psql -U postgres -c 'CREATE TABLE customers (n int)'
+until [ -e /tmp/continue ]; do sleep 0.2; done
+psql -U postgres -c 'CREATE TABLE orders (n int)'
+"""
 
 
 @pytest.fixture
@@ -66,7 +87,43 @@ def test_no_commit_is_lost_and_any_second_comes_back(site: Site) -> None:
         wait_until(lambda: database.ask("SELECT to_regclass('orders') IS NULL") == ["t"], WAIT_S, "the undo")
 
 
-def test_a_major_upgrade_its_way_back_and_a_plain_database_again(site: Site) -> None:
+def check_initialization(site: Site, folder: Path) -> None:
+    """Neither the move of its folder into the pool nor a drain interrupts an init script."""
+    cluster, run = site.cluster, command_line(site.cluster, 1)
+    (folder / "init").mkdir()
+    (folder / "init/import.sh").write_text(INIT_SCRIPT)
+    (folder / "compose.yaml").write_text(WITH_INIT_FOLDER)
+    done = run("stack", "deploy", "-f", str(folder / "compose.yaml"), "--detach")
+    assert done.exit_code == 0, done.output
+
+    def find(health: str) -> dict[str, Any]:
+        def read() -> dict[str, Any] | None:
+            containers = site.call("GET", "/containers?namespace=init")["containers"]
+            return next((each for each in containers if each["health"]["status"] == health), None)
+
+        return wait_until(read, WAIT_S, f"a container that is {health}", poll_s=0.3)
+
+    def execute(container: dict[str, Any], *command: str) -> str:
+        done = cluster.cli(1, "container", "exec", container["id"], "--", *command)
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout.strip()
+
+    first = find("starting")
+    mounts = cluster.node(cluster.number_of(first["node_id"])).inspect(first["engine_id"])["Mounts"]
+    pooled = {each["Destination"] for each in mounts if is_pooled(each.get("Name", ""))}
+    assert pooled == {"/var/lib/postgresql", "/docker-entrypoint-initdb.d"}
+    hostname, node = execute(first, "cat", "/etc/hostname"), first["node_id"]
+    assert run("node", "drain", node).exit_code == 0
+    wait_until(lambda: "has never been ready" in str(site.call("GET", f"/nodes/{node}")), WAIT_S, "the waiting drain")
+    execute(first, "touch", "/tmp/continue")
+    assert run("node", "drain", node, "--wait").exit_code == 0
+    moved = find("healthy")
+    assert moved["node_id"] != node
+    assert execute(moved, "psql", "-U", "postgres", "-Atc", "SELECT count(*) FROM customers, orders") == "0"
+    assert execute(moved, "cat", "/etc/hostname") == hostname
+
+
+def test_a_major_upgrade_its_way_back_and_a_plain_database_again(site: Site, tmp_path: Path) -> None:
     database = Postgres(site, 15, site.take_port())
     site.deploy(database, node=2)
     database.wait_connected()
@@ -95,3 +152,6 @@ def test_a_major_upgrade_its_way_back_and_a_plain_database_again(site: Site) -> 
     left = "SELECT slot_name FROM pg_replication_slots; SELECT rolname FROM pg_roles WHERE rolname ~ 'hivemind'"
     assert not database.ask(f"{left}; SELECT name FROM pg_file_settings WHERE name ~ 'standby|slot'")
     wait_until(lambda: not any(host.pids("pg_receivewal") for host in site.cluster.lab.hosts), WAIT_S, "no receiver")
+
+    # Here, to share the cluster.
+    check_initialization(site, tmp_path)

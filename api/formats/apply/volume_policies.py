@@ -18,6 +18,7 @@ from consensus.queries.replica_volumes import OWNER
 from consensus.queries.volume_groups import (
     count_copies,
     count_pool_hosts,
+    find_companions,
     find_policy,
     is_in_pool,
     list_with_data,
@@ -71,7 +72,7 @@ def note_policies(state: State, namespace: str, wanted: Wanted, *, dry_run: bool
             yield Note(place, f"goes from {before.copies} copies to {after.copies}, as the file says")
         elif dry_run and after.needs_pool and not before.needs_pool and _is_outside(state, volume):
             # The update itself warns of that.
-            yield Note(place, "its data moves into the storage pool, which restarts its apps once")
+            yield Note(place, f"its data moves into the storage pool{_describe_restart(state, volume)}")
 
 
 def _map_database_volumes(state: State, namespace: str, wanted: Wanted) -> dict[str, str]:
@@ -114,8 +115,13 @@ def _note_protection(state: State, namespace: str, wanted: Wanted, of_databases:
             if copies == 1:
                 message += f"; a replica is added automatically once there are {LEAST_NODES_TO_FENCE} nodes with a pool"
             if existing is not None and not before.needs_pool and _is_outside(state, existing):
-                message += "; its data moves into the pool, which restarts its apps once"
+                message += f"; its data moves into the pool{_describe_restart(state, existing)}"
             yield Note(place, message)
+
+
+def _describe_restart(state: State, volume: Volume) -> str:
+    users = (task for name in find_companions(state, volume.name) for task in state.list_volume_users(name))
+    return ", which restarts its apps once" if any(users) else " before its apps start"
 
 
 def _has_policy(volume: Volume) -> bool:

@@ -2,7 +2,7 @@
 
 For each task, the node is chosen where the fewest and least important tasks have to stop. Their slots get new, pending
 replicas (`hivemind.orchestrator.replicas`). While the preempted tasks stop, the room that they leave is reserved for
-the task that they stop for, so that they do not stop in vain.
+the task that they stop for, so that they do not stop in vain. Replicas that are initializing their data are spared.
 """
 
 from __future__ import annotations
@@ -69,6 +69,14 @@ def _find_least_priority(state: State) -> int:
     return min(priorities, default=0)
 
 
+def list_spared(state: State) -> list[str]:
+    """Return the tasks that may be preempted once they are ready, if a task without a node could preempt any."""
+    waiting = {(task.app, task.revision) for task in map(state.tasks.__getitem__, state.unplaced_task_ids)}
+    if not waiting or max(state.priority(state.specs[key]) for key in waiting) <= _find_least_priority(state):
+        return []
+    return [task.id for task in state.tasks.values() if state.is_initializing(task)]
+
+
 def make_room(
     state: State, failed: Iterable[tuple[Task, PendingTask]], settings: SchedulerSettings, cache: ReservedCache
 ) -> list[MadeRoom]:
@@ -104,6 +112,8 @@ def _node_room(state: State, node: Node, settings: SchedulerSettings, cache: Res
         spec = state.resolve_spec(task)
         resources = spec.all_resources
         cpu, memory = millis(resources.cpu), resources.memory_bytes
+        if state.is_initializing(task):
+            continue
         if task.wanted:
             tenant = state.tenant_by_namespace.get(spec.namespace)
             running.append(_Running(state.priority(spec), tenant, task, cpu, memory))

@@ -22,10 +22,10 @@ from consensus.model.volume_settings import VolumeSettings
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.copy_records import is_away, is_member
 from consensus.queries.volume_groups import (
+    belongs_in_pool,
     can_have_pool,
     explain_unfenceable,
     find_group,
-    find_policy,
     find_zone,
     has_lost_writer,
     is_in_pool,
@@ -88,11 +88,14 @@ class Layout:
             for name in names:
                 self._specs.setdefault(name, []).append(spec)
 
+    def get_companions(self, volume: str) -> Collection[str]:
+        self._read(volume)
+        return self._companions.get(volume, [volume])
+
     def list_together(self, volume: str) -> tuple[str, ...]:
         """Return the volumes that belong in one group with `volume`; none while it has no data."""
-        self._read(volume)
         node_id = self._state.volumes[volume].node_id
-        names = [] if node_id is None else list_with_data(self._state, self._companions.get(volume, [volume]), node_id)
+        names = [] if node_id is None else list_with_data(self._state, self.get_companions(volume), node_id)
         return tuple(names) if volume in names else ()
 
     def list_specs(self, volumes: Iterable[str]) -> list[WorkloadSpec]:
@@ -115,6 +118,7 @@ def make_plan(state: State, wall_s: float) -> Plan:
     for name in sorted({*asking, *state.group_by_volume}):
         with contained(f"volume {name}"):
             planner.look_at(name)
+            planner.look_at_companions(name)
     planner.merge_outages()
     return planner.plan
 
@@ -130,6 +134,12 @@ class _Planner:
         self._outages: defaultdict[str, dict[str, list[str]]] = defaultdict(dict)
         """By namespace and by the volume that names a group, the mirrors that are down."""
         self.plan = Plan()
+
+    def look_at_companions(self, volume: str) -> None:
+        """The first container of an empty volume waits until the volumes that it also mounts are in the pool."""
+        if not self._layout.list_together(volume):
+            for name in sorted(self._layout.get_companions(volume)):
+                self.look_at(name)
 
     def look_at(self, volume: str) -> None:
         if volume in self._seen:
@@ -183,7 +193,7 @@ class _Planner:
         former = [group for group in before if not group.keys.keys().isdisjoint(volumes)]
         handover = next((group.handover for group in former if group.handover), None)
         outside = [name for name in volumes if not is_in_pool(state, name)]
-        to_adopt = outside if policy.copies > 1 else [name for name in outside if find_policy(state, name).needs_pool]
+        to_adopt = outside if policy.copies > 1 else [name for name in outside if belongs_in_pool(state, name)]
         obstacle = self._explain_obstacle(volumes, writer, needs_move=bool(to_adopt))
         if obstacle and (policy.copies > 1 or to_adopt):
             self._note_shortage(policy, obstacle)

@@ -14,8 +14,8 @@ from consensus.model.volume_group import VolumeGroup
 from consensus.queries.copy_records import is_away
 from consensus.queries.drain import count_available
 from consensus.queries.volume_groups import (
+    belongs_in_pool,
     can_have_pool,
-    find_policy,
     is_in_pool,
     list_group_tasks,
     list_placed_users,
@@ -47,7 +47,7 @@ def plan_begin(
     if outside:
         # The apps could not start again on a node that takes no tasks.
         is_due = writer.schedulable and can_have_pool(state, writer.id)
-        is_due &= has_copies or any(find_policy(state, name).needs_pool for name in outside)
+        is_due &= has_copies or any(belongs_in_pool(state, name) for name in outside)
         options = [BeginHandover(first, writer.id, "pool")] if is_due else []
     elif has_copies and is_leaving:
         targets = list_targets(state, group, hosts)

@@ -20,6 +20,7 @@ from consensus.model.node import ConditionKind, NodeStatus
 from consensus.model.service import Service
 from consensus.model.task import Task, TaskState
 from consensus.queries.endpoints import has_stable_address, is_named_as_in_docker, list_receivers
+from consensus.queries.hostnames import find_hostname, get_slot_hostname
 from consensus.store.names import find_key
 from consensus.store.state import State
 from consensus.store.tables import find_namespace
@@ -296,10 +297,18 @@ def _of_container(state: State, dead: Set[str], name: str, client: Client) -> tu
     name = name.removesuffix(f".{NETWORK}")
     task = state.tasks.get(name.removeprefix(labels.container_name("")))
     if task is None and _HOST_NAME.fullmatch(name):
-        task = next((task for task in state.tasks.values() if (task.status.engine_id or "").startswith(name)), None)
+        named = (task for task in state.tasks.values() if _has_host_name(state, task, name))
+        task = max(named, key=lambda task: task.serving, default=None)
     if task is None or not client.may_reach(state, [state.resolve_spec(task)]):
         return None
     return tuple(_serving_targets([task], state, dead))
+
+
+def _has_host_name(state: State, task: Task, name: str) -> bool:
+    if (task.status.engine_id or "").startswith(name):
+        return True
+    # The cheaper test comes first.
+    return get_slot_hostname(state, task) == name and find_hostname(state, task) is not None
 
 
 def _reachable(tasks: Iterable[Task], state: State, dead: Set[str]) -> Iterator[Task]:

@@ -11,7 +11,7 @@ import trio
 
 from consensus.commands import CancelHandover, FinishHandover, StopForHandover
 from consensus.model.volume_group import Handover, VolumeGroup
-from consensus.queries.volume_groups import list_placed_users
+from consensus.queries.volume_groups import find_initializing_user, list_placed_users
 from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
@@ -110,12 +110,18 @@ class HandoverSteps:
                 if problem != reported:
                     log.info("move_waits", volumes=self._group.volumes, reason=problem)
                 reported = problem
-                await self._wait_for_runs()
+                await self._wait_until_stoppable()
 
-    async def _wait_for_runs(self) -> None:
+    async def _wait_until_stoppable(self) -> None:
         await trio.sleep(QUICK_S)
-        while any(task.run for task in list_placed_users(self._fsm.state, self._group)):
+        while self._must_wait():
             await self._fsm.watch.wait_past(self._fsm.watch.index)
+
+    def _must_wait(self) -> bool:
+        state = self._fsm.state
+        group = state.volume_groups.get(self._group.id, self._group)
+        has_run = any(task.run for task in list_placed_users(state, group))
+        return has_run or find_initializing_user(state, group) is not None
 
     async def _pull_images(self) -> None:
         give_up_s = trio.current_time() + COPYING_PATIENCE_S

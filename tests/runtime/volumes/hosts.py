@@ -34,7 +34,7 @@ from runtime.volumes.folder_plan import SyncReport
 from runtime.volumes.pool.pool import StoragePool
 from runtime.volumes.provider import VolumeProvider
 from runtime.volumes.results import ArrivedData
-from tests.consensus.making import CLUSTER, Feed, facts
+from tests.consensus.making import CLUSTER, Feed, facts, running
 from tests.runtime.volumes.test_folder_sync import pack
 from tests.support.pools import SMALL
 
@@ -113,6 +113,12 @@ class World:
 
     def place_waiting(self, node_id: str) -> None:
         self.feed.accepted(c.PlaceTasks([c.Placement(each, node_id) for each in sorted(self.state.unplaced_task_ids)]))
+
+    def start_waiting(self, node_id: str) -> None:
+        """Place the waiting tasks, and report them as ready, so that a move may stop them."""
+        waiting = sorted(self.state.unplaced_task_ids)
+        self.place_waiting(node_id)
+        self.feed.report(running(), *waiting)
 
     def stop_apps(self) -> None:
         """Delete all apps, and end their tasks."""

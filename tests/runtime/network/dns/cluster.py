@@ -22,10 +22,10 @@ class Cluster(Feed):
         self._addresses = {"n1": 1, "n2": 1}
 
     def deploy(
-        self, name: str, replicas: int, *, service: str | None = None, ports: tuple[Port, ...] = ()
+        self, name: str, replicas: int, *, service: str | None = None, ports: tuple[Port, ...] = (), **fields: object
     ) -> list[str]:
         """Deploys an app with healthy replicas, placed on n1 and n2 in turn, and returns their task ids."""
-        self.accepted(c.DeployApp(spec(name, replicas, service=service, ports=list(ports))))
+        self.accepted(c.DeployApp(spec(name, replicas, service=service, ports=list(ports), **fields)))
         tasks = [task.id for task in self.state.list_app_tasks(name)]
         for number, task_id in enumerate(tasks):
             node_id = ("n1", "n2")[number % 2]

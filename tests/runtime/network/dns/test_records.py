@@ -12,8 +12,10 @@ import pytest
 
 from consensus import commands as c
 from consensus.model.app_spec import Port
+from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
 from consensus.model.task import Health
+from consensus.queries.hostnames import find_hostname
 from runtime.network.dns.records import Answer, Forward, answer
 from tests.runtime.network.dns.cluster import Cluster
 
@@ -63,6 +65,13 @@ def test_dockers_host_and_container_names_resolve_on_all_nodes() -> None:
     for name in ("localhost", "www.localhost"):
         assert texts(ask(cluster, name)) == {"127.0.0.1"}
         assert texts(ask(cluster, name, "AAAA")) == {"::1"}
+
+
+def test_the_host_name_that_a_replica_keeps_resolves_on_all_nodes() -> None:
+    cluster = Cluster()
+    (task_id,) = cluster.deploy("mq", 1, volumes=[VolumeMount("data", "/data")])
+    task = cluster.state.tasks[task_id]
+    assert texts(ask(cluster, str(find_hostname(cluster.state, task)))) == {task.status.ip_address}
 
 
 def test_srv_answers_contain_ports_and_additional_addresses() -> None:

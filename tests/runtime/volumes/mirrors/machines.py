@@ -170,7 +170,7 @@ class Site:
         self.world.feed.accepted(c.DeployApp(AppSpec(name="db", image="i", volumes=mounts)))
         for name in volumes:
             self.world.feed.accepted(c.SetVolumePolicy(VolumePolicy(volume=name, copies=2)))
-        self.world.place_waiting(writer.node_id)
+        self.world.start_waiting(writer.node_id)
         self.volumes = tuple(sorted(volumes))
         return [await writer.host.mount(name) for name in volumes]
 

@@ -151,7 +151,7 @@ async def test_a_handover_takes_all_writes_along_there_and_back(tmp_path, btrfs_
             await old.host.clean()
             assert not any(folder.exists() for folder in folders)
             assert not site.world.state.kept_copies
-            site.world.place_waiting(new.node_id)
+            site.world.start_waiting(new.node_id)
 
 
 async def test_the_former_writer_has_a_copy_although_it_was_off_since_the_handover(tmp_path, btrfs_pool):

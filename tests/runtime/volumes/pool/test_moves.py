@@ -32,7 +32,7 @@ async def host(tmp_path, btrfs_pool):
     host = world.join("a", pool=btrfs_pool.closed())
     world.feed.accepted(c.CreateVolume(Volume(name="data", created_at_s=1.0, size="8Mi")))
     world.feed.accepted(c.DeployApp(AppSpec(name="db", image="i", volumes=[VolumeMount(n, f"/{n}") for n in NAMES])))
-    world.place_waiting("a")
+    world.start_waiting("a")
     for name in NAMES:
         (await host.mount(name) / "monday").write_text("monday")
     world.feed.accepted(c.BeginHandover("data", "a", "pool"))
