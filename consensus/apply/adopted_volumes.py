@@ -8,6 +8,7 @@ from consensus.apply import copy_record, database, volume_data
 from consensus.apply.draft import Draft
 from consensus.model.adoption import AdoptedVolume, Adoption
 from consensus.model.anonymous_volume import AnonymousMount, AppVolumes, SlotVolumes
+from consensus.model.app import App
 from consensus.model.copy_record import Undo, unique_name
 from consensus.model.stack_deploy import StackDeploy
 from consensus.queries.copy_records import list_active_users
@@ -79,8 +80,20 @@ def assign_anonymous(draft: Draft, stack: str, adoption: Adoption) -> None:
         if each.owner is None or app is None:
             continue
         known = draft.state.app_volumes.get(app.name) or AppVolumes(app=app.name)
-        key = f"@{adoption.node_id}" if app.spec.is_global else str(each.owner.slot)
+        key = _make_slot_key(adoption, app, each.owner.slot)
         slot = known.slots.get(key) or SlotVolumes(since_s=draft.time_s)
         mount = AnonymousMount(each.owner.container, each.owner.path, find_volume_key(draft.state, stack, each.name))
         draft.put(replace(known, slots={**known.slots, key: replace(slot, used=(*slot.used, mount))}))
         draft.touched_apps.add(app.name)
+
+
+def assign_hostnames(draft: Draft, stack: str, adoption: Adoption) -> None:
+    """Let the replicas with data keep the hostnames of the project's containers."""
+    for each in adoption.hostnames:
+        if (app := find_row(draft.state, "apps", stack, each.app)) is not None:
+            key = _make_slot_key(adoption, app, each.slot)
+            draft.put_app(replace(app, hostnames={**app.hostnames, key: each.hostname}))
+
+
+def _make_slot_key(adoption: Adoption, app: App, slot: int) -> str:
+    return f"@{adoption.node_id}" if app.spec.is_global else str(slot)

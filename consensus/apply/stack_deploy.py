@@ -123,6 +123,7 @@ def _follow_status(draft: Draft, before: StackDeploy, row: StackDeploy, adoption
     """Return the open adoption of a deploy whose status changes."""
     if row.status is StackDeployStatus.APPLYING:
         adopted_volumes.assign_anonymous(draft, row.stack, adoption)
+        adopted_volumes.assign_hostnames(draft, row.stack, adoption)
     elif row.status is StackDeployStatus.FINISHING:
         # The stack takes writes from now on, which a rollback to the project would lose.
         if row.stack in draft.state.last_deploys:

@@ -61,6 +61,14 @@ class AdoptedVolume(Struct, frozen=True, kw_only=True, omit_defaults=True):
     engine_name: str = ""
 
 
+class AdoptedHostname(Struct, frozen=True, kw_only=True):
+    """The hostname of the container that a replica replaces, to which its data may be tied. `app` is a bare name."""
+
+    app: str
+    slot: int
+    hostname: str
+
+
 class Adoption(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The project has the name of the stack. `copied_bytes` of about `total_bytes` are copied."""
 
@@ -68,6 +76,7 @@ class Adoption(Struct, frozen=True, kw_only=True, omit_defaults=True):
     stage: AdoptionStage = AdoptionStage.COPYING
     containers: tuple[AdoptedContainer, ...]
     volumes: tuple[AdoptedVolume, ...] = ()
+    hostnames: tuple[AdoptedHostname, ...] = ()
     copied_bytes: int = 0
     total_bytes: int = 0
 

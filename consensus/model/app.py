@@ -78,7 +78,7 @@ class App(Struct, frozen=True, kw_only=True, omit_defaults=True):
         confined: whether a user of only some namespaces has written it. The process engine then runs it only on nodes
             that trust its namespace.
         pages: by domain. They are not in the spec, so that a deploy does not end a maintenance.
-        hostnames: by `slot_key`, those that replicas with data had when the cluster reached feature level 7.
+        hostnames: by `slot_key`, those that Docker chose, in an adopted project or below feature level 7.
     """
 
     spec: AppSpec

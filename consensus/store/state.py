@@ -465,7 +465,8 @@ class State(Struct, frozen=True, kw_only=True):
         Entrypoints of databases skip their initialization once its first file exists, so an interrupted one is never
         completed. A container may start at any moment after its placement. One that has failed has nothing to lose.
         """
-        if task.serving_since_s is not None or task.first_served_at_s is not None or task.run or not task.wanted:
+        has_served = task.serving_since_s is not None or task.first_served_at_s is not None
+        if (has_served and not self._has_yet_to_listen(task)) or task.run or not task.wanted:
             return False
         node = self.nodes.get(task.node_id or "")
         if self.feature_level < _SAFE_RESTARTS or node is None or not node.holds_tasks or node.evacuated:
@@ -478,6 +479,17 @@ class State(Struct, frozen=True, kw_only=True):
         # It cannot start while its predecessor runs, whose end may in turn wait for the move.
         predecessor = self.tasks.get(task.waits_for.task_id) if isinstance(task.waits_for, AwaitsWriter) else None
         return not (predecessor is not None and predecessor.wanted) and bool(self.resolve_spec(task).written_volumes)
+
+    def _has_yet_to_listen(self, task: Task) -> bool:
+        """Return whether a managed database has never had a TCP port, as while its init scripts run.
+
+        It counts as ready all the same if its check uses the Unix socket, or when the wait for its port is over.
+        """
+        if task.status.ports != () or task.status.restart_count:
+            return False
+        spec, observed = self.specs[task.app, task.revision], self.observed_ports.get(task.app)
+        is_configured = any("listen_addresses" in word for word in (*(spec.command or ()), *(spec.args or ())))
+        return spec.database is not None and not is_configured and not (observed is not None and observed.ports)
 
     def has_done_its_work(self, task: Task) -> bool:
         """Return whether the task is a completed replica that only keeps its slot, so that no successor runs again.

@@ -8,6 +8,7 @@ from api.formats.compose import deploy_steps
 from consensus import commands
 from consensus.log.features import ADOPTIONS
 from consensus.model.copy_record import is_pooled
+from consensus.queries.hostnames import find_hostname
 from consensus.queries.volume_groups import awaits_pool_move, belongs_in_pool, is_in_pool
 from hivemind.orchestrator.stack_deploys import Step, decide
 from runtime.adoption.survey import FIND_PROJECT, SURVEY_PROJECT, ProjectContainer, ProjectSurvey
@@ -137,5 +138,6 @@ async def test_copies_are_made_in_their_final_place(service, settings, pooled):
     await deploy_steps.start(world.app.dispatcher.services, row)
     state = world.fsm.state
     assert len(state.resolve_spec(next(iter(state.tasks.values()))).all_volumes) == 3
+    assert [find_hostname(state, task) for task in state.tasks.values()] == [containers[0].engine_id[:12]]
     for name in state.volumes:
         assert (is_in_pool(state, name), awaits_pool_move(state, name)) == (belongs_in_pool(state, name), False)

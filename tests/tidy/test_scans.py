@@ -26,6 +26,7 @@ ABOUT_ALL = {
     "consensus/queries/undo.py:list_surplus": "for the leader's plans, which decide when to ask",
     "consensus/apply/cluster.py:step_ca_rotation": "has all certificates of the earlier CA renewed",
     "consensus/apply/cluster.py:rotate_member_key": "forgets the data keys that no secret uses",
+    "consensus/apply/cluster.py:_record_hostnames": "runs once, in an upgrade",
     "consensus/apply/encryption.py:_requirement": "any network policy may require the overlay's encryption",
     "consensus/apply/copy_record.py:forget_cluster": "runs once, when a backup is restored",
     "consensus/queries/certificates.py:list_used_keys": "for the leader's plans, which decide when to ask",

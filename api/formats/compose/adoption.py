@@ -12,7 +12,13 @@ from api.containers.each_node import NodeProblem, call_nodes
 from api.dispatch.call import Call
 from api.formats.apply.notes import Note
 from api.formats.apply.wanted import Wanted
-from api.formats.compose.adoption_plan import describe_source, list_host_paths, map_successors, plan_copies
+from api.formats.compose.adoption_plan import (
+    describe_source,
+    list_host_paths,
+    list_hostnames,
+    map_successors,
+    plan_copies,
+)
 from api.http.errors import Conflict, PermissionDenied, translate_refusal
 from api.specs.image_pins import Pins, W, list_followed_images, list_unresolved_images
 from consensus.apply.adopted_volumes import explain_unbindable
@@ -81,7 +87,10 @@ async def plan_adoption(call: Call, stack: str, wanted: Wanted, *, prune: bool) 
     existing = {short(key): state.volumes[key] for key in list_keys(state, "volumes", stack)}
     wanted, copies = await trio.to_thread.run_sync(plan_copies, stack, wanted, survey, existing)
     adoption = Adoption(
-        node_id=node_id, containers=tuple(each.as_adopted() for each in survey.containers), volumes=tuple(copies)
+        node_id=node_id,
+        containers=tuple(each.as_adopted() for each in survey.containers),
+        volumes=tuple(copies),
+        hostnames=list_hostnames(wanted, survey),
     )
     present = replace(adoption, volumes=tuple(each for each in copies if each.name in existing))
     if reason := explain_unbindable(state, stack, present):

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from api.formats.apply.notes import Note
 from api.formats.apply.wanted import Wanted
 from api.views.stack import FOLDER_LABEL, LABEL
-from consensus.model.adoption import AdoptedVolume, AnonymousOwner
+from consensus.model.adoption import AdoptedHostname, AdoptedVolume, AnonymousOwner
 from consensus.model.anonymous_volume import APP_LABEL, PATH_LABEL
 from consensus.model.app_spec import AppSpec
 from consensus.model.mounts import VolumeMount, mount_paths, normal
@@ -58,15 +58,28 @@ def plan_copies(
     """
     planner = _Planner(stack, wanted, survey, existing)
     successors = map_successors(wanted)
-    ordered = sorted(survey.containers, key=lambda each: (each.service, not each.is_running, each.number))
-    for service, group in groupby(ordered, key=lambda each: each.service):
-        for slot, container in enumerate(group, 1):
-            planner.add_container(container, successors.get(service.lower()), slot)
+    for slot, container in _list_slots(survey):
+        planner.add_container(container, successors.get(container.service.lower()), slot)
     planner.add_unmounted_volumes()
     notes = [*planner.notes, *planner.note_lost_data(), *planner.note_other_writers()]
     external = wanted.external - planner.copies.keys()
     wanted = replace(wanted, volumes=planner.volumes, external=external, notes=(*wanted.notes, *dict.fromkeys(notes)))
     return wanted, [copy for _, copy in sorted(planner.copies.items())]
+
+
+def _list_slots(survey: ProjectSurvey) -> list[tuple[int, ProjectContainer]]:
+    """Return the project's containers, each with the slot of the replica that replaces it."""
+    ordered = sorted(survey.containers, key=lambda each: (each.service, not each.is_running, each.number))
+    return [pair for _, group in groupby(ordered, key=lambda each: each.service) for pair in enumerate(group, 1)]
+
+
+def list_hostnames(wanted: Wanted, survey: ProjectSurvey) -> tuple[AdoptedHostname, ...]:
+    """Return the hostnames that Docker gives containers by default. A `hostname` in the file takes precedence."""
+    return tuple(
+        AdoptedHostname(app=each.service.lower(), slot=slot, hostname=each.engine_id[:12])
+        for slot, each in _list_slots(survey)
+        if each.service.lower() in wanted.apps
+    )
 
 
 def list_host_paths(wanted: Wanted) -> list[str]:

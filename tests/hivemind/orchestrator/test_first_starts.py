@@ -3,6 +3,7 @@
 from itertools import product
 
 import pytest
+from msgspec.structs import replace
 
 from api.views.replication_progress import make_progress
 from consensus import commands as c
@@ -269,6 +270,28 @@ def test_a_replica_that_has_failed_delays_no_move(move):
 @pytest.mark.parametrize("move", ["drain", "pool move"])
 def test_entries_keep_their_effect_below_level_7(move):
     assert is_stopped(*provoke(move, NOT_READY["starting"], level=6))
+
+
+@pytest.mark.parametrize(
+    ("fields", "waits"),
+    [
+        ({"database": "postgres"}, True),
+        ({"database": "postgres", "args": ["-c", "listen_addresses="]}, False),
+        ({}, False),
+    ],
+)
+def test_a_managed_database_that_passes_its_check_must_also_have_listened(fields, waits):
+    cluster = Cluster()
+    cluster.create("data", copies=2)
+    cluster.accepted(c.DeployApp(mounting("data", **fields)))
+    cluster.settle()
+    (task,) = cluster.tasks("db")
+    cluster.report(replace(running(), ports=()), task.id)
+    drain(cluster, task.node_id)
+    assert is_stopped(cluster, task.id) is not waits
+    if waits:
+        cluster.report(replace(running(), ports=(5432,)), task.id)
+        assert is_stopped(cluster, task.id)
 
 
 def test_a_replica_without_data_delays_no_drain():
