@@ -69,7 +69,7 @@ def test_a_node_gets_the_image_from_another(tmp_path, sender, receiver):
 
         for error in ERRORS if sender == receiver == CLASSIC else ERRORS[:1]:
             failing.error, name = error, f"status-{error[0]}"
-            registry.push(f"{name}:1", command=["sleep", "3600"], RELEASE=name)
+            registry.push(f"{name}:1", layer=busybox_layer() + bytes(1024 * error[0]), command=["sleep", "3600"])
             for node in cluster.nodes:
                 app, place = f"{name}-{node.name}", ("--node-affinity", f"node.id == {node.name}")
                 run("deploy", "--name", app, *place, "--stop-signal", "SIGKILL", "--image", f"{registry.host}/{name}:1")
