@@ -16,6 +16,7 @@ AWFUL = LinkQuality(loss=0.2, duplication=0.1, delay_min_s=0.001, delay_max_s=0.
 
 
 SEEDS = pytest.mark.parametrize("seed", [1, 2, 3])
+SLOW_SEEDS = pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.soak) for seed in (2, 3))])
 
 
 @SEEDS
@@ -28,7 +29,7 @@ def test_joins_converge(seed: int) -> None:
 
 
 @pytest.mark.slow
-@SEEDS
+@SLOW_SEEDS
 def test_a_dead_member_is_detected_by_all(seed: int) -> None:
     """Full detection: a probe, the suspicion, and gossip. With 32 members the suspicion lasts 6 s at the
     shortest and 36 s at the longest; independent accusers bring it near the shortest."""
@@ -40,7 +41,7 @@ def test_a_dead_member_is_detected_by_all(seed: int) -> None:
 
 
 @pytest.mark.slow
-@SEEDS
+@SLOW_SEEDS
 def test_no_false_death_at_one_percent_loss(seed: int) -> None:
     sim = Simulation(lan(), seed=seed, quality=ROUGH)
     sim.start_cluster(32)
@@ -61,7 +62,7 @@ def test_no_false_death_on_an_awful_network_without_streams() -> None:
 
 
 @pytest.mark.slow
-@SEEDS
+@SLOW_SEEDS
 def test_a_partition_heals(seed: int) -> None:
     """The partition lasts longer than `gossip_to_dead_s`, so only an attempt to reconnect can heal it."""
     sim = Simulation(lan(), seed=seed, quality=ROUGH)
@@ -108,7 +109,7 @@ def test_a_paused_member_refutes(seed: int) -> None:
 
 
 @pytest.mark.slow
-@SEEDS
+@SLOW_SEEDS
 def test_a_member_paused_for_a_minute_comes_back(seed: int) -> None:
     sim = Simulation(lan(), seed=seed, quality=ROUGH)
     sim.start_cluster(16)
@@ -134,7 +135,7 @@ def test_a_one_way_udp_cut_leads_to_no_suspicion_while_streams_work(towards: str
 
 
 @pytest.mark.slow
-@SEEDS
+@SLOW_SEEDS
 def test_a_member_that_leaves_is_not_reported_dead(seed: int) -> None:
     sim = Simulation(lan(), seed=seed, quality=ROUGH)
     sim.start_cluster(16)
