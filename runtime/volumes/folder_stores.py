@@ -124,7 +124,7 @@ _MAGIC = (
     ("LMDB", 16, (0xBEEFC0DE).to_bytes(4, "little")),
     ("DuckDB", 8, b"DUCK"),
     ("Redis", 0, b"REDIS00"),
-    ("LiteDB", 32, b"** This is a LiteDB file **"),
+    *(("LiteDB", offset, b"** This is a LiteDB file **") for offset in (25, 32)),
     *(("Berkeley DB", 12, number.to_bytes(4, "little")) for number in (0x053162, 0x061561)),
     *(("GDBM", 0, number.to_bytes(4, "little")) for number in (0x13579ACD, 0x13579ACE, 0x13579ACF)),
 )
