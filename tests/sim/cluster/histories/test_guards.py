@@ -22,10 +22,6 @@ def empty(*_, **__):
     return ()
 
 
-def true(*_, **__):
-    return True
-
-
 GUARDS = {
     "consensus.apply.stack_rollouts:_list_migrations": (
         empty,
@@ -43,7 +39,7 @@ GUARDS = {
         "1 plain+; deploy; settle; rollback",
     ),
     "api.formats.apply.stages:hold_back": (nothing, "no-gap", "1 plain; deploy rename broken"),
-    "api.formats.apply.stages:_may_stay": (true, "one-writer", "1 plain; deploy rename-db"),
+    "api.formats.apply.second_writers:check_writers": (empty, "one-writer", "1 plain; deploy rename rename-db"),
     "consensus.apply.volume:used_by": (nothing, "one-writer", "1 plain; volume-rm; wait 5; restart"),
     "hivemind.orchestrator.stack_deploys:_may_roll_back": (nothing, "deploy-is-atomic", "1 plain; deploy broken db"),
     "consensus.queries.stack_backups:explain_delay": (
