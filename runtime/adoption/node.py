@@ -134,7 +134,7 @@ class NodeAdoptions:
         except (_Failed, VolumeError, EngineError, PoolUnavailable) as error:
             return str(error)
         except OSError as error:
-            return f"the data cannot be copied: {error}"
+            return f"the data cannot be copied: {error if error.filename else error.strerror or error}"
         except Exception as error:
             contain(f"adoption of project {row.stack}", error)
             return explain(error)

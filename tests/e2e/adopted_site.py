@@ -34,6 +34,7 @@ class AdoptedSite:
         self.cluster, self.name, self.host = cluster, name, cluster.node(1).host
         self.container, self.file = f"{name}-web-1", folder / name / "compose.yaml"
         self.acknowledged: list[str] = []
+        self.settings: dict[str, Any] = {}
         self._url, self._numbers = f"http://{self.host.address}:{port}", itertools.count()
         (self.file.parent / "uploads").mkdir(parents=True)
         self.service: dict[str, Any] = {
@@ -51,7 +52,7 @@ class AdoptedSite:
 
     def list_arguments(self, *options: str) -> list[str]:
         """Write the compose file, and return the arguments that adopt the project."""
-        self.file.write_text(json.dumps({"services": {"web": self.service}, "volumes": {"data": {}}}))
+        self.file.write_text(json.dumps({"services": {"web": self.service}, "volumes": {"data": {}}, **self.settings}))
         return ["stack", "deploy", "--adopt", "--file", str(self.file), *options]
 
     def adopt(self, *options: str) -> subprocess.CompletedProcess[str]:

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.adopted_site import AdoptedSite
+from tests.e2e.copied_databases import remove_pools
 from tests.e2e.lab_cluster import NOT_YET, LabCluster
 from tests.lab.lab import Lab
 from tests.support.cluster import clean_environment
@@ -77,6 +78,7 @@ def test_a_project_returns_after_a_failure_and_then_moves_in_with_all_its_data(c
 @pytest.fixture(scope="module")
 def server(tmp_path_factory):
     """One host, whose Docker volumes are on a disk of 100 MiB."""
+    folder = tmp_path_factory.mktemp("cluster")
     with Lab(1, engines=False) as lab:
         host, disk = lab.host(1), tmp_path_factory.mktemp("disk") / "volumes.img"
         host.exec("sh", "-c", f"truncate -s 100M {disk} && mkfs.ext4 -q {disk}")
@@ -87,9 +89,10 @@ def server(tmp_path_factory):
 
         boot()
         host.engine.load_image(busybox_archive())
-        with LabCluster(lab, data_dir=tmp_path_factory.mktemp("cluster")) as cluster:
+        with LabCluster(lab, data_dir=folder) as cluster:
             yield cluster, boot
             print(cluster.log_tails())
+    remove_pools(folder)
 
 
 def wait_for_stage(site, *stages):
@@ -147,3 +150,25 @@ def test_a_full_disk_leaves_the_project_serving(server, tmp_path, name, port):
     site.check(is_adopted=False)
     assert int(site.host.exec("df", "-m", "--output=used", "/var/lib/docker/volumes").split()[-1]) < 60
     site.host.docker("exec", site.container, "rm", "/data/large")
+
+
+@pytest.mark.soak
+@pytest.mark.btrfs
+def test_pooled_volumes_are_copied_straight_into_the_pool(server, tmp_path):
+    cluster = server[0]
+    site = AdoptedSite(cluster, "pooled", tmp_path, 18482)
+    site.settings["x-hivemind"] = {"pooled": True}
+    add_unusual_files(old := locate(site, site.container, "/data"))
+    (site.file.parent / "uploads/page").write_text("old")
+    with site.keep_posting():
+        done = site.adopt()
+    assert done.returncode == 0, done.stderr
+    site.check(is_adopted=True)
+    (container,) = site.list_new()
+    assert describe_unusual_files(locate(site, container, "/data")) == describe_unusual_files(old)
+    for place in ("/data", "/uploads"):
+        assert site.host.docker("exec", container, "stat", "-f", "-c", "%t", place).strip() == "9123683e"
+
+    (site.file.parent / "uploads/page").write_text("edited")
+    assert cluster.cli(1, "stack", "deploy", "--file", str(site.file)).returncode == 0
+    assert site.host.docker("exec", container, "cat", "/uploads/page").strip() == "edited"

@@ -124,10 +124,10 @@ class Steps:
             await self._interrupt()
 
 
-def interrupt_each_step(cluster, folder, interrupt, recover, *, is_broken=False, first=0):
+def interrupt_each_step(cluster, folder, interrupt, recover, *, is_broken=False, first=0, stride=1):
     """Adopt a new project for each step, until one gets through. Returns the deploy by interrupted step."""
     outcomes = {}
-    for number in itertools.count(first):
+    for number in itertools.count(first, stride):
         site = Site(cluster, folder, is_broken=is_broken)
         with pytest.MonkeyPatch.context() as patch:
             steps = Steps(patch, site.node.engine, number, interrupt)
@@ -149,11 +149,16 @@ def wait_for_step(site, steps):
 
 
 @pytest.mark.parametrize(
-    ("reboots", "is_broken"),
-    [(True, False), (False, True), *(pytest.param(each, each, marks=pytest.mark.soak) for each in (False, True))],
-    ids=["reboot", "restart-in-rollback", "restart", "reboot-in-rollback"],
+    ("reboots", "is_broken", "stride"),
+    [
+        pytest.param(True, False, 1, id="reboot"),
+        pytest.param(False, True, 3, id="restart-in-rollback-sampled"),
+        pytest.param(False, False, 1, id="restart", marks=pytest.mark.soak),
+        pytest.param(False, True, 1, id="restart-in-rollback", marks=pytest.mark.soak),
+        pytest.param(True, True, 1, id="reboot-in-rollback", marks=pytest.mark.soak),
+    ],
 )
-def test_a_daemon_restart_or_a_reboot_at_any_step(one, tmp_path, reboots, is_broken):
+def test_a_daemon_restart_or_a_reboot_at_any_step(one, tmp_path, reboots, is_broken, stride):
     async def kill():
         # The client has its response by then.
         with trio.CancelScope(shield=True):
@@ -171,7 +176,9 @@ def test_a_daemon_restart_or_a_reboot_at_any_step(one, tmp_path, reboots, is_bro
             site.node.start()
             wait_until(site.get, 60, "the daemon", errors=DOWN)
 
-    outcomes = interrupt_each_step(one, tmp_path, kill, restart, is_broken=is_broken, first=12 * is_broken)
+    outcomes = interrupt_each_step(
+        one, tmp_path, kill, restart, is_broken=is_broken, first=12 * is_broken, stride=stride
+    )
     print({step: deploy["status"] for step, deploy in outcomes.items()})
     assert {each["status"] for each in outcomes.values()} == {"rolled_back", *([] if is_broken else ["succeeded"])}
 
