@@ -95,8 +95,9 @@ class ComposeProject:
 
     def reboot(self) -> None:
         """End all containers of the node, whose daemon is down, and start those that Docker would start."""
-        engine = self.node.engine
+        engine, before = self.node.engine, self.list_old()
         self.cluster.loop.call(engine.kill_all)
-        for engine_id in self.containers.values():
-            if engine.restart_policies[engine_id] == "always":
+        for service, engine_id in self.containers.items():
+            was_running, policy = before[service]
+            if policy == "always" or (was_running and policy != "no"):
                 self.cluster.loop.run(lambda engine_id=engine_id: engine.start(engine_id))  # type: ignore[misc]
