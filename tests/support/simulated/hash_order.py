@@ -1,6 +1,6 @@
 """A plugin for pytest that gives its workers one order of hashes, so that a seed means the same run in each of them.
 
-Python fixes that order when it starts. Without workers (``-n 0``), set ``PYTHONHASHSEED=0`` to repeat such a run.
+Python fixes that order when it starts, so `scripts/test` also sets ``PYTHONHASHSEED=0`` for a run without workers.
 """
 
 from __future__ import annotations
