@@ -1,6 +1,6 @@
 """No rename or volume edit leaves two writers on a volume, in any format and after any way back.
 
-The check runs at each start of a container. All services also write to `uploads`, as their files declare.
+The check runs at each start of a container. The site and its worker share `uploads`, as their files declare.
 """
 
 from __future__ import annotations
@@ -18,16 +18,18 @@ from tests.sim.deploys.world import STACK
 
 pytestmark = pytest.mark.slow
 
-BEFORE = {"db": "data", "cache": "keys", "web": ""}
+BEFORE = {"db": "data", "cache": "keys", "web": "", "worker": ""}
 EDITS = {
-    "rename": {"postgres": "data", "cache": "keys", "web": ""},
-    "rename-all": {"postgres": "data", "redis": "keys", "site": ""},
-    "move": {"db": "", "cache": "keys", "web": "data"},
-    "move-to-new": {"db": "", "postgres": "data", "cache": "keys", "web": ""},
-    "move-from-removed": {"cache": "keys", "web": "data"},
-    "swap": {"db": "keys", "cache": "data", "web": ""},
+    "rename": {"postgres": "data", "cache": "keys", "web": "", "worker": ""},
+    "rename-all": {"postgres": "data", "redis": "keys", "site": "", "jobs": ""},
+    "move": {"db": "", "cache": "keys", "web": "data", "worker": ""},
+    "move-to-new": {"db": "", "postgres": "data", "cache": "keys", "web": "", "worker": ""},
+    "move-from-removed": {"cache": "keys", "web": "data", "worker": ""},
+    "swap": {"db": "keys", "cache": "data", "web": "", "worker": ""},
 }
 """The services of the second version, each with the volume that only it writes to."""
+SHARING = ("web", "worker", "site", "jobs")
+"""Not the databases: with a volume that they keep, they would stop first in any case."""
 FORMATS = {
     "atomic": {"atomic": True},
     "atomic-prune": {"atomic": True, "prune": True},
@@ -62,7 +64,7 @@ class Project:
     async def submit(self, services, *, broken=(), slow=()):
         """Return the status and the response. Services that are `broken` or `slow` get such an image."""
         version = next(self.versions)
-        mounts = {name: [*filter(None, [own]), "uploads"] for name, own in services.items()}
+        mounts = {name: [own] * bool(own) + ["uploads"] * (name in SHARING) for name, own in services.items()}
         images = {name: "unhealthy" if name in broken else "slow-20" if name in slow else "good" for name in services}
         if FORMATS[self.form] is not None:
             compose = {name: describe_service(images[name], version, mounts[name]) for name in services}
