@@ -200,6 +200,8 @@ class Machinery:
                     # The attempt ended with the machine, and does not start again.
                     self.containers[task.id] = replace(task.status, state=TaskState.FAILED, health=Health.UNKNOWN)
                 else:
+                    # Before the start runs, because the next round may come first.
+                    self._busy.add(task.id)
                     nursery.start_soon(self._start, task.id)
             never_began = task.desired_state is DesiredState.STOPPED and not task.is_ended_attempt
             if never_began and task.id not in self.containers and task.id not in self._busy:
@@ -228,7 +230,6 @@ class Machinery:
         return task.desired_state is DesiredState.STOPPED and not status.state.terminal
 
     async def _start(self, task_id: str) -> None:
-        self._busy.add(task_id)
         await trio.sleep(self.world.rng.uniform(0.1, 2.0))
         await self._resumed.wait()
         while other_id := self._awaits_end(task_id):
