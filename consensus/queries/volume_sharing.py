@@ -77,5 +77,6 @@ def _has_taken_over(state: State, task: Task, other: Task, volume: str) -> bool:
     if rollout is None or rollout.change.spec is None or volume in map_written(rollout.change.spec):
         return False
     revisions = (*(entry.revision for entry in state.apps[task.app].history), task.revision)
-    writing = (each for each in revisions if volume in map_written(state.specs.get((task.app, each))))
-    return min(map(find_entry_index, writing), default=0) in set(map(find_entry_index, rollout.new_revisions))
+    writes = [volume in map_written(state.specs.get((task.app, each))) for each in revisions]
+    gains = (each for each, now, before in zip(revisions, writes, [False, *writes], strict=False) if now and not before)
+    return not set(map(find_entry_index, rollout.new_revisions)).isdisjoint(map(find_entry_index, gains))
