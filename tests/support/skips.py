@@ -8,7 +8,6 @@ from fnmatch import fnmatchcase
 import pytest
 
 NOT_APPLICABLE = {
-    "tests/runtime/engine/test_settings.py::test_*[[]process]": "settings of containers with a root",
     "tests/integration/test_project_folder.py::test_directories_hide_*": "the process engine has no images",
     "tests/runtime/proxy/test_driver.py::test_a_new_version_takes_over": "a script starts that HAProxy",
     "tests/runtime/proxy/test_http2.py::test_a_grpc_stream_that_the_server_ends_*": "older versions cancel",

@@ -13,6 +13,8 @@ from consensus.model.container_values import Device
 from runtime.engine.errors import EngineError
 
 root = pytest.mark.needs("root")
+only_docker = pytest.mark.parametrize("bench", [pytest.param("docker", marks=pytest.mark.docker)], indirect=True)
+"""Only there do containers have their own root and namespaces."""
 
 
 async def output_of(bench: Any, script: str, **fields: Any) -> list[str]:
@@ -47,14 +49,8 @@ async def test_the_process_of_a_container(bench: Any) -> None:
     assert hostname == "box"
 
 
-@pytest.fixture
-def docker_bench(bench: Any) -> Any:
-    if bench.engine.name != "docker":
-        pytest.skip("settings of containers with a root and namespaces of their own")
-    return bench
-
-
-async def test_the_isolation_of_a_container(docker_bench: Any) -> None:
+@only_docker
+async def test_the_isolation_of_a_container(bench: Any) -> None:
     script = """
     touch /new 2>/dev/null || echo read-only
     grep -E 'CapEff|NoNewPrivs|Seccomp:' /proc/self/status | cut -f 2
@@ -85,7 +81,7 @@ async def test_the_isolation_of_a_container(docker_bench: Any) -> None:
         "dns": ("10.9.8.6",),
         "dns_search": ("corp.example",),
     }
-    assert await output_of(docker_bench, script, **fields) == [
+    assert await output_of(bench, script, **fields) == [
         "read-only",
         f"{1 << 10:016x}",
         "1",
@@ -105,14 +101,16 @@ async def test_the_isolation_of_a_container(docker_bench: Any) -> None:
     ]
 
 
-async def test_a_container_with_the_nodes_namespaces(docker_bench: Any) -> None:
+@only_docker
+async def test_a_container_with_the_nodes_namespaces(bench: Any) -> None:
     shown = "for kind in net pid ipc; do readlink /proc/self/ns/$kind; done"
-    namespaces = await output_of(docker_bench, shown, network="host", pid="host", ipc="host")
+    namespaces = await output_of(bench, shown, network="host", pid="host", ipc="host")
     assert namespaces == [os.readlink(f"/proc/self/ns/{kind}") for kind in ("net", "pid", "ipc")]
-    assert await output_of(docker_bench, "ls /sys/class/net", network="none") == ["lo"]
+    assert await output_of(bench, "ls /sys/class/net", network="none") == ["lo"]
 
 
-async def test_what_the_engine_refuses_is_said_in_its_words(docker_bench: Any) -> None:
-    engine_id = await docker_bench.engine.create(docker_bench.spec(devices=(Device("/dev/no-such", "/dev/x"),)))
+@only_docker
+async def test_what_the_engine_refuses_is_said_in_its_words(bench: Any) -> None:
+    engine_id = await bench.engine.create(bench.spec(devices=(Device("/dev/no-such", "/dev/x"),)))
     with pytest.raises(EngineError, match="/dev/no-such"):
-        await docker_bench.engine.start(engine_id)
+        await bench.engine.start(engine_id)
