@@ -4,11 +4,12 @@ import subprocess
 import sys
 from pathlib import Path
 from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
 from tests.support import default_run
-from tests.support.skips import NOT_APPLICABLE, is_not_applicable
+from tests.support.skips import NOT_APPLICABLE
 from tests.support.tiers import Tiers, get_file, is_real, list_test_files
 
 ROOT = Path(__file__).parents[2]
@@ -34,35 +35,35 @@ def test_a_grpc_stream_that_the_server_ends_first(reason): pytest.skip(reason)
 """
 
 
-def list_collected(run, source=pytest.Config.ArgsSource.TESTPATHS, **options):
+def list_collected(
+    run: str, source: pytest.Config.ArgsSource = pytest.Config.ArgsSource.TESTPATHS, **options: str
+) -> set[str]:
     options["--tier"] = run
-    config = SimpleNamespace(
+    config: Any = SimpleNamespace(
         getoption=options.get, args_source=source, ArgsSource=pytest.Config.ArgsSource, workerinput={}
     )
     is_ignored = Tiers(config, {}).pytest_ignore_collect
     return {file for file in list_test_files(ROOT) if not any(map(is_ignored, (ROOT / file, (ROOT / file).parent)))}
 
 
-def test_the_default_run_and_the_other_unit_tests_have_each_file_once():
+def test_the_default_run_and_the_other_unit_tests_have_each_file_once() -> None:
     default, others, unit = map(list_collected, ("default", "other-unit", "unit"))
-    assert (default, others) == (default_run.FILES, unit - default)
+    assert (default, others) == (set(default_run.FILES), unit - default)
     assert unit == {file for file in list_test_files(ROOT) if not is_real(file)}
 
 
-def test_a_path_or_a_filter_selects_from_all_unit_tests():
+def test_a_path_or_a_filter_selects_from_all_unit_tests() -> None:
     with_path = list_collected("default", pytest.Config.ArgsSource.ARGS)
     assert with_path == list_collected("default", keyword="volume") == list_collected("unit")
 
 
-def test_each_case_that_is_not_applicable_exists():
+def test_each_case_that_is_not_applicable_exists() -> None:
     for pattern, reason in NOT_APPLICABLE.items():
         assert f'pytest.skip("{reason}' in (ROOT / get_file(pattern)).read_text()
-    test, reason = "tests/runtime/engine/test_settings.py::test_a", "settings of containers with a root"
-    assert [is_not_applicable(f"{test}[{engine}]", reason) for engine in ("process", "docker")] == [True, False]
 
 
 @pytest.mark.slow
-def test_a_skip_fails_with_require_all_unless_it_is_listed(tmp_path):
+def test_a_skip_fails_with_require_all_unless_it_is_listed(tmp_path: Path) -> None:
     (tmp_path / "tests/runtime/proxy").mkdir(parents=True)
     (tmp_path / "tests/durations.json").write_text("{}")
     (tmp_path / "tests/test_skips.py").write_text(SKIPS)

@@ -100,4 +100,4 @@ class ComposeProject:
         for service, engine_id in self.containers.items():
             was_running, policy = before[service]
             if policy == "always" or (was_running and policy != "no"):
-                self.cluster.loop.run(lambda engine_id=engine_id: engine.start(engine_id))  # type: ignore[misc]
+                self.cluster.loop.run(engine.start, engine_id)

@@ -47,7 +47,8 @@ class LockstepLoop(SimulatedLoop):
 
     def run(self, function: Callable[..., Awaitable[T]], *arguments: Any) -> T:
         if isinstance(worker := getcurrent(), _Worker):
-            return worker.parent.switch(partial(function, *arguments)).unwrap()
+            result: outcome.Outcome[T] = worker.parent.switch(partial(function, *arguments))
+            return result.unwrap()
         assert threading.get_ident() == self._test, "only the test and workers may block in a simulation with a seed"
         if self._is_over:
             raise trio.RunFinishedError("the simulation has ended")
@@ -161,4 +162,5 @@ async def _run_worker(
     finally:
         if limiter is not None:
             limiter.release_on_behalf_of(worker)
-    return message.unwrap()
+    result: outcome.Outcome[T] = message
+    return result.unwrap()
