@@ -22,6 +22,7 @@ from statistics import median
 import click
 
 from runtime.volumes.tree_copy import QUIET_S
+from scripts.bench.requirements import require_lab
 from tests.e2e.lab_cluster import LabCluster
 from tests.lab.host import Host
 from tests.lab.lab import Lab
@@ -105,8 +106,11 @@ def run(cluster: LabCluster, *arguments: str) -> None:
     "--check-interval", default="1s", show_default=True, help="Of the health checks, which compose waits for."
 )
 @click.option("--rounds", default=3, show_default=True)
-@click.option("--compose", type=click.Path(exists=True), envvar="HIVEMIND_TEST_COMPOSE", default=_DEFAULT_COMPOSE)
+@click.option("--compose", type=click.Path(), envvar="HIVEMIND_TEST_COMPOSE", default=_DEFAULT_COMPOSE)
 def main(size_mb: int, files: int, is_folder: bool, check_interval: str, rounds: int, compose: str) -> None:
+    require_lab()
+    if not Path(compose).exists():
+        raise click.ClickException(f"{compose} is missing; `scripts/test --soak` installs it")
     with tempfile.TemporaryDirectory() as top, Lab(1) as lab, LabCluster(lab, data_dir=Path(top, "cluster")) as cluster:
         host, folder, results = lab.host(1), Path(top, "site"), []
         write_project(folder, check_interval, is_folder=is_folder)
