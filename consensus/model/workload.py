@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Iterable, Iterator
+from functools import cached_property
 from itertools import chain
 from typing import Annotated, Literal, Self
 
@@ -67,7 +68,9 @@ def intolerable(taints: Iterable[Taint], tolerations: Iterable[Toleration], effe
     )
 
 
-class WorkloadSpec(ContainerSettings, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
+class WorkloadSpec(
+    ContainerSettings, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True, dict=True
+):
     """The common fields of apps and jobs.
 
     Attributes:
@@ -243,16 +246,26 @@ class WorkloadSpec(ContainerSettings, frozen=True, kw_only=True, forbid_unknown_
     @property
     def written_volumes(self) -> dict[str, bool | None]:
         """The volumes and host paths that are mounted for writing, with the strictest `shared` of their mounts."""
+        volumes: dict[str, bool | None] = {}
+        for name, mount in self._list_written():
+            values = (mount.shared, volumes.get(name, mount.shared))
+            volumes[name] = False if False in values else None if None in values else True
+        return volumes
+
+    @cached_property
+    def written_mounts(self) -> dict[str, list[VolumeMount | BindMount]]:
+        """The writable mounts, by host path or by the volume's name without its namespace. Do not change the result."""
+        mounts: dict[str, list[VolumeMount | BindMount]] = {}
+        for name, mount in self._list_written():
+            mounts.setdefault(name if isinstance(mount, BindMount) else short(name), []).append(mount)
+        return mounts
+
+    def _list_written(self) -> list[tuple[str, VolumeMount | BindMount]]:
         mounts: list[tuple[str, VolumeMount | BindMount]] = [(mount.name, mount) for mount in self.all_volumes]
         if self.binds or self.init_containers or self.sidecars:
             binds = (bind for _, container in self.containers for bind in container.binds)
             mounts += [(bind.host_path, bind) for bind in binds if bind.holds_data]
-        volumes: dict[str, bool | None] = {}
-        for name, mount in mounts:
-            if not mount.read_only:
-                values = (mount.shared, volumes.get(name, mount.shared))
-                volumes[name] = False if False in values else None if None in values else True
-        return volumes
+        return [(name, mount) for name, mount in mounts if not mount.read_only]
 
     @property
     def pinned_image(self) -> str:

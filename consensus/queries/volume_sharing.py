@@ -6,9 +6,11 @@ while both are being updated, and if only one of the two updates is rolled back.
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
 from typing import Literal
 
 from consensus.model.app import find_entry_index
+from consensus.model.mounts import BindMount, VolumeMount
 from consensus.model.namespace import short
 from consensus.model.task import Task
 from consensus.model.workload import WorkloadSpec
@@ -22,16 +24,16 @@ def shorten(volume: str) -> str:
     return volume if volume.startswith("/") else short(volume)
 
 
-def map_written(spec: WorkloadSpec | None) -> dict[str, bool | None]:
-    """Return `written_volumes` with short names, for stored specs and those of requests alike."""
-    return {} if spec is None else {shorten(name): shared for name, shared in spec.written_volumes.items()}
+def map_written(spec: WorkloadSpec | None) -> Mapping[str, Sequence[VolumeMount | BindMount]]:
+    """Return the writable mounts by short name, for stored specs and those of requests alike."""
+    return {} if spec is None else spec.written_mounts
 
 
 def accepts_writer(spec: WorkloadSpec, other: WorkloadSpec, volume: str) -> bool:
     """Return whether `spec` expects further writers such as `other`: by its mounts, or as one of several replicas."""
-    shared = map_written(spec)[volume], map_written(other)[volume]
+    shared = {mount.shared for each in (spec, other) for mount in each.written_mounts[volume]}
     has_replicas = getattr(spec, "most_replicas", 1) > 1 and not getattr(spec, "is_global", False)
-    return shared == (True, True) or (False not in shared and has_replicas)
+    return shared == {True} or (False not in shared and has_replicas)
 
 
 def recall_sharing(

@@ -7,7 +7,8 @@ for whatever reason. Those that the plan deletes or updates stop before their su
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import cache, partial
 
 from msgspec import Struct
 
@@ -18,11 +19,12 @@ from consensus.apply.stack_rollouts import find_coming_spec
 from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.image import repository
 from consensus.model.job import JobSpec
+from consensus.model.mounts import VolumeMount
 from consensus.model.namespace import short
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.restores import is_finished
 from consensus.queries.stack_deploys import find_row
-from consensus.queries.volume_sharing import accepts_writer, map_written, recall_sharing, shorten
+from consensus.queries.volume_sharing import accepts_writer, map_written, recall_sharing
 from consensus.store.state import State
 
 _SETTINGS = "/etc/"
@@ -56,13 +58,15 @@ def check_writers(
         for each in workloads
         if each.verb != "delete" and (spec := _find_result(state, namespace, each)) is not None and _is_lasting(spec)
     }
-    deleted = [_find_present(state, namespace, each.name) for each in workloads if each.verb == "delete"]
+    find_present = cache(partial(_find_present, state, namespace))
+    deleted = [find_present(each.name) for each in workloads if each.verb == "delete"]
     warnings = list(_warn_of_mixed_projects(resulting))
     for pair in _list_pairs(state, namespace, resulting, {each.name for each in workloads}):
         formers = (
             _Pair(pair.volume, pair.planned, spec) for spec in deleted if spec and pair.volume in map_written(spec)
         )
-        warnings += _judge(state, namespace, pair, project, is_successor=any(map(_is_same_program, formers)))
+        present = find_present(short(pair.planned.name))
+        warnings += _judge(state, namespace, pair, project, present, is_successor=any(map(_is_same_program, formers)))
     return warnings[:_MAX_WARNINGS]
 
 
@@ -79,13 +83,24 @@ def warn_of_second_writer(state: State, spec: AppSpec) -> list[str]:
     ][:_MAX_WARNINGS]
 
 
-def _judge(state: State, namespace: str, pair: _Pair, project: MountPaths | None, *, is_successor: bool) -> list[str]:
-    """Return a warning or none. `is_successor`: whether the new writer only replaces a deleted one. Raises Conflict."""
+def _judge(
+    state: State,
+    namespace: str,
+    pair: _Pair,
+    project: MountPaths | None,
+    present: WorkloadSpec | None,
+    *,
+    is_successor: bool,
+) -> list[str]:
+    """Return a warning or none. Raises Conflict.
+
+    `present`: the new writer's spec before the plan. `is_successor`: whether it only replaces a deleted writer.
+    """
     new, old, is_near = short(pair.planned.name), short(pair.staying.name), pair.staying.namespace == namespace
     is_member = is_near and pair.staying.labels.get(STACK_LABEL) == namespace
     is_leftover = is_member and project is not None and old not in project
     both = f"{new} and {old}{'' if is_near else f' of namespace {pair.staying.namespace}'}"
-    if pair.volume in map_written(_find_present(state, namespace, new)):
+    if pair.volume in map_written(present):
         # Refusing would not separate them.
         return [f"{both} both write to {pair.subject}, and {old} is not in this project"] * is_leftover
     is_same = _is_same_program(pair)
@@ -127,10 +142,12 @@ def _list_pairs(
     state: State, namespace: str, resulting: Mapping[str, WorkloadSpec], touched: set[str]
 ) -> Iterator[_Pair]:
     staying: dict[str, list[WorkloadSpec]] = {}
+    # Each call builds a new spec, and an app may have thousands of volumes.
+    find_coming = cache(lambda key: find_coming_spec(state, state.apps[key]))
     for _, spec in sorted(resulting.items()):
         for volume in sorted(map_written(spec)):
             if volume not in staying:
-                writers = _list_writers(state, namespace, volume)
+                writers = _list_writers(state, namespace, volume, find_coming)
                 staying[volume] = [
                     each for each in writers if each.namespace != namespace or short(each.name) not in touched
                 ]
@@ -138,7 +155,9 @@ def _list_pairs(
             yield from filter(_overlaps, pairs)
 
 
-def _list_writers(state: State, namespace: str, volume: str) -> Iterator[WorkloadSpec]:
+def _list_writers(
+    state: State, namespace: str, volume: str, find_coming: Callable[[str], AppSpec]
+) -> Iterator[WorkloadSpec]:
     """Yield the specs that write to a volume of the namespace, or to a host path, once their rollouts have ended."""
     is_path = volume.startswith("/")
     row = None if is_path else find_row(state, "volumes", namespace, volume)
@@ -146,7 +165,7 @@ def _list_writers(state: State, namespace: str, volume: str) -> Iterator[Workloa
         return
     names = [volume] if is_path else [volume, f"{namespace}/{volume}"]
     keys = sorted({key for key, _ in state.find_mounting("specs", names)}.union(state.find_mounting("apps", names)))
-    apps = (find_coming_spec(state, state.apps[key]) for key in keys if key in state.apps)
+    apps = (find_coming(key) for key in keys if key in state.apps)
     for spec in (*apps, *(state.jobs[key].spec for key in state.find_mounting("jobs", names))):
         is_near = is_path or spec.namespace == namespace
         if is_near and volume in map_written(spec) and _is_lasting(spec) and not is_finished(state, spec):
@@ -171,10 +190,9 @@ def _find_result(state: State, namespace: str, change: Planned) -> WorkloadSpec 
 
 def _list_mounts(spec: WorkloadSpec, volume: str) -> set[tuple[str, str]]:
     """Return the directory of the volume and the path in the container, for each writable mount."""
-    mounts = (each for each in spec.all_volumes if shorten(each.name) == volume and not each.read_only)
-    binds = (each for _, container in spec.containers for each in container.binds if each.host_path == volume)
-    return {(f"{each.sub_path.strip('/')}/" if each.sub_path else "", each.mount_path) for each in mounts} | {
-        ("", each.mount_path) for each in binds if not each.read_only
+    return {
+        (f"{each.sub_path.strip('/')}/" if isinstance(each, VolumeMount) and each.sub_path else "", each.mount_path)
+        for each in spec.written_mounts.get(volume, ())
     }
 
 
