@@ -60,7 +60,7 @@ async def _judge(
         return wait.describe(ports)
     for port in wait.list_postgres_ports(ports):
         if container.address and await postgres_ping.is_rejecting(
-            container.address, container.port_map.get(port, port)
+            container.address, container.port_map.get(port, port), is_postgres=wait.is_postgres
         ):
             return wait.describe(ports, is_rejecting=True)
     return None

@@ -16,8 +16,11 @@ _CANNOT_CONNECT_NOW = b"C57P03"
 _HEADER_BYTES, _MAX_BYTES = 5, 4096
 
 
-async def is_rejecting(address: str, port: int) -> bool:
-    """Return whether the server is starting or recovering. False if this node cannot reach it, and so cannot tell."""
+async def is_rejecting(address: str, port: int, *, is_postgres: bool = False) -> bool:
+    """Return whether the server is starting or recovering. False if this node cannot reach it, and so cannot tell.
+
+    Silence counts only with `is_postgres`. Otherwise the port may belong to another program, which never responds.
+    """
     is_connected, response = False, b""
     with (
         trio.move_on_after(_TIMEOUT_S),
@@ -30,9 +33,9 @@ async def is_rejecting(address: str, port: int) -> bool:
             while not _is_complete(response) and (chunk := await probe.recv(_MAX_BYTES)):
                 response += chunk
         except OSError:
-            return is_connected
+            return is_connected and is_postgres
     if not response:
-        return is_connected
+        return is_connected and is_postgres
     # Any other error, such as about the role, comes from a server that is up.
     return response.startswith(b"E") and _CANNOT_CONNECT_NOW in response[_HEADER_BYTES:].split(b"\0")
 

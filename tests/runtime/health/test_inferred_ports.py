@@ -97,4 +97,6 @@ async def test_a_postgres_in_recovery_is_not_ready(nursery, response, rejects):
         await stream.send_all(response[7:])
 
     (listener,) = await nursery.start(partial(trio.serve_tcp, respond, 0, host="127.0.0.1"))
-    assert await is_rejecting(*listener.socket.getsockname()) is rejects
+    assert await is_rejecting(*listener.socket.getsockname(), is_postgres=True) is rejects
+    # Another program may use the port, and never respond.
+    assert await is_rejecting(*listener.socket.getsockname()) is (rejects and bool(response))

@@ -121,7 +121,7 @@ def test_workers_of_an_image_with_expose_are_not_slowed_down(shop):
 def test_a_postgres_is_not_ready_while_it_rejects_connections(shop, monkeypatch):
     shop.port, rejections = 5432, [True] * 80
 
-    async def is_rejecting(address, port):
+    async def is_rejecting(address, port, *, is_postgres):
         await trio.lowlevel.checkpoint()
         return bool(rejections) and rejections.pop()
 
