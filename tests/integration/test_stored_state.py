@@ -69,7 +69,8 @@ def test_a_backup_can_start_a_new_cluster(tmp_path: Path, release: Path) -> None
 
 
 def _has_read_secret(cluster: OneNode, release: Path) -> bool:
-    (before,) = (row for row in answers_of(release)["/security/secrets"]["secrets"] if row["name"] == "password")
+    rows = answers_of(release)["/security/secrets"]["secrets"]
+    (before,) = (row for row in rows if (row["namespace"], row["name"]) == ("default", "password"))
     with cluster.client(1) as client:
         return bool(data_of(client.get("/api/security/secrets/password"))["last_accessed"] != before["last_accessed"])
 

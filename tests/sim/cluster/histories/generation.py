@@ -40,7 +40,7 @@ _THEMES: Mapping[str, Collection[str]] = {
 """Each history draws from one set of commands. A few commands meet in more ways than many (swarm testing)."""
 _INVERSES = {"deploy": "rollback", "stop": "start", "schedule": "volume-restore", "snapshot": "volume-rollback"}
 _INVERSES |= dict.fromkeys(_RESTORES, "undo")
-"""People often take back what they have just done."""
+"""People often undo what they have just done."""
 _NEEDS_NODES = ("move", "move-cancel", "promote", "leave", "node-rm", "reboot", "reboot-cancel", "copies")
 
 SITUATIONS: Mapping[str, str] = {
