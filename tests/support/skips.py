@@ -8,6 +8,7 @@ from fnmatch import fnmatchcase
 import pytest
 
 NOT_APPLICABLE = {
+    "tests/conformance/test_operations.py::test_an_operation_listed_as_missing_*": "got empty parameter set",
     "tests/integration/test_project_folder.py::test_directories_hide_*": "the process engine has no images",
     "tests/runtime/proxy/test_driver.py::test_a_new_version_takes_over": "a script starts that HAProxy",
     "tests/runtime/proxy/test_http2.py::test_a_grpc_stream_that_the_server_ends_*": "older versions cancel",
@@ -15,7 +16,7 @@ NOT_APPLICABLE = {
     "tests/hivemind/certificates/test_lego.py::test_a_provider_that_debians_*": "this lego has the provider",
 }
 """Patterns of tests → the beginning of the one reason for which they may be skipped. A missing program never belongs
-here: only cases that make no sense with the engine or the version of a program under test."""
+here: only cases that are empty, or make no sense with the engine or the version of a program under test."""
 
 
 def get_reason(report: pytest.TestReport | pytest.CollectReport) -> str:

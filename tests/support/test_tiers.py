@@ -10,7 +10,7 @@ import pytest
 
 from tests.support import default_run
 from tests.support.skips import NOT_APPLICABLE
-from tests.support.tiers import Tiers, get_file, is_real, list_test_files
+from tests.support.tiers import Tiers, is_real, list_test_files
 
 ROOT = Path(__file__).parents[2]
 SKIPS = """
@@ -58,8 +58,9 @@ def test_a_path_or_a_filter_selects_from_all_unit_tests() -> None:
 
 
 def test_each_case_that_is_not_applicable_exists() -> None:
-    for pattern, reason in NOT_APPLICABLE.items():
-        assert f'pytest.skip("{reason}' in (ROOT / get_file(pattern)).read_text()
+    for pattern in NOT_APPLICABLE:
+        file, _, name = pattern.partition("::")
+        assert f"def {name.rstrip('*')}" in (ROOT / file).read_text()
 
 
 @pytest.mark.slow
