@@ -42,6 +42,8 @@ RENAMED = {
 """Today's names of released modules and types."""
 MOVED = {"Person": "consensus.model.ownership"}
 """The modules of types that have left theirs."""
+NEVER_EMPTY = {("SavedData", "versions")}
+"""Fields whose struct rejects an empty value."""
 list_fields = cache(msgspec.structs.fields)
 
 
@@ -97,6 +99,9 @@ def make_twins(kind: Any, rng: random.Random) -> tuple[Any, Any]:
         share = rng.choice((0.0, 0.3, 0.3, 1.0))
         chosen = [each for each in list_fields(kind) if each.required or rng.random() < share]
         values = {each.name: make_twins(each.type, rng) for each in chosen}
+        for each in chosen:
+            while (kind.__name__, each.name) in NEVER_EMPTY and not values[each.name][0]:
+                values[each.name] = make_twins(each.type, rng)
         olds, news = ({name: pair[side] for name, pair in values.items()} for side in (0, 1))
         return kind(**olds), find_todays(kind)(**news)
     if isinstance(kind, enum.EnumType):
