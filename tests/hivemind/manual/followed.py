@@ -114,6 +114,7 @@ NOT_TYPED = {
     "./scripts/test": "runs the tests that follow the pages",
     "./scripts/dev": "tests/scripts/test_dev_cluster.py starts that cluster",
     "./scripts/check": "CI runs it before the tests",
+    "./scripts/sim": "tests/sim runs the same simulations and histories",
     "hivemind address create 203.0.113.7": "tests/sim/cluster/test_cloud_addresses.py has an account with it",
     "hivemind address rm 203.0.113.7": "as its creation",
     "hivemind login --sso": "tests/dashboard/test_single_sign_on.py does so with a browser",
