@@ -94,7 +94,7 @@ async def _change(world: World, number: int) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [*range(4), *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(4, 40))])
+@pytest.mark.parametrize("seed", [*range(2), *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(2, 40))])
 async def test_the_actual_state_converges_to_the_wanted_one_after_random_faults(
     seed: int, autojump_clock: trio.testing.MockClock
 ) -> None:

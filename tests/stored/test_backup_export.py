@@ -27,7 +27,11 @@ KINDS = ("archive", "incremental", "dump", "wal")
 NAME = "v-20270115T080001Z-1.aaaaaa.bbbbbbbbbb.tar.gz"
 
 
-@pytest.fixture(params=FULLY_RECORDED, ids=lambda path: path.name)
+# Later releases write the same formats, and test_volume_backups.py reads all of them in CI.
+@pytest.fixture(
+    params=[FULLY_RECORDED[0], *(pytest.param(each, marks=pytest.mark.soak) for each in FULLY_RECORDED[1:])],
+    ids=lambda path: path.name,
+)
 def stored(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """The recorded targets. The working directory is empty, except for the passphrase."""
     with tarfile.open(request.param / FILE) as archive:

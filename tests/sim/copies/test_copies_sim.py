@@ -363,8 +363,8 @@ def start_timers_after_the_answer(monkeypatch):
     "spoil",
     [
         forget_earlier_terms,
-        skip_confirmation,
-        forget_promises,
+        pytest.param(skip_confirmation, marks=pytest.mark.soak),
+        pytest.param(forget_promises, marks=pytest.mark.soak),
         pytest.param(start_timers_after_the_answer, marks=pytest.mark.soak),
     ],
 )
