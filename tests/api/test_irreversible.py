@@ -58,6 +58,7 @@ TABLE = (
         "backup undo",
     ),
     Row(("BindAdoptedVolumes",), "the replaced data, without an end", "volume undo"),
+    Row(("ClaimAnonymousVolumes",), "all data: it replaces only the record of a copy that is not yet created", ""),
     Row(("EndDumpLoad",), "what a failed restore has left, while the old data comes back", "volume kept restore"),
     Row((f"PUT {ONE}/sync",), "a snapshot, or the files that a deploy replaces or removes", "volume undo"),
     Row((f"PUT {ONE}/file",), "the volume from before an upload that replaces a file", "volume undo"),
