@@ -3,6 +3,7 @@
 admission/   admission checks, which every command passes before it is proposed
 auth/        authentication by JWT, HTTP Basic or API key, and role permissions
 containers/  container and node data for clients: logs, exec, metrics and usage
+deploy_engine/  deploys compose projects, Kubernetes manifests and Helm releases, each as one change
 dispatch/    request dispatch, including batches and WebSockets
 events/      live cluster events for clients
 formats/     importers for other systems' file formats

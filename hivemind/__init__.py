@@ -19,6 +19,7 @@ recovery/       state backups, disaster recovery and offline repairs
 certificates/   TLS certificates for domains
 credentials/    certificates, keys and passwords while the node runs
 api_server/     serves the API
+stack_drivers/  executes stack deploys and restores on the leader
 cluster/        this node's view of the others
 orchestrator/   scheduling and reconciliation on the leader
 cloud/          machines at cloud providers

@@ -1,8 +1,7 @@
-"""Importers for other systems' file formats. Each format is translated to the objects that `apply` deploys.
+"""Importers for other systems' file formats. Each format is translated to the objects that `deploy_engine` deploys.
 
 The command line imports the loaders, so this module and those of its packages import nothing.
 
-apply/         the engine that deploys compose projects, Kubernetes manifests and Helm releases, each as one change
 compose/       compose projects as stacks: apps, volumes, secrets and configs in their own namespace
 catalog/       Coolify and Dokploy templates as stacks
 helm/          Helm chart repositories and releases

@@ -7,8 +7,8 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
+from api.deploy_engine import clones
 from api.dispatch.call import Call
-from api.formats.apply import clones
 from api.http.errors import Conflict, NotFound
 from api.restores.submission import make_restore, read_local_contents, read_point
 from consensus.model.app_spec import STACK_LABEL

@@ -12,13 +12,13 @@ from msgspec import Struct
 from msgspec.structs import replace
 from nacl.exceptions import CryptoError
 
+from api.deploy_engine.changes import Planned, plan_changes
+from api.deploy_engine.execution import list_steps
+from api.deploy_engine.second_writers import check_writers
+from api.deploy_engine.wanted import Wanted
 from api.deps import CertificateRefused
 from api.dispatch.batch import Operation, rehearse, run_atomically
 from api.dispatch.call import Call
-from api.formats.apply.changes import Planned, plan_changes
-from api.formats.apply.execution import list_steps
-from api.formats.apply.second_writers import check_writers
-from api.formats.apply.wanted import Wanted
 from api.http.errors import Conflict, translate_refusal
 from api.restores.contents import collect_contents
 from api.restores.objects import list_omitted, list_services, map_rows

@@ -8,8 +8,8 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
+from api.deploy_engine.changes import Planned
 from api.dispatch.batch import RecordWrite
-from api.formats.apply.changes import Planned
 from api.restores.contents import Keys, read_value
 from consensus.model.mounts import DataMount
 from consensus.model.ownership import AuthorRights, find_least

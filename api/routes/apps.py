@@ -7,11 +7,11 @@ from typing import Annotated
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
+from api.deploy_engine.second_writers import warn_of_second_writer
 from api.deps import PlannedReplica
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.events.feed import Filter, all_remembered
-from api.formats.apply.second_writers import warn_of_second_writer
 from api.http.errors import Conflict, InternalError, PermissionDenied, translate_refusal
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response

@@ -9,11 +9,11 @@ import trio
 from msgspec import Struct, field
 from msgspec.structs import replace
 
+from api.deploy_engine.decrypted import DecryptedValue, DecryptedValues
+from api.deploy_engine.execution import DeployedObject
+from api.deploy_engine.wanted import OWNER
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_list_route
-from api.formats.apply.decrypted import DecryptedValue, DecryptedValues
-from api.formats.apply.execution import DeployedObject
-from api.formats.apply.wanted import OWNER
 from api.formats.compose.stack_variables import list_secret_variables
 from api.formats.helm import hiding, masking
 from api.formats.helm.changes import Change, Options

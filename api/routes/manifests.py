@@ -9,13 +9,13 @@ import trio
 from msgspec import Struct
 from msgspec.structs import asdict
 
+from api.deploy_engine.deploying import delete, deploy
+from api.deploy_engine.execution import DeployedObject
+from api.deploy_engine.stages import Stage
+from api.deploy_engine.submission import Submission, Timeout, find_own_deploy, replanning
+from api.deploy_engine.wanted import Owner, Wanted
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
-from api.formats.apply.deploying import delete, deploy
-from api.formats.apply.execution import DeployedObject
-from api.formats.apply.stages import Stage
-from api.formats.apply.submission import Submission, Timeout, find_own_deploy, replanning
-from api.formats.apply.wanted import Owner, Wanted
 from api.formats.compose.stack_variables import list_secret_variables
 from api.formats.kubernetes.earlier import drop_contributions, list_earlier_apps
 from api.formats.kubernetes.manifests import flatten_lists, is_named, read_metadata, translate_manifests

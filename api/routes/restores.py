@@ -8,8 +8,8 @@ from typing import Annotated, Literal
 from msgspec import Meta, Struct
 from msgspec.structs import asdict
 
+from api.deploy_engine.execution import DeployedObject, describe_object
 from api.dispatch.call import Call
-from api.formats.apply.execution import DeployedObject, describe_object
 from api.http.errors import Conflict, InvalidRequest, NotFound
 from api.http.responses import Response
 from api.resources.listing import Listing

@@ -5,9 +5,9 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import asdict
 
+from api.deploy_engine.execution import rehearse_plan
+from api.deploy_engine.submission import Timeout, replanning
 from api.dispatch.call import Call
-from api.formats.apply.execution import rehearse_plan
-from api.formats.apply.submission import Timeout, replanning
 from api.formats.compose.deploying import StackAnswer
 from api.formats.compose.rollbacks import prepare_rollback, return_to_deploy
 from api.http.errors import Conflict, InvalidRequest, NotFound

@@ -10,15 +10,15 @@ from msgspec import Struct
 from msgspec.structs import asdict, replace
 
 from api.containers.app_logs import LogSource
+from api.deploy_engine.changes import Planned
+from api.deploy_engine.deploying import refuse_other_users
+from api.deploy_engine.execution import DeployedObject
+from api.deploy_engine.stack_jobs import plan_job_starts, plan_job_stops
+from api.deploy_engine.submission import replanning
+from api.deploy_engine.substitutions import name_references
 from api.dispatch.batch import Operation, run_atomically
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_list_route
-from api.formats.apply.changes import Planned
-from api.formats.apply.deploying import refuse_other_users
-from api.formats.apply.execution import DeployedObject
-from api.formats.apply.stack_jobs import plan_job_starts, plan_job_stops
-from api.formats.apply.submission import replanning
-from api.formats.apply.substitutions import name_references
 from api.formats.compose.deploying import StackAnswer, StackBody, authorise_source, deploy_project, list_present
 from api.formats.compose.files import ComposeAnswer, ComposeFiles
 from api.formats.compose.reading import read_project

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.formats.apply.clones import is_shared, list_node_access
+from api.deploy_engine.clones import is_shared, list_node_access
 from api.restores.cloning import isolate_contents
 from consensus.apply.draft import Draft
 from consensus.log.entry import CommandId

@@ -16,8 +16,6 @@ from api.restores.contents import collect_contents
 from consensus import clock
 from consensus.model.setting import section_of
 from consensus.model.tls_settings import TlsSettings
-from hivemind.api_server.deploy_driver import DeployDriver
-from hivemind.api_server.restore_driver import RestoreDriver
 from hivemind.api_server.server import ApiServer
 from hivemind.api_server.tls import ApiCertificates
 from hivemind.backups.driver import BackupDriver
@@ -54,6 +52,8 @@ from hivemind.orchestrator.volumes.growth import ReplicaGrowth
 from hivemind.orchestrator.volumes.keeper import VolumeKeeper
 from hivemind.reboots.keeper import RebootKeeper
 from hivemind.reboots.machine import Machine
+from hivemind.stack_drivers.deploys import DeployDriver
+from hivemind.stack_drivers.restores import RestoreDriver
 from hivemind.upgrade.upgrader import Upgrader
 from membership import Membership
 from runtime.addresses.listeners import AddressChanges

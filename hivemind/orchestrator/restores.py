@@ -1,4 +1,4 @@
-"""Decides the next step of a restore. `hivemind.api_server.restore_driver` executes it."""
+"""Decides the next step of a restore. `hivemind.stack_drivers.restores` executes it."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Decides the next step of a stack deploy: start, finish, succeed, roll back or fail.
 
-`hivemind.api_server.deploy_driver` executes the steps, since those that change apps need the API's admission.
+`hivemind.stack_drivers.deploys` executes the steps, since those that change apps need the API's admission.
 """
 
 from __future__ import annotations

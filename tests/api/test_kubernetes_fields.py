@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 import yaml
 
-from api.formats.apply.wanted import Wanted
+from api.deploy_engine.wanted import Wanted
 from api.formats.kubernetes.manifests import translate_manifests
 from consensus.model.app_spec import AppSpec
 

@@ -9,7 +9,7 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
-from api.formats.apply.wanted import Wanted
+from api.deploy_engine.wanted import Wanted
 from api.formats.kubernetes.manifests import translate_manifests
 from consensus.model.http_route import HttpRoute, Redirect
 from tests.api.conftest import NOW_S, World

@@ -6,7 +6,7 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
-from api.formats.apply.free_ports import FREE_PORTS
+from api.deploy_engine.free_ports import FREE_PORTS
 from consensus import commands
 from consensus.apply.stack_rollouts import find_coming_spec
 from consensus.log.features import LEVEL

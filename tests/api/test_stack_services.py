@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from api.formats.apply.wanted import Wanted
+from api.deploy_engine.wanted import Wanted
 from api.formats.compose.model import ComposeProject
 from api.formats.compose.project import translate_project
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from api.formats.apply.substitutions import conceal
+from api.deploy_engine.substitutions import conceal
 from api.formats.compose.loader.loading import Project
 from api.formats.compose.model import ComposeProject
 from api.formats.compose.project import translate_project

@@ -14,8 +14,8 @@ import trio
 import trio.testing
 from msgspec import inspect
 
-from api.formats.apply.substitutions import conceal
-from api.formats.apply.wanted import Wanted
+from api.deploy_engine.substitutions import conceal
+from api.deploy_engine.wanted import Wanted
 from api.formats.helm.charts.model import RenderedChart
 from consensus import commands
 from consensus.log.features import LEVEL

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping
 
-from api.formats.apply.wanted import Wanted
+from api.deploy_engine.wanted import Wanted
 from api.formats.catalog.values import Values, is_within
 from consensus.model.http_route import OFF
 

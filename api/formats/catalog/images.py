@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from api.deploy_engine.wanted import Wanted
 from api.dispatch.call import Call
-from api.formats.apply.wanted import Wanted
 from api.specs import image_pins
 from api.specs.side_by_side import run_for_each
 from consensus.apply.naming import as_written

@@ -13,10 +13,10 @@ from msgspec import Struct
 from msgspec.structs import asdict, replace
 
 from api.admission.host_access.data import STACK_RECORDS
+from api.deploy_engine.clones import adapt_to_clone
+from api.deploy_engine.secret_rows import find_secret
+from api.deploy_engine.wanted import Wanted
 from api.dispatch.call import Call
-from api.formats.apply.clones import adapt_to_clone
-from api.formats.apply.secret_rows import find_secret
-from api.formats.apply.wanted import Wanted
 from api.formats.catalog.adapting import adapt
 from api.formats.catalog.backups import plan_backups
 from api.formats.catalog.checks import list_problems

@@ -6,9 +6,9 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from api.formats.apply.execution import DeployedObject
-from api.formats.apply.stages import Stage
-from api.formats.apply.submission import Timeout
+from api.deploy_engine.execution import DeployedObject
+from api.deploy_engine.stages import Stage
+from api.deploy_engine.submission import Timeout
 from api.views.backup import S3Body
 from consensus.model.backup import DirectoryTarget, Retention
 from consensus.model.namespace import Name

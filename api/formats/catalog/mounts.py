@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 
 from msgspec import Struct
 
-from api.formats.apply.wanted import Wanted
+from api.deploy_engine.wanted import Wanted
 from api.formats.catalog.images import Facts
 from api.formats.catalog.layout import Layout, split_mount
 from api.formats.catalog.servers import Server, find_server, is_below

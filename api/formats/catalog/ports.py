@@ -6,7 +6,7 @@ import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from api.formats.apply.wanted import Wanted
+from api.deploy_engine.wanted import Wanted
 from api.formats.catalog.layout import Layout
 from api.http.errors import InvalidRequest
 from consensus.store.state import State

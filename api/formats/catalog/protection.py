@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator, Mapping
 
 from msgspec import Struct
 
-from api.formats.apply.wanted import Wanted
+from api.deploy_engine.wanted import Wanted
 from api.formats.catalog.layout import Layout
 from api.formats.catalog.mounts import Storage
 from api.formats.compose.databases import list_plain_servers

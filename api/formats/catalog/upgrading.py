@@ -9,12 +9,12 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import asdict
 
+from api.deploy_engine.changes import name_old_versions
+from api.deploy_engine.deploying import deploy
+from api.deploy_engine.submission import Submission, replanning
+from api.deploy_engine.wanted import Owner, Wanted
 from api.deps import Deps, ImageUnresolved
 from api.dispatch.call import Call
-from api.formats.apply.changes import name_old_versions
-from api.formats.apply.deploying import deploy
-from api.formats.apply.submission import Submission, replanning
-from api.formats.apply.wanted import Owner, Wanted
 from api.formats.catalog.model import NewerImage, TemplateUpgradeAnswer, TemplateUpgradeBody
 from api.http.errors import Conflict, NotFound
 from api.specs.identical_images import is_identical

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 from api.admission.host_access.fields import Finding, find_restricted
 from api.admission.host_access.values import Scene
-from api.formats.apply.wanted import Wanted
+from api.deploy_engine.wanted import Wanted
 from consensus.model.mounts import BindMount
 from consensus.rights.reach import EVERYWHERE
 from consensus.store.state import State

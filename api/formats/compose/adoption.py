@@ -9,9 +9,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.containers.each_node import NodeProblem, call_nodes
+from api.deploy_engine.notes import Note
+from api.deploy_engine.wanted import Wanted
 from api.dispatch.call import Call
-from api.formats.apply.notes import Note
-from api.formats.apply.wanted import Wanted
 from api.formats.compose.adoption_plan import (
     describe_source,
     list_host_paths,

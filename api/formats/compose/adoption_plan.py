@@ -15,8 +15,8 @@ from pathlib import PurePosixPath
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.formats.apply.notes import Note
-from api.formats.apply.wanted import Wanted
+from api.deploy_engine.notes import Note
+from api.deploy_engine.wanted import Wanted
 from api.views.stack import FOLDER_LABEL, LABEL
 from consensus.model.adoption import AdoptedHostname, AdoptedVolume, AnonymousOwner
 from consensus.model.anonymous_volume import APP_LABEL, PATH_LABEL

@@ -9,8 +9,8 @@ from typing import Any
 import msgspec
 from msgspec.structs import asdict, replace
 
+from api.deploy_engine.decrypted import NAME_PREFIX, DecryptedValue, name_variables
 from api.dispatch.call import Call
-from api.formats.apply.decrypted import NAME_PREFIX, DecryptedValue, name_variables
 from api.formats.compose.files import ComposeFiles
 from api.formats.compose.stored_files import StoredFiles, load_decrypted
 from consensus.log.features import DECRYPTED_VALUES

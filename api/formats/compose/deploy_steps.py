@@ -15,14 +15,14 @@ from msgspec.structs import replace
 
 from api.auth.deploy_identity import identify_author, identify_recovery
 from api.auth.identity import Identity
+from api.deploy_engine.changes import DISMISS, Planned, name_old_versions
+from api.deploy_engine.checkpoints import make_checkpoint, plan_checkpoint
+from api.deploy_engine.deploy_rows import MEMBER_KINDS, describe_changes
+from api.deploy_engine.execution import execute
+from api.deploy_engine.restoring import omit_objects, plan_objects
+from api.deploy_engine.stages import FirstStage, Plan, hold_back_traffic
+from api.deploy_engine.submission import split_stages
 from api.dispatch.call import Call, Services
-from api.formats.apply.changes import DISMISS, Planned, name_old_versions
-from api.formats.apply.checkpoints import make_checkpoint, plan_checkpoint
-from api.formats.apply.deploy_rows import MEMBER_KINDS, describe_changes
-from api.formats.apply.execution import execute
-from api.formats.apply.restoring import omit_objects, plan_objects
-from api.formats.apply.stages import FirstStage, Plan, hold_back_traffic
-from api.formats.apply.submission import split_stages
 from api.formats.compose.rollbacks import prepare_rollback
 from api.http.errors import Conflict
 from api.http.query import Query

@@ -13,15 +13,15 @@ from msgspec import Struct
 from msgspec.structs import asdict, replace
 
 from api.admission.secret_references import refuse_any_reference
+from api.deploy_engine.decrypted import DecryptedValues
+from api.deploy_engine.deploying import deploy
+from api.deploy_engine.execution import DeployedObject
+from api.deploy_engine.stages import Stage
+from api.deploy_engine.submission import Submission, Timeout, find_own_deploy, replanning
+from api.deploy_engine.substitutions import Variables
+from api.deploy_engine.wanted import MountPaths, Owner, Wanted
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
-from api.formats.apply.decrypted import DecryptedValues
-from api.formats.apply.deploying import deploy
-from api.formats.apply.execution import DeployedObject
-from api.formats.apply.stages import Stage
-from api.formats.apply.submission import Submission, Timeout, find_own_deploy, replanning
-from api.formats.apply.substitutions import Variables
-from api.formats.apply.wanted import MountPaths, Owner, Wanted
 from api.formats.compose.adoption import AdoptionPlan, describe_plan, plan_adoption, warn_of_project
 from api.formats.compose.backup_settings import plan_backup_settings
 from api.formats.compose.decrypted_files import separate_decrypted

@@ -10,8 +10,8 @@ from typing import Any
 
 from msgspec import Struct
 
-from api.formats.apply.notes import Note
-from api.formats.apply.wanted import convert_or_note
+from api.deploy_engine.notes import Note
+from api.deploy_engine.wanted import convert_or_note
 from api.formats.compose.model import ComposeDevice, ComposeService
 from consensus.model.devices import ALL, MOST_DEVICES, NVIDIA, is_cdi_name
 from consensus.model.quantity import is_count

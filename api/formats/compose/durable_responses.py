@@ -8,8 +8,8 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.formats.apply.notes import Note
-from api.formats.apply.wanted import convert_or_note
+from api.deploy_engine.notes import Note
+from api.deploy_engine.wanted import convert_or_note
 from api.formats.compose.model import ComposeProject
 from api.formats.compose.routes import EXTENSION, restore_types
 from consensus.model.app_spec import AppSpec

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from api.formats.apply.notes import Note
+from api.deploy_engine.notes import Note
 from api.formats.compose.model import ComposeNetwork, ComposeProject, ComposeService
 from consensus.model.workload import WorkloadSpec
 from consensus.store.state import State

@@ -12,14 +12,14 @@ import trio
 from msgspec import Struct, to_builtins
 from msgspec.structs import replace
 
+from api.deploy_engine.decrypted import DecryptedValues
+from api.deploy_engine.deploying import prepare
+from api.deploy_engine.execution import DeployedObject, execute
+from api.deploy_engine.second_writers import check_writers
+from api.deploy_engine.stages import Plan
+from api.deploy_engine.substitutions import Variables
+from api.deploy_engine.wanted import Owner, Wanted
 from api.dispatch.call import Call
-from api.formats.apply.decrypted import DecryptedValues
-from api.formats.apply.deploying import prepare
-from api.formats.apply.execution import DeployedObject, execute
-from api.formats.apply.second_writers import check_writers
-from api.formats.apply.stages import Plan
-from api.formats.apply.substitutions import Variables
-from api.formats.apply.wanted import Owner, Wanted
 from api.formats.compose.decrypted_files import separate_decrypted
 from api.formats.compose.deploying import translate_stack
 from api.formats.compose.strangers import spare_strangers

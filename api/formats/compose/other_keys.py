@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from api.formats.apply.notes import Note
+from api.deploy_engine.notes import Note
 
 _NO_EFFECT = "ignored: it has no effect on containers that run in the background"
 _TUNING = "ignored: the node's defaults hold"

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
-from api.formats.apply.notes import Note
+from api.deploy_engine.notes import Note
 from api.formats.compose.model import ComposeProject
 from api.formats.compose.routes import EXTENSION
 from consensus.model.app_spec import AppSpec

@@ -7,8 +7,8 @@ from collections.abc import Mapping
 import msgspec
 from msgspec.structs import replace
 
-from api.formats.apply.notes import Note
-from api.formats.apply.wanted import ComposeContent, Wanted, convert_or_note
+from api.deploy_engine.notes import Note
+from api.deploy_engine.wanted import ComposeContent, Wanted, convert_or_note
 from api.formats.compose.aliases import map_aliases
 from api.formats.compose.databases import add_databases, suggest_databases
 from api.formats.compose.durable_responses import add_durable_responses

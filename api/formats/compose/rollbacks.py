@@ -9,15 +9,15 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
+from api.deploy_engine.checkpoints import list_names, make_id, note_objects
+from api.deploy_engine.deploy_rows import MEMBER_KINDS, make_row, plan_begin
+from api.deploy_engine.execution import Deployed, execute
+from api.deploy_engine.outdated_jobs import note_outdated_jobs
+from api.deploy_engine.restoring import omit_objects, plan_rollback
+from api.deploy_engine.stages import Plan
+from api.deploy_engine.submission import Submission, submit
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
-from api.formats.apply.checkpoints import list_names, make_id, note_objects
-from api.formats.apply.deploy_rows import MEMBER_KINDS, make_row, plan_begin
-from api.formats.apply.execution import Deployed, execute
-from api.formats.apply.outdated_jobs import note_outdated_jobs
-from api.formats.apply.restoring import omit_objects, plan_rollback
-from api.formats.apply.stages import Plan
-from api.formats.apply.submission import Submission, submit
 from api.formats.compose.stored_files import plan_earlier_files
 from api.http.errors import Conflict
 from api.resources.names import get_read_need

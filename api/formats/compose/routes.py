@@ -9,8 +9,8 @@ from typing import Any
 from msgspec import Struct, inspect
 from msgspec.structs import replace
 
-from api.formats.apply.notes import Note
-from api.formats.apply.wanted import ComposeContent, convert_or_note
+from api.deploy_engine.notes import Note
+from api.deploy_engine.wanted import ComposeContent, convert_or_note
 from api.formats.compose import traefik
 from api.formats.compose.loader.scalars import FLAGS
 from api.formats.compose.model import ComposeService

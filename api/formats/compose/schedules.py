@@ -11,8 +11,8 @@ from typing import Any
 from msgspec import inspect
 from msgspec.structs import replace
 
-from api.formats.apply.notes import Note
-from api.formats.apply.wanted import convert_or_note
+from api.deploy_engine.notes import Note
+from api.deploy_engine.wanted import convert_or_note
 from api.formats.compose.model import ComposeProject, ComposeService
 from api.formats.compose.routes import EXTENSION, SCHEDULE_FIELDS, restore_types
 from consensus.log.features import SCHEDULED_SERVICES

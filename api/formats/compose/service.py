@@ -8,7 +8,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from api.formats.apply.notes import Note
+from api.deploy_engine.notes import Note
 from api.formats.compose.devices import map_devices
 from api.formats.compose.model import ComposeDeploy, ComposeFileMount, ComposeHook, ComposeRestartPolicy, ComposeService
 from consensus.model.app_spec import AppSpec, Port

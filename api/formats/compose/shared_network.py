@@ -7,7 +7,7 @@ from graphlib import CycleError, TopologicalSorter
 
 from msgspec.structs import replace
 
-from api.formats.apply.notes import Note
+from api.deploy_engine.notes import Note
 from api.formats.compose.model import ComposeService
 from consensus.model.app_spec import AppSpec
 from consensus.model.side_container import SETTINGS, SideContainer

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
-from api.formats.apply.notes import Note
-from api.formats.apply.wanted import Wanted
+from api.deploy_engine.notes import Note
+from api.deploy_engine.wanted import Wanted
 from consensus.model.volume import COMPOSE_NAME_LABEL
 from consensus.queries.namespaces import map_namespaces
 from consensus.store import lookups

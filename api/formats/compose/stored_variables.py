@@ -9,9 +9,9 @@ import base64
 import re
 from collections.abc import Mapping
 
+from api.deploy_engine.secret_rows import find_secret, plan_write
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
-from api.formats.apply.secret_rows import find_secret, plan_write
 from api.formats.compose.loader.env_file import parse_env_variables
 from api.formats.compose.loader.errors import ComposeError
 from api.http.errors import Conflict, Unavailable

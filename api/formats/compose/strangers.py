@@ -10,7 +10,7 @@ from itertools import count
 
 from msgspec.structs import replace
 
-from api.formats.apply.wanted import PROJECT_LABEL, Wanted
+from api.deploy_engine.wanted import PROJECT_LABEL, Wanted
 from api.views.stack import LABEL
 from consensus.model.namespace import short
 from consensus.store.state import State

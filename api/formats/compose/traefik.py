@@ -17,7 +17,7 @@ from typing import Any
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from api.formats.apply.notes import Note
+from api.deploy_engine.notes import Note
 from api.formats.compose.traefik_labels import (
     Declared,
     Middlewares,

@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.formats.apply.notes import Note
+from api.deploy_engine.notes import Note
 from consensus.model.http_route import OFF, WILDCARD, HttpRoute, Redirect, wildcard_of
 
 Lane = tuple[str, bool]

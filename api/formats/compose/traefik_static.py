@@ -15,8 +15,8 @@ from typing import Any
 import yaml
 from msgspec import Struct
 
+from api.deploy_engine.wanted import ComposeContent
 from api.formats import bounded_toml
-from api.formats.apply.wanted import ComposeContent
 from api.formats.compose.model import ComposeService
 from api.formats.compose.traefik_service import runs_traefik
 from consensus.encoding import bounded_yaml

@@ -12,7 +12,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from api.formats.apply.notes import Note
+from api.deploy_engine.notes import Note
 from api.formats.compose.model import ComposeProject, ComposeVolume
 from api.views.stack import LABEL
 from consensus.model.namespace import short

@@ -8,8 +8,8 @@ import msgspec
 from msgspec import inspect
 from msgspec.structs import replace
 
-from api.formats.apply.notes import Note
-from api.formats.apply.volume_policies import read_request
+from api.deploy_engine.notes import Note
+from api.deploy_engine.volume_policies import read_request
 from api.formats.compose.model import ComposeProject
 from api.formats.compose.routes import EXTENSION, restore_types
 from consensus.model.app_spec import AppSpec

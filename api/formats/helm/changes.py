@@ -17,15 +17,15 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
+from api.deploy_engine.changes import plan_deletions
+from api.deploy_engine.decrypted import name_variables
+from api.deploy_engine.deploying import delete, deploy
+from api.deploy_engine.execution import Deployed, DeployedObject
+from api.deploy_engine.notes import Note
+from api.deploy_engine.submission import CHART, replanning
+from api.deploy_engine.wanted import HOOK, OWNER, ComposeContent, Owner, Wanted
 from api.dispatch.batch import Operation, run_atomically
 from api.dispatch.call import Call
-from api.formats.apply.changes import plan_deletions
-from api.formats.apply.decrypted import name_variables
-from api.formats.apply.deploying import delete, deploy
-from api.formats.apply.execution import Deployed, DeployedObject
-from api.formats.apply.notes import Note
-from api.formats.apply.submission import CHART, replanning
-from api.formats.apply.wanted import HOOK, OWNER, ComposeContent, Owner, Wanted
 from api.formats.compose.stack_variables import list_secret_variables
 from api.formats.helm.decrypted import add_derived_secrets, translate_step
 from api.formats.helm.hooks import Hook, group_hooks, is_hook

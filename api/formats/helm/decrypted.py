@@ -6,9 +6,9 @@ from collections.abc import Callable, Sequence
 
 from msgspec.structs import replace
 
-from api.formats.apply.decrypted import name_variables
-from api.formats.apply.substitutions import conceal
-from api.formats.apply.wanted import Wanted
+from api.deploy_engine.decrypted import name_variables
+from api.deploy_engine.substitutions import conceal
+from api.deploy_engine.wanted import Wanted
 from api.formats.helm.hiding import select_contained
 from api.formats.helm.releases import Revision
 from api.formats.kubernetes.manifests import Document, read_metadata

@@ -11,10 +11,10 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
+from api.deploy_engine.secret_rows import find_secret, plan_write
+from api.deploy_engine.wanted import OWNER, Wanted
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
-from api.formats.apply.secret_rows import find_secret, plan_write
-from api.formats.apply.wanted import OWNER, Wanted
 from api.formats.helm.releases import SEE_VALUES, Revision, get_release_name
 from api.formats.kubernetes.manifests import Document, read_metadata
 from api.specs.stored_inputs import rely_on

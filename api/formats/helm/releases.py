@@ -10,11 +10,11 @@ import msgspec
 import zstandard
 from msgspec import Struct
 
+from api.deploy_engine.decrypted import DecryptedValue, name_variables
+from api.deploy_engine.secret_rows import find_secret, plan_write
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.formats import bounded_zstd
-from api.formats.apply.decrypted import DecryptedValue, name_variables
-from api.formats.apply.secret_rows import find_secret, plan_write
 from api.formats.helm.secrets import list_secrets
 from api.http.errors import NotFound
 from consensus.model.namespace import short

@@ -7,9 +7,9 @@ from collections.abc import Iterator
 import msgspec
 from msgspec.structs import replace
 
+from api.deploy_engine.secret_rows import find_secret, plan_write
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
-from api.formats.apply.secret_rows import find_secret, plan_write
 from api.formats.helm.charts.model import ChartRepository
 from api.formats.helm.secrets import list_secrets
 from api.http.errors import InvalidRequest

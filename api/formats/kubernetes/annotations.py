@@ -12,7 +12,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
-from api.formats.apply.notes import Note
+from api.deploy_engine.notes import Note
 from api.formats.compose.traefik_static import Static
 
 NGINX = "nginx.ingress.kubernetes.io/"

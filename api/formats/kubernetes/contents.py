@@ -8,7 +8,7 @@ from typing import Literal
 
 from msgspec import Struct
 
-from api.formats.apply.wanted import ComposeContent
+from api.deploy_engine.wanted import ComposeContent
 from api.formats.kubernetes.objects import Keys
 from api.views.on_demand import OnDemand
 from consensus.model.namespace import name_from, short

@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from api.formats.apply.wanted import OWNER
+from api.deploy_engine.wanted import OWNER
 from api.formats.kubernetes.ingress import translate_ingress
 from api.formats.kubernetes.objects import Budget, IngressSettings, Scaling
 from api.views.stack import LABEL

@@ -12,7 +12,7 @@ from urllib.parse import parse_qs
 
 import msgspec
 
-from api.formats.apply.notes import Note
+from api.deploy_engine.notes import Note
 from api.formats.kubernetes.annotations import NGINX
 from consensus.model.forward_auth import VARIABLE, ForwardAuth
 

@@ -12,7 +12,7 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
-from api.formats.apply.notes import Note
+from api.deploy_engine.notes import Note
 from api.formats.kubernetes.annotations import NGINX, note_untranslated, refuse, strip_controller_prefix
 from api.formats.kubernetes.external_auth import take_external_auth
 from api.formats.kubernetes.objects import IngressPath, IngressSettings

@@ -10,8 +10,8 @@ from typing import Any, TypeVar, cast
 import msgspec
 from msgspec import Struct
 
-from api.formats.apply.notes import Note
-from api.formats.apply.wanted import ComposeContent, Wanted, convert_or_note
+from api.deploy_engine.notes import Note
+from api.deploy_engine.wanted import ComposeContent, Wanted, convert_or_note
 from api.formats.kubernetes.annotations import refuse_on_service
 from api.formats.kubernetes.contents import Content, Contents, Kind, read_contents
 from api.formats.kubernetes.earlier import drop_services, extract_fields, keep_others, keep_services, merge_port

@@ -8,7 +8,7 @@ from typing import Any
 
 from msgspec import Struct, inspect
 
-from api.formats.apply.notes import Note
+from api.deploy_engine.notes import Note
 
 _WITHOUT_EFFECT = frozenset((
     "accessModes", "allocateLoadBalancerNodePorts", "apiVersion", "capacity", "clusterIPs",

@@ -10,7 +10,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from api.formats.apply.notes import Note
+from api.deploy_engine.notes import Note
 from api.formats.kubernetes.contents import Content, Contents, Kind
 from api.formats.kubernetes.objects import (
     ConfigMapVolume,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from api.formats.apply.notes import Note
+from api.deploy_engine.notes import Note
 from api.formats.kubernetes.objects import ClaimSettings, PersistentVolumeSettings, Share
 from api.formats.kubernetes.quantities import parse_quantity
 from api.formats.kubernetes.storage_classes import StorageClasses

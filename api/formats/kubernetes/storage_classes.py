@@ -9,8 +9,8 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from api.formats.apply.notes import Note
-from api.formats.apply.volume_policies import read_request
+from api.deploy_engine.notes import Note
+from api.deploy_engine.volume_policies import read_request
 from consensus.model.volume_group import MOST_COPIES, PolicyRequest
 
 PROVISIONER = "hivemind"

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from api.deploy_engine.wanted import Wanted
 from api.dispatch.call import Call
-from api.formats.apply.wanted import Wanted
 from api.formats.kubernetes.contents import Contents, list_existing_contents
 from api.specs.stored_inputs import rely_on
 from consensus.model.versions import Versioned

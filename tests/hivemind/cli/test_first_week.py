@@ -11,7 +11,7 @@ import pytest
 from msgspec import inspect
 from msgspec.structs import replace
 
-from api.formats.apply.wanted import convert_or_note
+from api.deploy_engine.wanted import convert_or_note
 from consensus.commands import Placement, PlaceTasks
 from consensus.log.features import LEVEL
 from consensus.model.app_spec import AppSpec

@@ -13,8 +13,8 @@ import yaml
 from hypothesis import given, reject, settings
 from hypothesis import strategies as st
 
+from api.deploy_engine.decrypted import DecryptedValue, name_variables
 from api.formats import go_yaml
-from api.formats.apply.decrypted import DecryptedValue, name_variables
 from hivemind.deploying.charts import load_values
 from hivemind.deploying.errors import InvalidInput
 from hivemind.deploying.project_files import read_project

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 import trio
 
-from api.formats.apply import deploying
+from api.deploy_engine import deploying
 from hivemind.orchestrator.new_versions import SETTLE_S
 from tests.api.test_routes_helm import installed
 from tests.sim.deploys.world import STACK, service

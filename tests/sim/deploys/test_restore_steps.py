@@ -20,9 +20,9 @@ from consensus.model.user import Role
 from consensus.queries.authors import find_author_rights
 from consensus.queries.image_updates import list_rolled_back
 from consensus.queries.restores import find_newest_restore
-from hivemind.api_server.restore_driver import RestoreDriver
 from hivemind.cli.commands.stacks.deploys import _merge_runs
 from hivemind.orchestrator.restores import CLOSED_LIMIT_S
+from hivemind.stack_drivers.restores import RestoreDriver
 from runtime.proxy.plan import app_targets
 from tests.api.test_routes_helm import installed
 from tests.hivemind.certificates.making import made

@@ -20,8 +20,8 @@ from consensus.model.stack_deploy import StackDeploy
 from consensus.model.task import Health, Task, TaskState, TaskStatus
 from consensus.model.user import Role
 from consensus.queries.stack_deploys import find_open_deploy, find_row, list_deploys
-from hivemind.api_server.deploy_driver import DeployDriver
 from hivemind.orchestrator.config import OrchestratorConfig
+from hivemind.stack_drivers.deploys import DeployDriver
 from tests.api import conftest as api
 from tests.sim.orchestrator_world import World
 

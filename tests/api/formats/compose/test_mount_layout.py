@@ -8,7 +8,7 @@ from itertools import combinations, product
 import msgspec
 import pytest
 
-from api.formats.apply.older_mounts import downgrade_mounts
+from api.deploy_engine.older_mounts import downgrade_mounts
 from api.formats.compose.files import FileAccess
 from api.formats.compose.loader.loading import load
 from api.formats.compose.loader.local_files import embed_local_files

@@ -6,9 +6,9 @@ from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
-from api.formats.apply.changes import Planned
-from api.formats.apply.stages import FirstStage, Plan, hold_back_traffic
-from api.formats.apply.wanted import HOOK
+from api.deploy_engine.changes import Planned
+from api.deploy_engine.stages import FirstStage, Plan, hold_back_traffic
+from api.deploy_engine.wanted import HOOK
 from api.repeatable import RANDOM
 from api.views.stack import find_files_secret
 from consensus.apply.naming import as_written

@@ -7,10 +7,10 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
-from api.formats.apply.changes import Planned, name_old_versions, plan_changes, plan_deletions
-from api.formats.apply.second_writers import check_writers
-from api.formats.apply.stages import Plan
-from api.formats.apply.wanted import Wanted
+from api.deploy_engine.changes import Planned, name_old_versions, plan_changes, plan_deletions
+from api.deploy_engine.second_writers import check_writers
+from api.deploy_engine.stages import Plan
+from api.deploy_engine.wanted import Wanted
 from consensus.apply.naming import as_written
 from consensus.model.app import App
 from consensus.model.namespace import short

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator, Mapping
 import msgspec
 from msgspec.structs import replace
 
-from api.formats.apply.changes import Planned
+from api.deploy_engine.changes import Planned
 from api.views.differences import FieldChange, compare_files, compare_values
 from consensus.apply.naming import as_written
 from consensus.model.anonymous_volume import upgraded

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from api.formats.apply.notes import Note
-from api.formats.apply.wanted import Wanted
+from api.deploy_engine.notes import Note
+from api.deploy_engine.wanted import Wanted
 from consensus.log.features import FIELDS_SINCE, PUBLISH_MODES
 from consensus.model.http_route import HttpRoute
 from consensus.queries.endpoints import STABLE_ADDRESSES

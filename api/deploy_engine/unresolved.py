@@ -9,8 +9,8 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from api.formats.apply.substitutions import decode_text
-from api.formats.apply.wanted import Wanted
+from api.deploy_engine.substitutions import decode_text
+from api.deploy_engine.wanted import Wanted
 from api.http.errors import UnresolvedReference
 from consensus.queries.unresolved_references import Unresolved, advise_for_files, describe, find_in_fields
 from consensus.store.state import State

@@ -15,13 +15,13 @@ import trio
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
+from api.deploy_engine.changes import Planned
+from api.deploy_engine.checkpoints import make_adoption_checkpoint, make_checkpoint, make_id, plan_checkpoint
+from api.deploy_engine.deploy_rows import MEMBER_KINDS, make_row, plan_begin
+from api.deploy_engine.execution import Deployed, DeployedObject, describe_object, execute, rehearse_plan
+from api.deploy_engine.stages import FirstStage, Plan, Stage, hold_back
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
-from api.formats.apply.changes import Planned
-from api.formats.apply.checkpoints import make_adoption_checkpoint, make_checkpoint, make_id, plan_checkpoint
-from api.formats.apply.deploy_rows import MEMBER_KINDS, make_row, plan_begin
-from api.formats.apply.execution import Deployed, DeployedObject, describe_object, execute, rehearse_plan
-from api.formats.apply.stages import FirstStage, Plan, Stage, hold_back
 from api.http.errors import Conflict, InvalidRequest, NotFound, PermissionDenied, translate, translate_refusal
 from consensus.apply.stack_rollouts import Blockers, find_blockers
 from consensus.commands import AdvanceStackDeploy, AnyCommand

@@ -11,8 +11,8 @@ from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 
-from api.formats.apply.notes import Note
-from api.formats.apply.wanted import Wanted
+from api.deploy_engine.notes import Note
+from api.deploy_engine.wanted import Wanted
 from consensus.model.app_spec import AppSpec
 from consensus.model.http_route import AUTO, OFF, WILDCARD, HttpRoute
 from consensus.model.preview import make_label

@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from api.formats.apply.notes import Note
-from api.formats.apply.wanted import Wanted, convert_or_note
+from api.deploy_engine.notes import Note
+from api.deploy_engine.wanted import Wanted, convert_or_note
 from consensus.model.namespace import in_command, short
 from consensus.model.volume import Volume
 from consensus.model.volume_group import LEAST_NODES_TO_FENCE, PolicyRequest, VolumePolicy

@@ -24,11 +24,11 @@ from consensus.replica.proposer import Proposer
 from consensus.store import lookups
 from consensus.store.state import State
 from consensus.store.tables import list_keys
-from hivemind.api_server.deploy_driver import RETRY_S, follow_decisions
 from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
 from hivemind.orchestrator.restores import STOP_LIMIT_S, Decision, Step, decide, fail
 from hivemind.orchestrator.stack_deploys import Wait
+from hivemind.stack_drivers.deploys import RETRY_S, follow_decisions
 from runtime.backups.images import reload_images
 from runtime.supervision.workers import Workers
 from runtime.volumes.backups.store import StoreError

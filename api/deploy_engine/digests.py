@@ -9,10 +9,10 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
+from api.deploy_engine.changes import Planned
+from api.deploy_engine.stages import Stage
+from api.deploy_engine.wanted import Owner, Wanted
 from api.dispatch.call import Call
-from api.formats.apply.changes import Planned
-from api.formats.apply.stages import Stage
-from api.formats.apply.wanted import Owner, Wanted
 from api.specs import image_pins
 from api.specs.identical_images import keep_identical
 from api.specs.image_pins import W, list_followed_images, list_unresolved_images

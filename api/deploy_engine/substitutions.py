@@ -16,9 +16,9 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.formats.apply.decrypted import NAME_PREFIX
-from api.formats.apply.notes import Note
-from api.formats.apply.wanted import ComposeContent, Wanted
+from api.deploy_engine.decrypted import NAME_PREFIX
+from api.deploy_engine.notes import Note
+from api.deploy_engine.wanted import ComposeContent, Wanted
 from consensus.model.app_spec import AppSpec
 from consensus.model.container_settings import ContainerSettings
 from consensus.model.expansion import limit_document, spend

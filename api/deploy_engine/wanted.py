@@ -9,7 +9,7 @@ import msgspec
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from api.formats.apply.notes import Note
+from api.deploy_engine.notes import Note
 from api.http.body import list_values_at
 from consensus.model.app_spec import HOOK_LABEL, RELEASE_LABEL, AppSpec, Port
 from consensus.model.certificate import PemBundle

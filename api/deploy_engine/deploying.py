@@ -8,29 +8,29 @@ from contextlib import suppress
 import trio
 from msgspec.structs import replace
 
+from api.deploy_engine.changes import DISMISS, Misplaced, Planned, note_volume_differences, plan_changes, plan_deletions
+from api.deploy_engine.ciphertext import note_ciphertext
+from api.deploy_engine.clones import adapt_to_clone
+from api.deploy_engine.digests import plan_with_digests
+from api.deploy_engine.endpoints import adapt_endpoints, adapt_port_modes
+from api.deploy_engine.execution import Deployed, DeployedObject, describe_object, execute, rehearse_plan
+from api.deploy_engine.fields import PlanFields
+from api.deploy_engine.free_ports import assign_free_ports
+from api.deploy_engine.notes import Note
+from api.deploy_engine.older_mounts import downgrade_mounts
+from api.deploy_engine.outdated_jobs import note_outdated_jobs
+from api.deploy_engine.previews import adapt_to_preview
+from api.deploy_engine.second_writers import check_writers
+from api.deploy_engine.secret_rows import find_secret
+from api.deploy_engine.stages import Plan
+from api.deploy_engine.submission import UNRECORDED, Submission, must_queue, submit
+from api.deploy_engine.substitutions import Variables, conceal
+from api.deploy_engine.takeovers import note_takeovers
+from api.deploy_engine.unresolved import find_unresolved, refuse_unresolved
+from api.deploy_engine.volume_policies import note_policies
+from api.deploy_engine.wanted import Owner, Wanted
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
-from api.formats.apply.changes import DISMISS, Misplaced, Planned, note_volume_differences, plan_changes, plan_deletions
-from api.formats.apply.ciphertext import note_ciphertext
-from api.formats.apply.clones import adapt_to_clone
-from api.formats.apply.digests import plan_with_digests
-from api.formats.apply.endpoints import adapt_endpoints, adapt_port_modes
-from api.formats.apply.execution import Deployed, DeployedObject, describe_object, execute, rehearse_plan
-from api.formats.apply.fields import PlanFields
-from api.formats.apply.free_ports import assign_free_ports
-from api.formats.apply.notes import Note
-from api.formats.apply.older_mounts import downgrade_mounts
-from api.formats.apply.outdated_jobs import note_outdated_jobs
-from api.formats.apply.previews import adapt_to_preview
-from api.formats.apply.second_writers import check_writers
-from api.formats.apply.secret_rows import find_secret
-from api.formats.apply.stages import Plan
-from api.formats.apply.submission import UNRECORDED, Submission, must_queue, submit
-from api.formats.apply.substitutions import Variables, conceal
-from api.formats.apply.takeovers import note_takeovers
-from api.formats.apply.unresolved import find_unresolved, refuse_unresolved
-from api.formats.apply.volume_policies import note_policies
-from api.formats.apply.wanted import Owner, Wanted
 from api.http.errors import Conflict, InvalidRequest, PermissionDenied, translate_refusal
 from api.resources.names import get_read_need
 from api.specs import data_body, image_pins

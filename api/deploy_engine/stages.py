@@ -12,9 +12,9 @@ from typing import Literal
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.formats.apply.changes import Planned, is_present
-from api.formats.apply.moves import Entrances, list_moving
-from api.formats.apply.wanted import Wanted
+from api.deploy_engine.changes import Planned, is_present
+from api.deploy_engine.moves import Entrances, list_moving
+from api.deploy_engine.wanted import Wanted
 from consensus.apply.naming import as_written
 from consensus.model.app_spec import AppSpec
 from consensus.model.stack_checkpoint import ComingPorts

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from api.formats.apply.changes import Planned
-from api.formats.apply.notes import Note
-from api.formats.apply.wanted import OWNER, Owner
+from api.deploy_engine.changes import Planned
+from api.deploy_engine.notes import Note
+from api.deploy_engine.wanted import OWNER, Owner
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.workload import WorkloadSpec
 

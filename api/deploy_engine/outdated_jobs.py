@@ -5,8 +5,8 @@ from __future__ import annotations
 import shlex
 from collections.abc import Callable, Iterable, Iterator
 
-from api.formats.apply.changes import Planned
-from api.formats.apply.notes import Note
+from api.deploy_engine.changes import Planned
+from api.deploy_engine.notes import Note
 from consensus.model.app_spec import RELEASE_LABEL, STACK_LABEL
 from consensus.model.cluster_image import tagged
 from consensus.model.image import known_digest, repository

@@ -9,11 +9,11 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from api.deploy_engine.moves import Entrances, list_moving
+from api.deploy_engine.notes import Note
+from api.deploy_engine.volume_policies import describe_policy, list_policy_changes
+from api.deploy_engine.wanted import HOOK, ComposeContent, Owner, Wanted
 from api.dispatch.batch import Operation
-from api.formats.apply.moves import Entrances, list_moving
-from api.formats.apply.notes import Note
-from api.formats.apply.volume_policies import describe_policy, list_policy_changes
-from api.formats.apply.wanted import HOOK, ComposeContent, Owner, Wanted
 from api.specs.image_pins import unpin
 from consensus.apply.naming import as_written
 from consensus.apply.stack_rollouts import find_coming_spec, find_running_deployment

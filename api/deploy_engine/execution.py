@@ -6,9 +6,9 @@ from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
 
+from api.deploy_engine.changes import Planned
 from api.dispatch.batch import Operation, rehearse, run_atomically
 from api.dispatch.call import Call
-from api.formats.apply.changes import Planned
 from api.views.differences import FieldChange
 from consensus.commands import AnyCommand
 

@@ -8,8 +8,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from api.admission.host_access.programs import Author
-from api.formats.apply.changes import Planned
-from api.formats.apply.stages import Plan
+from api.deploy_engine.changes import Planned
+from api.deploy_engine.stages import Plan
 from consensus.apply.naming import as_written
 from consensus.commands import BeginStackDeploy
 from consensus.model.namespace import short

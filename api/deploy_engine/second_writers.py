@@ -12,8 +12,8 @@ from functools import cache, partial
 
 from msgspec import Struct
 
-from api.formats.apply.changes import Planned
-from api.formats.apply.wanted import HOOK, PROJECT_LABEL, MountPaths
+from api.deploy_engine.changes import Planned
+from api.deploy_engine.wanted import HOOK, PROJECT_LABEL, MountPaths
 from api.http.errors import Conflict
 from consensus.apply.stack_rollouts import find_coming_spec
 from consensus.model.app_spec import STACK_LABEL, AppSpec

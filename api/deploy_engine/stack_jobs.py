@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from api.deploy_engine.changes import Planned
 from api.dispatch.batch import Operation
-from api.formats.apply.changes import Planned
 from api.views.job import list_stack_jobs
 from consensus.model.namespace import short
 from consensus.store.state import State
