@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
-from consensus.apply import adopted_volumes, deploy_point, deployment
+from consensus.apply import adopted_volumes, deploy_point, deployment, stack_state
 from consensus.apply.data_pins import newest_versions
 from consensus.apply.draft import Draft
 from consensus.apply.naming import as_written
@@ -28,6 +28,7 @@ from consensus.queries.deploy_points import find_point_holder, is_continuation, 
 from consensus.queries.endings import is_stopped
 from consensus.queries.restores import explain_restoring
 from consensus.queries.stack_deploys import find_newest_deploy, find_open_deploy, find_row, is_down, list_deploys
+from consensus.queries.stack_state import find_current_deploy
 from consensus.store import lookups
 from consensus.store.state import State
 from consensus.store.tables import find_namespace, list_labelled
@@ -74,6 +75,7 @@ def begin(draft: Draft, command: BeginStackDeploy) -> AnyOutcome:
         before = _capture(draft.before, row.stack, ReplacedObjects())
         row = replace(row, point=deploy_point.make_point(before, row.objects))
     draft.put(row)
+    stack_state.follow_deploy(draft, row)
     _prune(draft, row.stack)
     return Done()
 
@@ -117,6 +119,8 @@ def update(draft: Draft, row: StackDeploy, **changes: Any) -> None:
     if row.status.is_final or row.status is StackDeployStatus.ROLLING_BACK:
         row = deploy_point.close(draft, row)
     draft.put(replace(row, finished_at_s=draft.time_s) if row.status.is_final else row)
+    if row.status is not before.status:
+        stack_state.follow_deploy(draft, row)
 
 
 def _follow_status(draft: Draft, before: StackDeploy, row: StackDeploy, adoption: Adoption) -> Adoption:
@@ -212,6 +216,8 @@ def _prune(draft: Draft, stack: str) -> None:
         good = [row for row in rows if row.status is StackDeployStatus.SUCCEEDED][-1:]
         undone = list_undone_deploys(draft.state, stack)
         good += filter(None, (*undone[:1], find_point_holder(undone)))
+        current = find_current_deploy(draft.state, stack)
+        good += (row for row in rows if current is not None and row.number == current.number)
         candidates = (row for row in rows[:-2] if not any(row is each for each in good))
         draft.delete(StackDeploy, min(candidates, key=lambda row: (not row.changes_nothing, row.number)).id)
 
@@ -221,7 +227,7 @@ def track(draft: Draft) -> None:
 
     A batch may delete the last app of a stack before it creates the next one, so no single command can tell.
     """
-    if not draft.state.stack_deploys:
+    if not (draft.state.stack_deploys or draft.state.stack_states):
         return
     written = dict(draft.written)
     for table, key in (each for each in written if each[0] in ("apps", "jobs", "pipelines")):
@@ -230,6 +236,7 @@ def track(draft: Draft) -> None:
             for row in list_deploys(draft.state, stack):
                 deploy_point.close(draft, row)
                 draft.delete(StackDeploy, row.id)
+            stack_state.forget(draft, stack)
             continue
         open_row = None if draft.origin is None or table == "pipelines" else find_open_deploy(draft.state, stack)
         # The deploy's own steps write its row in the same entry.

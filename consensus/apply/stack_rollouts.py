@@ -13,9 +13,8 @@ from consensus.model.deployment import Deployment, DeploymentStatus
 from consensus.model.namespace import short
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.model.strategy import ABTesting
-from consensus.queries.endings import has_ended
-from consensus.queries.migrations import find_lost_node
-from consensus.queries.stack_deploys import find_checkpoint, find_row, is_migration, list_deploys, list_replicas
+from consensus.queries.migrations import find_lost_node, list_running_migrations
+from consensus.queries.stack_deploys import find_checkpoint, find_row, list_deploys, list_replicas
 from consensus.store.state import State
 from consensus.store.tables import list_labelled
 
@@ -100,16 +99,12 @@ def _may_abort(state: State, app: App, rollout: Deployment) -> bool:
 
 def _list_migrations(state: State, stack: str) -> Iterator[str]:
     """Yield the running migrations in words. Replacing their database would kill them, so any change waits."""
+    migrating = {task.app for task in list_running_migrations(state, stack)}
     for app in list_labelled(state, "apps", stack, STACK_LABEL, stack):
         name, rollout = short(app.name), state.find_deployment(app)
         if rollout is not None and rollout.status is DeploymentStatus.IN_PROGRESS and rollout.step == 0:
             yield f"the pre hook of {name} (`hivemind deployment rollback {rollout.id}` ends it)"
-        elif find_lost_node(state, app) is not None:
-            # It may never report its end.
-            continue
-        elif is_migration(state, app) and any(
-            task.node_id is not None and not has_ended(task) for task in list_replicas(state, app)
-        ):
+        elif app.name in migrating:
             yield f"the migration {name} (`hivemind stop {name} -n {stack}` ends it)"
     for job in list_labelled(state, "jobs", stack, STACK_LABEL, stack):
         if not job.spec.schedule and any(not run.status.finished for run in state.list_runs(job.name)):

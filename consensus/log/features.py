@@ -371,6 +371,8 @@ RESTORES = 6
 """The level from which whole stacks are restored."""
 STACK_DEPLOYS = 6
 """From this level on, each deploy of a stack is a row, which the leader finishes or rolls back."""
+STACK_STATES = 7
+"""From this level on, a stack has a row with its current deploy, and migrations belong to their deploy."""
 ADOPTIONS = 7
 """From this level on, a deploy can adopt a running compose project."""
 STORED_RESPONSES = 6

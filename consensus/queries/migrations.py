@@ -7,9 +7,11 @@ from consensus.model.app import App
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.node import Node, NodeStatus
 from consensus.model.task import Task, TaskState
-from consensus.queries.stack_deploys import is_migration
+from consensus.queries.endings import has_ended
+from consensus.queries.stack_deploys import is_migration, list_replicas
 from consensus.queries.volume_groups import list_task_groups
 from consensus.store.state import State
+from consensus.store.tables import list_labelled
 
 
 def must_stay(state: State, app: App, task: Task) -> bool:
@@ -37,3 +39,14 @@ def find_lost_node(state: State, app: App) -> Node | None:
         if node is not None and node.status is NodeStatus.LOST and is_unfinished(state, app, task):
             return node
     return None
+
+
+def list_running_migrations(state: State, stack: str) -> list[Task]:
+    """Return the stack's migrations that have a node and have not ended. Those on lost nodes may never end."""
+    return [
+        task
+        for app in list_labelled(state, "apps", stack, STACK_LABEL, stack)
+        if is_migration(state, app) and find_lost_node(state, app) is None
+        for task in list_replicas(state, app)
+        if task.node_id is not None and not has_ended(task)
+    ]

@@ -64,6 +64,7 @@ from consensus.model.service import Service
 from consensus.model.setting import Setting
 from consensus.model.stack_checkpoint import StackCheckpoint
 from consensus.model.stack_deploy import StackDeploy
+from consensus.model.stack_state import StackState
 from consensus.model.task import Task, TaskState
 from consensus.model.tenant import Tenant, Use
 from consensus.model.update_snapshot import UpdateSnapshots
@@ -228,6 +229,7 @@ class State(Struct, frozen=True, kw_only=True):
     restores: Annotated[Map[str, Restore], Table(key="id", level=6)] = Map()
     stack_deploys: Annotated[Map[str, StackDeploy], Table(key="id", level=6)] = Map()
     observed_ports: Annotated[Map[str, ObservedPorts], Table(key="app", level=7)] = Map()
+    stack_states: Annotated[Map[str, StackState], Table(key="stack", level=7)] = Map()
 
     specs: Map[tuple[str, int], AppSpec] = Map()
     task_ids_by_app: Map[str, Keys] = Map()

@@ -54,7 +54,7 @@ KEPT = {
     *("image_policies", "image_scans", "tenants", "pipelines", "pipeline_runs", "pipeline_notices", "silences"),
     *("login_providers", "provider_users", "responses"),
     *("alert_receivers", "sent_alerts", "cloud_providers", "cloud_machines", "node_pools", "pool_reports"),
-    *("image_rollbacks", "clones", "stack_deploys", "observed_ports"),
+    *("image_rollbacks", "clones", "stack_deploys", "stack_states", "observed_ports"),
     *("acme_accounts", "app_volumes", "stopped_apps", "image_checks", "upgrades", "volume_policies", "previews"),
     *("second_factors", "export_marks", "last_deploys", "ownerships", "databases", "catalog_sources"),
 }

@@ -1,0 +1,36 @@
+"""What a stack should be. Restarts, rollbacks, backups and restores read this row instead of inferring it."""
+
+from __future__ import annotations
+
+from msgspec import Struct, field
+
+from consensus.model.stack_checkpoint import ReplacedObjects
+from consensus.model.stack_deploy import DeploySource
+
+
+class CurrentDeploy(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The version that a stack runs, apart from manual changes and an open deploy.
+
+    It is a copy, because a restore can install a deploy that was pruned, or that another stack or cluster has made.
+
+    Attributes:
+        number: the deploy's number in this stack's history; 0 if it has none there.
+        restore: the number of the restore that installed it; 0 if the deploy itself did.
+        objects: all members of the stack, with their digests and secret versions.
+    """
+
+    number: int = 0
+    restore: int = 0
+    source: DeploySource = DeploySource()
+    objects: ReplacedObjects = field(default_factory=ReplacedObjects)
+
+
+class StackState(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """One row per stack, from its first deploy until it is deleted.
+
+    Attributes:
+        current: None until a deploy has succeeded. Only the state machine sets it, in the entry that decides a result.
+    """
+
+    stack: str
+    current: CurrentDeploy | None = None
