@@ -16,6 +16,7 @@ older_mounts.py  the mounts in a cluster with nodes of an older version
 outdated_jobs.py  warnings about separate jobs that keep an image which a deploy replaces
 clones.py       what a clone of a stack may have
 previews.py   adapts a stack's files for a pull request preview
+removal.py    plans the deletion of a stack
 second_writers.py  refuses plans that leave a volume with two writers by accident
 secret_rows.py the secrets in which stacks and releases keep their own data
 stack_jobs.py stops and starts a stack's scheduled jobs with the stack

@@ -99,7 +99,6 @@ async def deploy(
         submission=submission,
     )
     state, wanted, planned = whole.state, whole.wanted, whole.changes
-    is_of_stack = owner is not None and (owner.label == STACK_LABEL or call.identity.run is not None)
     if dry_run:
         # First, because a caller may only want to know whether the user has the permissions.
         await rehearse_plan(call, planned, more, applied=not (follows_hooks or must_queue(whole, submission)))
@@ -108,7 +107,7 @@ async def deploy(
         fields = await _prepare_fields(call, state, namespace, wanted, planned)
         objects = await trio.to_thread.run_sync(lambda: [_describe_plan(each, fields) for each in planned])
         done = Deployed(objects, [])
-    elif is_of_stack and state.feature_level >= WHOLE_DEPLOYS:
+    elif _is_of_stack(call, owner) and state.feature_level >= WHOLE_DEPLOYS:
         done = await submit(call, whole, submission, more)
     else:
         done = await execute(call, planned, more)
@@ -125,6 +124,10 @@ async def deploy(
     outdated = note_outdated_jobs(state, namespace, planned, call.identity.reach(get_read_need("jobs")).holds)
     notes = [*note_takeovers(namespace, planned), *wanted.notes, *outdated]
     return replace(done, warnings=[*map(str, notes), *of_writers, *done.warnings, *of_images, *ignored])
+
+
+def _is_of_stack(call: Call, owner: Owner | None) -> bool:
+    return owner is not None and (owner.label == STACK_LABEL or call.identity.run is not None)
 
 
 async def prepare(
@@ -152,6 +155,8 @@ async def prepare(
         raise InvalidRequest("; ".join(map(str, refusals)))
 
     wanted = await _conceal(call, namespace, wanted, secret_variables)
+    if _is_of_stack(call, owner):
+        wanted = wanted.label_contents({STACK_LABEL: namespace})
     await trio.to_thread.run_sync(refuse_unresolved, call.state, namespace, wanted)
     if wanted.policies and not call.identity.reach(_CHANGE_POLICIES).holds(None):
         note = Note("NetworkPolicy", f"ignored: you lack the permission {_CHANGE_POLICIES.permission} everywhere")

@@ -122,6 +122,14 @@ class Wanted(Struct, frozen=True, kw_only=True):
 
         return replace(self, apps=changed(self.apps), jobs=changed(self.jobs), policies=changed(self.policies))
 
+    def label_contents(self, labels: Mapping[str, str]) -> Wanted:
+        """Return a copy with `labels` on all secrets and configs. Only those that a deploy creates get them."""
+
+        def changed(rows: Mapping[str, ComposeContent]) -> dict[str, ComposeContent]:
+            return {name: replace(row, labels={**row.labels, **labels}) for name, row in rows.items()}
+
+        return replace(self, secrets=changed(self.secrets), configs=changed(self.configs))
+
     @property
     def workloads(self) -> list[AppSpec | JobSpec]:
         return [*self.apps.values(), *self.jobs.values()]

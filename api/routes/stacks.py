@@ -11,8 +11,8 @@ from msgspec.structs import asdict, replace
 
 from api.containers.app_logs import LogSource
 from api.deploy_engine.changes import Planned
-from api.deploy_engine.deploying import refuse_other_users
 from api.deploy_engine.execution import DeployedObject
+from api.deploy_engine.removal import Removal
 from api.deploy_engine.stack_jobs import plan_job_starts, plan_job_stops
 from api.deploy_engine.submission import replanning
 from api.deploy_engine.substitutions import name_references
@@ -24,10 +24,10 @@ from api.formats.compose.files import ComposeAnswer, ComposeFiles
 from api.formats.compose.reading import read_project
 from api.formats.compose.rollbacks import undo_last_deploy
 from api.formats.compose.stack_variables import list_secret_variables
-from api.formats.compose.stored_files import list_own_volumes, load_files, plan_storage
+from api.formats.compose.stored_files import load_files, plan_storage
 from api.formats.helm.releases import find_release_secret
 from api.formats.helm.secrets import plan_deletion
-from api.http.errors import InvalidRequest, NotFound
+from api.http.errors import Conflict, InvalidRequest, NotFound
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Raw, Response, Stream
 from api.resources.listing import Listing
@@ -54,10 +54,13 @@ from consensus.queries.adoptions import find_open_adoption
 from consensus.queries.endings import is_stopped, list_ended_replicas
 from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.queries.stack_deploys import find_open_deploy
+from consensus.queries.stack_property import list_copied
 from consensus.rights.access import SEE_ENV, Access, Need
 from consensus.store import lookups
 from consensus.store.state import State
 from consensus.store.tables import list_labelled
+
+_OCCUPYING = ("apps", "jobs", "volumes")
 
 
 class StackRevertBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -175,31 +178,29 @@ async def get_stack_file(call: Call) -> Response:
 
 
 async def delete_stack(call: Call) -> Response:
-    """Delete the apps and jobs of a stack, and its stored compose file. Its volumes, secrets and config files stay.
+    """Delete the apps and jobs of a stack, and its stored compose file. By default, its other objects stay.
 
     A stack from git is disconnected from its repository, and its network policies and Helm release are deleted, too.
+    A clone also loses the apps and jobs that were copied with it.
     """
-    name, apps = call.path["stack_name"], require_visible_apps(call)
-    names = [f"apps/{short(app.name)}" for app in apps]
+    name = call.path["stack_name"]
+    if not (_visible(call.read_context, name) and any(list_copied(call.state, each, name) for each in _OCCUPYING)):
+        require_visible_apps(call)
     detachment = plan_detachment(call.state, name)
-    jobs = [job.name for job in list_stack_jobs(call.state, name)]
-    names += [f"jobs/{short(key)}" for key in jobs]
-    if call.query.boolean("volumes"):
-        volumes = list_own_volumes(call, name)
-        refuse_other_users(call.state, volumes, {*(app.name for app in apps), *jobs})
-        names += [f"volumes/{short(key)}" for key in volumes]
+    removal = Removal(call, name, volumes=call.query.boolean("volumes"), secrets=call.query.boolean("secrets"))
     more, _ = await plan_storage(call, name, None)
     if detachment:
         more = {**more, **_plan_other_deletions(call, name)}
-    # `force`, because the containers of the apps still end.
-    operations = [
-        Operation("DELETE", f"/{each}?namespace={name}{'&force=true' if each.startswith('volumes/') else ''}")
-        for each in names
-    ]
+    planned = {**detachment, **removal.operations}
+    deleted = {each.path for each in planned.values()}
+    planned |= {title: each for title, each in more.items() if each.path not in deleted}
     last = _plan_adoption_deletion(call, name)
-    titles = [*detachment, *names, *more, *["deploy"] * len(last)]
-    await run_atomically(call, [*detachment.values(), *operations, *more.values()], titles=titles, last=last)
-    return Response(Message(name=name, message="Stack deleted successfully"))
+    if not (planned or last):
+        raise Conflict(
+            f"only the volumes of clone {name!r} are left: `hivemind stack rm {name} --volumes` deletes them"
+        )
+    await run_atomically(call, list(planned.values()), titles=[*planned, *["deploy"] * len(last)], last=last)
+    return Response(Message(name=name, message="Stack deleted successfully", warnings=removal.warnings))
 
 
 def _plan_adoption_deletion(call: Call, stack: str) -> list[DeleteAdoption]:
@@ -373,7 +374,14 @@ ROUTES = (
         path="/stacks/{stack_name}",
         access=Access.SELF,
         handler=delete_stack,
-        parameters=(Parameter("volumes", Kind.BOOLEAN, "delete the volumes of the apps, too, with their data"),),
+        parameters=(
+            Parameter("volumes", Kind.BOOLEAN, "delete the volumes of the apps, too, with their data"),
+            Parameter(
+                "secrets",
+                Kind.BOOLEAN,
+                "delete the secrets and config files that its deploys or cloning created, unless they are still needed",
+            ),
+        ),
         answer=Message,
         batchable=False,
         replicated=False,

@@ -11,6 +11,7 @@ from consensus.apply import cluster_image, database, restore, rollout, stack_dep
 from consensus.apply.draft import Draft
 from consensus.apply.task import forget
 from consensus.commands import BeginSwap, FinishSwap, PushImage
+from consensus.log.features import STACK_STATES
 from consensus.model.anonymous_volume import AnonymousMount, AppVolumes
 from consensus.model.app import App, StoppedApp
 from consensus.model.backup_policy import StackBackup, StackBackupSettings
@@ -26,6 +27,8 @@ from consensus.queries.copy_records import find_live_copy, is_away
 from consensus.queries.stack_deploys import find_row
 from consensus.store.state import State
 from consensus.store.tables import list_keys
+
+_COPIED_TABLES = ("apps", "jobs", "services", "volumes", "secrets", "config_files", "cluster_images")
 
 
 def begin(draft: Draft, command: BeginSwap) -> AnyOutcome:
@@ -92,8 +95,22 @@ def finish(draft: Draft, command: FinishSwap) -> AnyOutcome:
         swapped_at_s=draft.time_s,
         warnings=tuple(dict.fromkeys((*row.warnings, *command.warnings))),
     )
+    if row.kind == "clone" and draft.state.feature_level >= STACK_STATES:
+        _record_copies(draft, row.stack)
     restore.start_services(draft, swapped)
     return Done()
+
+
+def _record_copies(draft: Draft, namespace: str) -> None:
+    def list_new(table: str) -> tuple[str, ...]:
+        old = getattr(draft.before, table)
+        # Images are loaded before the swap, and get their names in it.
+        named = (key for key in list_keys(draft.state, table, namespace) if (table, key) in written)
+        return tuple(key for key in named if key not in old or table == "cluster_images")
+
+    if (clone := draft.state.clones.get(namespace)) is not None:
+        written = dict(draft.written)
+        draft.put(replace(clone, copied={table: list_new(table) for table in _COPIED_TABLES}))
 
 
 def _explain_unusable(state: State, row: Restore, new: VolumeRestore) -> str:

@@ -223,6 +223,7 @@ from consensus.model.app_spec import AppSpec, Port
 from consensus.model.audit import AuditNote
 from consensus.model.backup import BackupSpec, S3Target
 from consensus.model.certificate import Certificate
+from consensus.model.clone import Clone
 from consensus.model.cloud_machine import CloudMachine
 from consensus.model.cluster import Cluster
 from consensus.model.cluster_image import ImageVersion
@@ -739,6 +740,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (TaskStatus, "ports"): INFERRED_PORTS,
     (FinishFailover, "whole_databases"): OBSERVED_DATABASES,
     (FinishFailover, "snapshots"): COMPARED_FAILOVERS,
+    (Clone, "copied"): STACK_STATES,
     (VolumePolicy, "auto_copies"): GROWING_PROTECTION,
     (VolumePolicy, "growth_problem"): GROWING_PROTECTION,
     (NodeCondition, "domains"): FINDINGS,

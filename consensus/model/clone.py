@@ -19,12 +19,14 @@ class Clone(Struct, frozen=True, kw_only=True, omit_defaults=True):
         source: the stack that was copied.
         outbound: whether its containers may reach the internet, the nodes and published ports.
         is_test: whether it is a restore test, which the cluster deletes again.
+        copied: by table, the keys of the rows that cloning has created. They are deleted with the stack.
     """
 
     namespace: Name
     source: Name
     outbound: bool = False
     is_test: bool = False
+    copied: dict[str, tuple[str, ...]] = {}
 
 
 class RestoreTestResult(Struct, frozen=True, omit_defaults=True):

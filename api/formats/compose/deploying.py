@@ -48,7 +48,9 @@ from consensus.model.namespace import short
 from consensus.model.published_port import PublishedPort
 from consensus.model.stack_deploy import DeploySource
 from consensus.queries.adoptions import explain_adopting
+from consensus.queries.data_uses import list_data_mounts
 from consensus.queries.git_stacks import find_stack_pipeline
+from consensus.queries.stack_property import name_entry
 from consensus.rights.access import SEE_ENV
 from consensus.store.state import State
 from consensus.store.tables import list_keys, list_labelled
@@ -170,7 +172,7 @@ async def _deploy_once(
     else:
         rivals = await warn_of_project(call, name)
     decrypted, source = await separate_decrypted(call, name, body.compose, body.source, body.decrypted)
-    storage, warnings = await plan_storage(call, name, source, external=objects.external)
+    storage, warnings = await plan_storage(call, name, source, external=_list_external(objects))
     advice = (
         f"stack {name} has services that may be another project's ({', '.join(strangers[:5])}), and they stay: deploy"
         " with --prune to delete them, or give this project a name of its own"
@@ -205,6 +207,17 @@ async def _deploy_once(
     done = replace(done, warnings=[*rivals, *done.warnings, *warnings])
     plan = None if submission.adoption is None else describe_plan(objects, submission.adoption)
     return StackAnswer(name=name, message=message, adoption=plan, **asdict(done))
+
+
+def _list_external(wanted: Wanted) -> set[str]:
+    """Return the volumes, secrets and config files that the services use, and that the project does not define."""
+    return set(wanted.external) | {
+        name_entry(table, mount.name)
+        for table, defined in (("secrets", wanted.secrets), ("config_files", wanted.configs))
+        for spec in wanted.workloads
+        for mount in list_data_mounts(spec, table)
+        if mount.name not in defined
+    }
 
 
 def _traefik(state: State, stack: str) -> str:

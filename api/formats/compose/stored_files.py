@@ -24,13 +24,12 @@ from consensus.model.ownership import AuthorRights
 from consensus.model.secret import SecretUnavailable
 from consensus.model.versions import MAX_BYTES
 from consensus.queries.authors import find_author_rights
+from consensus.queries.stack_property import EXTERNAL_LABEL, list_created, name_entry
 from consensus.rights.access import Access, Need
-from consensus.store.tables import list_labelled
 
 NAME = LABEL
 """Of the secret."""
-_EXTERNAL = "hivemind.external-volumes"
-"""Label of the secret: the names of the volumes that the stack created, and that its file now declares external."""
+_NOUNS = {"volumes": "volume", "secrets": "secret", "config_files": "config file"}
 
 
 class StoredFiles(ComposeFiles, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -76,17 +75,6 @@ async def _load_stored(call: Call, stack: str, version: int) -> ComposeFiles | N
     return await trio.to_thread.run_sync(_unpack, value)
 
 
-def list_own_volumes(call: Call, stack: str) -> list[str]:
-    """Return the keys of the volumes that the stack created, without those that its last deploy declared external."""
-    row = find_files_secret(call.state, stack)
-    external = [] if row is None else row.labels.get(_EXTERNAL, "").split()
-    return [key for key in _list_created_volumes(call, stack) if short(key) not in external]
-
-
-def _list_created_volumes(call: Call, stack: str) -> list[str]:
-    return [each.name for each in list_labelled(call.state, "volumes", stack, LABEL, stack)]
-
-
 async def plan_storage(
     call: Call,
     stack: str,
@@ -97,9 +85,15 @@ async def plan_storage(
 ) -> tuple[Mapping[str, Operation], list[str]]:
     """Return the operations that store `files`, or forget those of an earlier deploy, by their titles; and warnings.
 
-    `external`: the names of the volumes that the files declare external. `rights`: see `RecordWrite`.
+    `external`: what the files declare external, as by `name_entry`. `rights`: see `RecordWrite`.
     """
-    given_up = " ".join(short(key) for key in _list_created_volumes(call, stack) if short(key) in external)
+    declared = {
+        entry: f"{noun} {short(key)}"
+        for table, noun in (_NOUNS.items() if external else ())
+        for key in list_created(call.state, table, stack)
+        if (entry := name_entry(table, key)) in external
+    }
+    given_up = " ".join(declared)
     before, path = find_files_secret(call.state, stack), f"/security/secrets/{NAME}?namespace={stack}"
     if files is not None and call.state.feature_level < PROJECT_MOUNTS:
         # Older nodes could not read them.
@@ -109,8 +103,8 @@ async def plan_storage(
     problem = ""
     if len(data) > MAX_BYTES:
         problem, data = f"compressed, they exceed {MAX_BYTES // 1024} KiB", b""
-    others = {} if before is None else {key: text for key, text in before.labels.items() if key != _EXTERNAL}
-    labels = {**others, LABEL: stack, **({_EXTERNAL: given_up} if given_up else {})}
+    others = {} if before is None else {key: text for key, text in before.labels.items() if key != EXTERNAL_LABEL}
+    labels = {**others, LABEL: stack, **({EXTERNAL_LABEL: given_up} if given_up else {})}
     content = {"value": base64.b64encode(data).decode(), "encoding": "base64", "labels": labels}
     if before is None:
         new = {"name": NAME, "namespace": stack, "description": "The stack's compose file"}
@@ -125,8 +119,8 @@ async def plan_storage(
     warnings = [f"the files are not kept for later changes: {problem}"] if files is not None and problem else []
     if problem or not data:
         warnings += [
-            f"volume {name}: the stack created it, so `stack rm --volumes` deletes it in spite of `external`"
-            for name in given_up.split()
+            f"{name}: the stack created it, so `stack rm --volumes` deletes it in spite of `external`"
+            for name in declared.values()
         ]
     return {f"secret {NAME}": operation} if needed else {}, warnings
 
@@ -137,7 +131,7 @@ async def plan_earlier_files(call: Call, stack: str, version: int) -> Mapping[st
     if row is None or version not in row.versions:
         return {}
     files = await _load_stored(call, stack, version)
-    external, rights = row.labels.get(_EXTERNAL, "").split(), find_author_rights(call.state, row, version)
+    external, rights = row.labels.get(EXTERNAL_LABEL, "").split(), find_author_rights(call.state, row, version)
     return (await plan_storage(call, stack, files, external=external, rights=rights))[0]
 
 

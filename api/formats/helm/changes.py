@@ -23,7 +23,7 @@ from api.deploy_engine.deploying import delete, deploy
 from api.deploy_engine.execution import Deployed, DeployedObject
 from api.deploy_engine.notes import Note
 from api.deploy_engine.submission import CHART, replanning
-from api.deploy_engine.wanted import HOOK, OWNER, ComposeContent, Owner, Wanted
+from api.deploy_engine.wanted import HOOK, OWNER, Owner, Wanted
 from api.dispatch.batch import Operation, run_atomically
 from api.dispatch.call import Call
 from api.formats.compose.stack_variables import list_secret_variables
@@ -452,11 +452,7 @@ class Change:
         # Also in a rollback by hand, or the apps would leave their stack.
         if self.name == self.namespace and find_stack_pipeline(self._call.state, self.name) is not None:
             wanted = wanted.add_labels({LABEL: self.namespace})
-
-        def labelled(contents: Mapping[str, ComposeContent]) -> dict[str, ComposeContent]:
-            return {name: replace(each, labels={**each.labels, OWNER: self.name}) for name, each in contents.items()}
-
-        return replace(wanted, secrets=labelled(wanted.secrets), configs=labelled(wanted.configs))
+        return wanted.label_contents({OWNER: self.name})
 
     def _list_objects(self) -> Wanted:
         """Return what the revision installs, without its hooks."""

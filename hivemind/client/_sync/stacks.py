@@ -111,11 +111,10 @@ class SyncStackMethods(SyncOperations):
         """Get the compose file of a stack's last deploy, with the files and variables that came with it."""
         return typed(self.get(f"/stacks/{path_part(name)}/file"), models.ComposeFiles)
 
-    def delete_stack(self, name: str, *, volumes: bool = False) -> models.Done:
-        """Delete the apps and jobs of a stack, and its stored compose file. Its volumes, secrets and config files
-        stay.
+    def delete_stack(self, name: str, *, volumes: bool = False, secrets: bool = False) -> models.Done:
+        """Delete the apps and jobs of a stack, and its stored compose file. By default, its other objects stay.
 
         A stack from git is disconnected from its repository, and its network policies and Helm release are deleted,
-        too.
+        too. A clone also loses the apps and jobs that were copied with it.
         """
-        return typed(self.delete(f"/stacks/{path_part(name)}", volumes=volumes), models.Done)
+        return typed(self.delete(f"/stacks/{path_part(name)}", volumes=volumes, secrets=secrets), models.Done)

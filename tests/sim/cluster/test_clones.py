@@ -114,6 +114,37 @@ def test_a_clone_has_the_data_and_stays_a_clone_until_it_is_deleted(shop):
     wait_until(lambda: not shop.state.clones, 60)
 
 
+def test_deleting_a_clone_deletes_what_cloning_created(shop):
+    def list_left():
+        tables = ("apps", "jobs", "volumes", "secrets", "config_files", "services")
+        return {key for table in tables for key in getattr(shop.state, table) if key.startswith("staging/")}
+
+    shop.allow_unguarded()
+    with shop.cluster.client(1) as client:
+
+        def create(path, namespace, **body):
+            client.post(f"/api/{path}?namespace={namespace}", json=body).raise_for_status()
+
+        create("security/secrets/create", "shop", name="key", value="production")
+        create("volumes/create", "shop", name="pg")
+        create("services", "shop", name="outside")
+        mounts = {"volumes": [{"name": "pg", "mount_path": "/data"}], "secrets": [{"name": "key"}]}
+        create("deploy", "shop", name="pg", **SERVICE, **mounts)
+        wait_until(lambda: shop.state.list_app_tasks("shop/pg")[0].serving, 30)
+        shop.run("stack", "clone", "shop", "staging")
+        create("deploy", "staging", name="mine", **SERVICE)
+    shop.run("stack", "rm", "staging")
+    assert [key for key in shop.state.apps if key.startswith("staging/")] == ["staging/mine"]
+    assert {"staging/pg", "staging/rows", "staging/key", "staging/password"} <= list_left()
+    assert "only the volumes" in shop.run("stack", "rm", "staging", fails=True)
+    shop.run("stack", "rm", "staging", "--volumes")
+    assert list_left() == {"staging/mine"}
+
+    shop.run("stack", "rm", "shop", "--volumes")
+    assert [key for key in shop.state.secrets if key.startswith("shop/")] == ["shop/key"]
+    assert "shop/pg" in shop.state.apps
+
+
 def test_without_snapshots_a_rollback_uses_the_last_backup_before_the_deploy(shop):
     assert "backups are not set up" in shop.run("stack", "rollback", "shop", "--with-data", fails=True)
     shop.back_up()

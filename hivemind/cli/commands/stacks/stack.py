@@ -340,17 +340,25 @@ def export(session: Session, name: str, directory: Path | None) -> None:
 
 @stack.command()
 @click.argument("name", nargs=-1)
-@click.option("--volumes", "-v", is_flag=True, help="Also delete the stack's volumes and their data.")
+@click.option("--volumes", "-v", is_flag=True, help="Also delete its volumes and their data, secrets and config files.")
 @pass_session
 def rm(session: Session, name: Sequence[str], volumes: bool) -> None:
     """Delete stacks (default: the current compose project).
 
-    Their volumes, secrets and config files are kept unless --volumes is given. Git deploys stop.
+    Their volumes, secrets and config files are kept unless --volumes is given. External ones always stay, as do
+    secrets and config files that are still needed. Git deploys stop.
     """
+    from hivemind.client import ApiError
 
     async def work(client: AsyncRequests, name: str) -> Any:
-        params = {"volumes": volumes or None}
-        return (await client.request("DELETE", f"/stacks/{path_part(name)}", params=params)).data
+        path, params = f"/stacks/{path_part(name)}", {"volumes": volumes or None}
+        try:
+            return (await client.request("DELETE", path, params={**params, "secrets": volumes or None})).data
+        except ApiError as error:
+            if error.status != 400 or "unknown parameter 'secrets'" not in str(error):
+                raise
+        warn(f"the secrets and config files of {name} are kept, because the server is older than 0.7.0")
+        return (await client.request("DELETE", path, params=params)).data
 
     run_for_each(session, [resolve_stack(each) for each in name or ["."]], work)
 

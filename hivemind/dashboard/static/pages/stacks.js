@@ -86,8 +86,8 @@ function Stack({ name, tab, number }) {
     ${tab !== "file" && !stack.source && may("POST /deploy", name) && html`<a class="button" href=${to("stacks", name, "file")}>Edit</a>`}
     <${Delete} needs="DELETE /apps/{app_name}" namespace=${name} what="stack" name=${name}
       about=${`All its services are stopped and removed.${stack.source ? " It is disconnected from its repository." : ""}`} command=${["stack", "rm", name, ...(volumes ? ["--volumes"] : [])]}
-      path=${`/stacks/${part(name)}`} parameters=${{ volumes: volumes || undefined }} back="stacks">
-      <${Check} label="Delete its volumes and their data, too" value=${volumes} set=${setVolumes} />
+      path=${`/stacks/${part(name)}`} parameters=${{ volumes: volumes || undefined, secrets: volumes || undefined }} back="stacks">
+      <${Check} label="Delete its volumes and their data, too" hint="Its secrets and config files are deleted with them." value=${volumes} set=${setVolumes} />
     <//>
   `;
   return html`<${Page} title=${name} up=${up} tabs=${tabs} actions=${actions} state=${html`<${StackStatus} stack=${stack} />`} command=${!tab || ["survival", "history"].includes(tab) ? ["stack", tab || "info", name] : undefined}>

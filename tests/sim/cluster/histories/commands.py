@@ -172,7 +172,7 @@ async def _roll_back_data(call: Call) -> None:
 async def _remove(call: Call) -> None:
     if "volumes" in call.arguments:
         call.operation.effect |= Effect.REPLACES_DATA
-    await call.send(query={"volumes": "volumes" in call.arguments})
+    await call.send(query=dict.fromkeys(("volumes", "secrets"), "volumes" in call.arguments))
 
 
 @_command("clone", f"POST {_STACK}/clone")

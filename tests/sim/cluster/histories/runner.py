@@ -12,15 +12,16 @@ from typing import Any
 import pytest
 import trio
 
+from hivemind.node.parts import Parts
 from hivemind.reboots import machine
 from runtime.backups.repository.repository import Repository
-from tests.sim.cluster.histories.commands import COMMANDS, DEPLOY_OPTIONS, ROLES, SCHEDULE, run_command
+from tests.sim.cluster.histories.commands import CLONE, COMMANDS, DEPLOY_OPTIONS, ROLES, SCHEDULE, run_command
 from tests.sim.cluster.histories.faults import FAULTS, begin_fault, heal_faults
 from tests.sim.cluster.histories.notation import History, Step, parse_steps
 from tests.sim.cluster.histories.phases import PHASES
 from tests.sim.cluster.histories.project import EDITS, SLOW_MIGRATION_S, STACK
 from tests.sim.cluster.histories.record import Effect, Operation, Record
-from tests.sim.cluster.histories.settled import Complaint, find_leftover, find_untruth
+from tests.sim.cluster.histories.settled import Complaint, find_left_row, find_leftover, find_untruth
 from tests.sim.cluster.histories.site import Site
 from tests.sim.cluster.histories.user import User, log_in
 from tests.sim.cluster.histories.versions import may_be_mixed
@@ -92,6 +93,13 @@ class _Run:
             await trio.sleep(_FETCH_S if trio.current_time() < record.closing_s else 0)
             return await restore_files(*arguments, **options)
 
+        def note_replica(parts: Parts, core: Any, membership: Any) -> None:
+            make_parts(parts, core, membership)
+            self._replicas[core.node_id] = parts.api.services.deps.replica
+
+        self._replicas: dict[str, Any] = {}
+        make_parts = Parts.__init__
+        patch.setattr(Parts, "__init__", note_replica)
         patch.setattr(Repository, "restore_files", fetch_slowly)
         patch.setattr(machine, "run_command", self._order_reboot)
 
@@ -234,6 +242,7 @@ class _Run:
         await self._converge(find_untruth)
         await self._remove_all()
         await self._converge(find_leftover)
+        await self._converge(self._find_left_row)
 
     async def _repair(self, *, lacks_data: bool) -> None:
         """Deploy a stack that the user has stopped or broken. If the user has given up its data, start again."""
@@ -249,14 +258,20 @@ class _Run:
         user = self._user
         await self._expect("nothing-is-left", "rm volumes")
         await user.request("DELETE", f"/backup-schedules/{SCHEDULE}")
-        for stack in await user.list("/stacks"):
-            await user.request("DELETE", f"/stacks/{stack['name']}", query={"volumes": True})
+        await user.request("DELETE", f"/stacks/{CLONE}", query={"volumes": True, "secrets": True})
         await _wait(lambda: not any(each.is_running for each in self._record.containers), _CONVERGENCE_S)
         # The manual says that these stay. Whatever else is left, such as a frozen container, is a fault.
-        for path in ("/volumes", "/kept-copies", "/security/secrets"):
-            for row in await user.list(path, namespace=None):
-                name = row["id"] if path == "/kept-copies" else row["name"]
-                await user.request("DELETE", f"{path}/{name}", query={"namespace": row["namespace"]})
+        volumes = await user.list("/volumes")
+        for row in volumes:
+            await user.request("DELETE", f"/volumes/{row['name']}")
+        for row in await user.list("/kept-copies", namespace=None):
+            await user.request("DELETE", f"/kept-copies/{row['id']}", query={"namespace": row["namespace"]})
+        if volumes or any(each.name in ("secret-create", "schedule-run") for each in self._record.operations):
+            await user.request("DELETE", "/security/secrets/password")
+
+    async def _find_left_row(self, user: User) -> Complaint | None:
+        leader = self._cluster.node(await user.find_node("leader"))
+        return find_left_row(self._replicas[leader.name].state)
 
     async def _order_reboot(self, _command: object) -> str:
         self._nursery.start_soon(self._reboot, current_node.get().number)

@@ -59,8 +59,7 @@ func (c *Client) StackFile(ctx context.Context, name string) (*types.ComposeFile
 	return one[types.ComposeFiles](ctx, c, get, "/stacks/"+part(name)+"/file", nil)
 }
 
-// DeleteStack deletes the apps and jobs of a stack, and its stored compose file. Its volumes, secrets and config files
-// stay.
+// DeleteStack deletes the apps and jobs of a stack, and its stored compose file. By default, its other objects stay.
 func (c *Client) DeleteStack(ctx context.Context, name string) (*types.Done, error) {
 	return one[types.Done](ctx, c, remove, "/stacks/"+part(name), nil)
 }

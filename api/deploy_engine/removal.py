@@ -1,0 +1,146 @@
+"""Plans the deletion of a stack: what it has created, and what must stay although it has."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator
+
+from api.deploy_engine.deploying import refuse_other_users
+from api.dispatch.batch import Operation
+from api.dispatch.call import Call
+from consensus.apply import apply_command
+from consensus.apply.draft import Draft
+from consensus.commands import AnyCommand, DeleteApp, DeleteJob, DeletePipeline
+from consensus.log.entry import CommandId
+from consensus.model.app_spec import STACK_LABEL
+from consensus.model.namespace import short
+from consensus.model.workload import WorkloadSpec
+from consensus.queries import data_uses
+from consensus.queries.git_stacks import find_stack_pipeline
+from consensus.queries.stack_property import list_copied, list_property
+from consensus.rights.access import Access, Need
+from consensus.store.tables import list_keys
+
+_DATA = {
+    "secrets": ("secret", "/security/secrets", "secrets:delete"),
+    "config_files": ("config file", "/config-files", "config-files:delete"),
+}
+_MAX_NAMED = 5
+
+
+class Removal:
+    """`operations` delete the stack, by their titles; `warnings` name what stays against the request.
+
+    Raises:
+        Conflict: another app uses one of the volumes.
+    """
+
+    def __init__(self, call: Call, stack: str, *, volumes: bool, secrets: bool) -> None:
+        self._call, self._state, self._stack = call, call.state, stack
+        self.operations: dict[str, Operation] = {}
+        self.warnings: list[str] = []
+        self._apps, self._jobs = (list_property(self._state, table, stack) for table in ("apps", "jobs"))
+        self._specs: list[WorkloadSpec] = [self._state.apps[key].spec for key in self._apps]
+        self._specs += (self._state.jobs[key].spec for key in self._jobs)
+        self._volumes = list_property(self._state, "volumes", stack) if volumes else []
+        refuse_other_users(self._state, self._volumes, {*self._apps, *self._jobs})
+        self._delete("/apps", self._apps)
+        self._delete("/jobs", self._jobs)
+        # By force, because the containers of the apps are still stopping.
+        self._delete("/volumes", self._volumes, "&force=true")
+        if volumes:
+            self._warn("volume", self._list_external_volumes(), "external")
+        if secrets or stack in self._state.clones:
+            self._after = self._preview()
+            self._plan_services()
+        if secrets:
+            self._plan_data()
+            self._plan_images()
+
+    def _delete(self, path: str, keys: Iterable[str], query: str = "") -> None:
+        for key in keys:
+            target = f"{path}/{short(key)}"
+            self.operations[target[1:]] = Operation("DELETE", f"{target}?namespace={self._stack}{query}")
+
+    def _warn(self, noun: str, keys: Collection[str], reason: str) -> None:
+        if keys:
+            self.warnings.append(f"kept {noun}{'s' * (len(keys) > 1)} {_join(map(short, keys))}: {reason}")
+
+    def _may(self, permission: str) -> bool:
+        return self._call.identity.reach(Need(Access.OPERATE, permission)).holds(self._stack)
+
+    def _preview(self) -> Draft:
+        """Return the state without the stack's workloads. If the cluster refuses one, it refuses the whole batch."""
+        draft = Draft(self._state, index=0, time_s=self._call.now_s, command_id=CommandId("removal", 1))
+        pipeline = find_stack_pipeline(self._state, self._stack)
+        commands: list[AnyCommand] = [] if pipeline is None else [DeletePipeline(pipeline.name)]
+        for command in (*commands, *map(DeleteApp, self._apps), *map(DeleteJob, self._jobs)):
+            apply_command(draft, command)
+        return draft
+
+    def _list_external_volumes(self) -> list[str]:
+        mounted = {mount.name for spec in self._specs for mount in spec.all_volumes}
+        return sorted(mounted.intersection(self._state.volumes).difference(self._volumes))
+
+    def _plan_services(self) -> None:
+        """Most services go with their last app, but not those that a user has created."""
+        after = self._after.state
+        copied = list_copied(after, "services", self._stack) if self._may("services:delete") else []
+        self._delete("/services", (key for key in copied if not after.apps_by_service.get(key)))
+
+    def _plan_images(self) -> None:
+        """Remove the names of a clone's images. The cluster then deletes those that nothing uses."""
+        folders = {self._state.volumes[key].image for key in list_keys(self._state, "volumes", self._stack)}
+        for key in list_copied(self._state, "cluster_images", self._stack) if self._may("apps:create") else ():
+            row = self._state.cluster_images[key]
+            if row.digest and row.name not in folders and not list_keys(self._after.state, "apps", self._stack):
+                body = {"image": row.name, "namespace": self._stack}
+                self.operations[f"image {row.name}"] = Operation("POST", "/images/remove", body)
+
+    def _plan_data(self) -> None:
+        needed_by = next(self._list_remaining_data(), "")
+        for table, (noun, path, permission) in _DATA.items():
+            # The stack's files go in any case.
+            own = [key for key in list_property(self._state, table, self._stack) if short(key) != STACK_LABEL]
+            mounted = {mount.name for spec in self._specs for mount in data_uses.list_data_mounts(spec, table)}
+            self._warn(noun, sorted(mounted.difference(own)), "external, or not known to be created by a deploy")
+            if needed_by:
+                self._warn(noun, own, f"{needed_by} remains, and its data may be unusable otherwise")
+            elif not self._may(permission):
+                self._warn(noun, own, f"you lack the permission {permission}")
+            else:
+                for key in own:
+                    if users := self._list_users(table, key):
+                        self._warn(noun, [key], f"used by {_join(users)}")
+                    else:
+                        self._delete(path, [key])
+
+    def _list_remaining_data(self) -> Iterator[str]:
+        """Yield the data that outlives the stack. Any secret may be its password or key.
+
+        Stack backups do not count: they have the secrets themselves.
+        """
+        state, deleted = self._state, set(self._volumes)
+        own = {*list_property(state, "volumes", self._stack), *self._list_external_volumes()}
+        for key in list_keys(state, "volumes", self._stack):
+            volume = state.volumes[key]
+            if volume.snapshot:
+                if volume.cloned_from in own and key not in deleted and not volume.is_automatic_snapshot:
+                    yield f"snapshot {short(key)}"
+            elif key in deleted:
+                if any(each.last_good for each in state.list_backup_schedules(key)):
+                    yield f"a backup of volume {short(key)}"
+            elif key in own and volume.type not in ("folder", "tmpfs"):
+                yield f"volume {short(key)}"
+
+    def _list_users(self, table: str, key: str) -> list[str]:
+        after = self._after.state
+        users = [short(each) for each in data_uses.list_users(after, table, key)]
+        users += data_uses.list_further_users(after, key) if table == "secrets" else ()
+        users += (reader for reader, _ in data_uses.list_cluster_readers(after, table, self._stack, short(key)))
+        return list(dict.fromkeys(users))
+
+
+def _join(names: Iterable[str]) -> str:
+    listed = list(names)
+    more = f" and {len(listed) - _MAX_NAMED} more" if len(listed) > _MAX_NAMED else ""
+    return ", ".join(listed[:_MAX_NAMED]) + more

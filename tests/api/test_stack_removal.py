@@ -1,0 +1,110 @@
+"""What the deletion of a stack takes with it, and what it keeps."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from consensus import commands as c
+from consensus.model.namespace import short
+from tests.api.test_routes_stacks import PROJECT, put
+
+ALL = "/stacks/shop?volumes=true&secrets=true"
+MOUNT = {"type": "volume", "source": "media", "target": "/media"}
+
+
+def list_left(world: Any) -> set[str]:
+    return {short(key) for table in ("secrets", "config_files", "volumes") for key in getattr(world.fsm.state, table)}
+
+
+async def succeed(admin: Any, method: str, path: str, body: Any = None) -> Any:
+    status, response = await admin.send(method, path, body)
+    assert status < 300, response
+    return response
+
+
+async def remove(admin: Any, path: str = ALL) -> str:
+    return "\n".join((await succeed(admin, "DELETE", path)).get("warnings", ()))
+
+
+async def test_secrets_and_config_files_are_deleted_only_on_request(admin: Any, world: Any) -> None:
+    await put(admin, PROJECT)
+    assert await remove(admin, "/stacks/shop?volumes=true") == ""
+    assert list_left(world) == {"password", "settings"}
+    # They are still the stack's, although this deploy does not create them.
+    await put(admin, PROJECT)
+    await succeed(admin, "POST", "/security/secrets/create", {"name": "mine", "namespace": "shop", "value": "x"})
+    assert await remove(admin) == ""
+    assert list_left(world) == {"mine"}
+
+
+async def test_a_secret_that_only_an_earlier_deploy_used_is_deleted_too(admin: Any, world: Any) -> None:
+    await put(admin, PROJECT)
+    await put(admin, {"services": {"web": {"image": "nginx:1"}}})
+    await remove(admin)
+    assert list_left(world) == set()
+
+
+async def test_a_secret_that_a_deploy_only_updated_stays(admin: Any, world: Any) -> None:
+    await succeed(admin, "POST", "/security/secrets/create", {"name": "password", "namespace": "shop", "value": "x"})
+    await put(admin, PROJECT)
+    assert "kept secret password: external" in await remove(admin)
+    assert list_left(world) == {"password"}
+
+
+async def test_what_the_file_now_declares_external_stays(admin: Any, world: Any) -> None:
+    await put(admin, PROJECT)
+    compose = PROJECT | {"secrets": {"password": {"external": True}}, "configs": {"settings": {"external": True}}}
+    assert (await put(admin, compose, source={"file": "services: {}"}))[0] == 200
+    warnings = await remove(admin)
+    assert "kept secret password: external" in warnings
+    assert "kept config file settings: external" in warnings
+    assert list_left(world) == {"password", "settings"}
+
+
+async def test_what_another_app_uses_stays(admin: Any, world: Any) -> None:
+    await put(admin, PROJECT)
+    await succeed(
+        admin, "POST", "/deploy?namespace=shop", {"name": "x", "image": "x", "secrets": [{"name": "password"}]}
+    )
+    assert await remove(admin) == "kept secret password: used by x"
+    assert list_left(world) == {"password"}
+
+
+async def test_secrets_stay_with_the_volumes(admin: Any, world: Any) -> None:
+    await put(admin, PROJECT)
+    assert "kept secret password: volume data remains" in await remove(admin, "/stacks/shop?secrets=true")
+    assert list_left(world) == {"data", "password", "settings"}
+
+
+async def test_secrets_stay_with_an_external_volume(admin: Any, world: Any) -> None:
+    await succeed(admin, "POST", "/volumes/create", {"name": "media", "namespace": "shop"})
+    services = PROJECT["services"] | {"files": {"image": "x", "volumes": [MOUNT]}}
+    await put(admin, PROJECT | {"services": services, "volumes": PROJECT["volumes"] | {"media": {"external": True}}})
+    warnings = await remove(admin)
+    assert "kept volume media: external" in warnings
+    assert "kept secret password: volume media remains" in warnings
+    assert list_left(world) == {"media", "password", "settings"}
+
+
+@pytest.mark.parametrize("has_backup", [False, True])
+async def test_secrets_stay_with_a_volume_backup(admin: Any, world: Any, has_backup: bool) -> None:
+    await put(admin, PROJECT)
+    await world.run([task.id for task in world.fsm.state.list_app_tasks("shop/db")])
+    target = {"type": "directory", "path": "/backups"}
+    body = {"name": "nightly", "volume": "data", "schedule": "@daily", "target": target}
+    await succeed(admin, "POST", "/backup-schedules?namespace=shop", body)
+    if has_backup:
+        await succeed(admin, "POST", "/backup-schedules/nightly/run?namespace=shop")
+        await world.propose(c.EndBackup(name="shop/nightly", number=1, stored="one"))
+    assert ("a backup of volume data remains" in await remove(admin)) is has_backup
+    assert list_left(world) == ({"password", "settings"} if has_backup else set())
+
+
+async def test_the_deploys_tell_what_an_older_version_has_created(admin: Any, world: Any) -> None:
+    await put(admin, PROJECT)
+    await succeed(admin, "PUT", "/security/secrets/password?namespace=shop", {"labels": {"other": "label"}})
+    assert world.fsm.state.secrets["shop/password"].labels == {"other": "label"}
+    await remove(admin)
+    assert list_left(world) == set()
