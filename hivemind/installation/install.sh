@@ -626,8 +626,14 @@ make_pool_disk() {
     has mkfs.btrfs && { grep -qw btrfs /proc/filesystems || modprobe -q btrfs; } ||
       fail "--pool-disk: this system has no btrfs, and $pool_disk is unchanged"
     say "Formatting $pool_disk for the storage pool"
+    # Small tree nodes make commits cheaper, and a replica with larger sectors than its writer would reject reflinks.
+    set --
+    if [ "$(getconf PAGESIZE)" = 4096 ] || grep -qsw 4096 /sys/fs/btrfs/features/supported_sectorsizes; then
+      set -- --sectorsize 4096 --nodesize 4096
+    fi
     # Without --force, mkfs checks the disk once more. A second copy of the metadata would slow every commit down.
-    quietly mkfs.btrfs --metadata single --label hivemind-pool "$pool_disk" || fail "$pool_disk cannot be formatted"
+    quietly mkfs.btrfs --metadata single "$@" --label hivemind-pool "$pool_disk" ||
+      fail "$pool_disk cannot be formatted"
     uuid=$(blkid --probe --output value --match-tag UUID "$pool_disk") || fail "$pool_disk has no UUID"
     mkdir -p "$pool_mount"
     quietly mount -t btrfs -o noatime "$pool_disk" "$pool_mount" || fail "$pool_disk cannot be mounted"

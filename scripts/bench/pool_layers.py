@@ -42,8 +42,10 @@ CONTENDERS = {
     "the same, filled with zeros first": Layers(_EXT4, "zeros"),
     "the same, with ext4's fast_commit": Layers((*_EXT4, "-O", "fast_commit"), "allocated"),
     "the same, without ext4's journal": Layers((*_EXT4, "-O", "^has_journal"), "allocated"),
-    "a disk of its own": Layers((image.MKFS, "--quiet", "--nodiscard", "--metadata", "single")),
-    "the same, with two copies of metadata": Layers((image.MKFS, "--quiet", "--nodiscard", "--metadata", "dup")),
+    "a disk of its own": Layers((image.MKFS, "--quiet", "--nodiscard", "--metadata", "single", "--nodesize", "4096")),
+    "the same, with two copies of metadata": Layers(
+        (image.MKFS, "--quiet", "--nodiscard", "--metadata", "dup", "--nodesize", "4096")
+    ),
 }
 
 

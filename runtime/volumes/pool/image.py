@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import ctypes
 import errno
+import mmap
 import os
 import subprocess
+from contextlib import suppress
 from pathlib import Path
 
 from consensus.durable import open_private_file
@@ -17,6 +19,8 @@ from runtime.volumes.pool import btrfs, loop
 
 MOUNT_OPTIONS = "noatime,nodiscard"
 MKFS = "mkfs.btrfs"
+_BLOCK_BYTES = 4096
+_SECTOR_SIZES = Path("/sys/fs/btrfs/features/supported_sectorsizes")
 
 _libc = ctypes.CDLL(None, use_errno=True)
 
@@ -25,8 +29,24 @@ def create(file: Path, size_bytes: int) -> None:
     """Create `file` with an empty file system. A crash leaves no file of that name."""
     with open_private_file(file) as new:
         _allocate(new.fileno(), size_bytes, file)
+        options = _choose_block_sizes()
         # A second copy of the metadata in the same file would double the cost of each fsync.
-        _run(MKFS, "--quiet", "--nodiscard", "--metadata", "single", "--label", "hivemind-pool", new.name)
+        _run(MKFS, "--quiet", "--nodiscard", "--metadata", "single", *options, "--label", "hivemind-pool", new.name)
+
+
+def _choose_block_sizes() -> tuple[str, ...]:
+    """Return the options of mkfs for blocks of 4 KiB, if the kernel can mount them.
+
+    A commit rewrites a path in each of btrfs' trees, and a replication round has five commits. So nodes of 4 KiB write
+    far less than the default of 16 KiB. And a replica with larger sectors than its writer would reject its reflinks.
+    """
+    if mmap.PAGESIZE != _BLOCK_BYTES:
+        # Only a loaded module lists its sizes. If it cannot be loaded, the mount reports that.
+        with suppress(OSError):
+            _run("modprobe", "btrfs")
+        if not _SECTOR_SIZES.exists() or str(_BLOCK_BYTES) not in _SECTOR_SIZES.read_text().split():
+            return ()
+    return "--sectorsize", str(_BLOCK_BYTES), "--nodesize", str(_BLOCK_BYTES)
 
 
 def mount(file: Path, target: Path) -> None:
