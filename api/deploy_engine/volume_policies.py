@@ -12,7 +12,7 @@ from api.deploy_engine.notes import Note
 from api.deploy_engine.wanted import Wanted, convert_or_note
 from consensus.model.namespace import in_command, short
 from consensus.model.volume import Volume
-from consensus.model.volume_group import LEAST_NODES_TO_FENCE, PolicyRequest, VolumePolicy
+from consensus.model.volume_group import LEAST_NODES_TO_FENCE, SYNC_INTERVAL_S, PolicyRequest, VolumePolicy
 from consensus.queries.namespaces import map_namespaces
 from consensus.queries.replica_volumes import OWNER
 from consensus.queries.volume_groups import (
@@ -49,7 +49,11 @@ def list_policy_changes(state: State, namespace: str, wanted: Wanted) -> Iterato
 def describe_policy(policy: VolumePolicy) -> PolicyRequest:
     """Return the policy with the fields of files."""
     return PolicyRequest(
-        copies=policy.copies, pooled=policy.pooled, max_loss=f"{policy.max_loss_s:.10g}s", failover=policy.failover
+        copies=policy.copies,
+        pooled=policy.pooled,
+        max_loss=f"{policy.max_loss_s:.10g}s",
+        failover=policy.failover,
+        sync_interval=None if policy.sync_interval_s == SYNC_INTERVAL_S else f"{policy.sync_interval_s:.10g}s",
     )
 
 
@@ -65,6 +69,8 @@ def note_policies(state: State, namespace: str, wanted: Wanted, *, dry_run: bool
         if not _has_policy(volume):
             if after.needs_pool and volume.type != "folder":
                 yield Note(place, "gets no copies and no pool: it exists already, and is a snapshot or not local")
+        elif problem := next(after.problems(), None):
+            yield Note(place, ": ".join(problem), refused=True)
         elif request.copies is None and before.copies > implied:
             command = f"hivemind volume update {in_command(volume.name, volume.namespace)} --copies 1"
             yield Note(place, f"keeps its {before.copies} copies, which the file does not name; `{command}` ends them")

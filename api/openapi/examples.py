@@ -69,6 +69,7 @@ _BY_NAME: dict[str, Any] = {
     "volume_size": "10G",
     "size": "10G",
     "max_loss": "60s",
+    "sync_interval": "2s",
     "failover": "auto",
     "command": "curl -f http://localhost/",
     "drain_timeout": "10s",

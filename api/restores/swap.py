@@ -211,6 +211,7 @@ class _Planner:
             if (policy := self._contents.volume_policies.get(name)) is not None:
                 body |= {"copies": policy.copies, "pooled": policy.pooled, "failover": policy.failover}
                 body["max_loss"] = policy.max_loss_s
+                body["sync_interval"] = min(policy.sync_interval_s, policy.max_sync_interval_s)
             yield Planned("volume", name, "create", self._request("POST", "/volumes/create", body))
 
     def _plan_own_services(self) -> Iterator[Planned]:

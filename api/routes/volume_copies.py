@@ -20,7 +20,7 @@ from consensus.encoding.digest import digest_row
 from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import short
 from consensus.model.origin import Guard
-from consensus.model.quantity import Duration, Memory, duration_s, memory_bytes, unreadable
+from consensus.model.quantity import Duration, Memory, memory_bytes, unreadable
 from consensus.model.volume import Volume
 from consensus.model.volume_group import MOST_COPIES, PolicyRequest, VolumeGroup, VolumePolicy
 from consensus.outcomes import Refusal
@@ -31,7 +31,7 @@ from consensus.store.state import State
 
 Copies = Annotated[int, Meta(ge=1, le=MOST_COPIES)]
 FailoverMode = Literal["auto", "manual"]
-_POLICY_FIELDS = ("copies", "pooled", "max_loss", "failover")
+_POLICY_FIELDS = ("copies", "pooled", "max_loss", "failover", "sync_interval")
 
 
 class PolicyFields(Protocol):
@@ -45,6 +45,8 @@ class PolicyFields(Protocol):
     def max_loss(self) -> Duration | None: ...
     @property
     def failover(self) -> FailoverMode | None: ...
+    @property
+    def sync_interval(self) -> Duration | None: ...
 
 
 class VolumeChangeBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -56,6 +58,7 @@ class VolumeChangeBody(Struct, frozen=True, forbid_unknown_fields=True):
         max_loss: the greatest lag at which a copy takes over by itself.
         failover: `manual` if a copy takes over only when a user promotes it.
         size: the limit of a volume that is in the storage pool or has no node yet; 0 for none.
+        sync_interval: how often changes are replicated, from 2 s (the default) to half of `max_loss`.
     """
 
     copies: Copies | None = None
@@ -63,6 +66,7 @@ class VolumeChangeBody(Struct, frozen=True, forbid_unknown_fields=True):
     max_loss: Duration | None = None
     failover: FailoverMode | None = None
     size: Memory | None = None
+    sync_interval: Duration | None = None
 
 
 class VolumeChanged(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -116,9 +120,9 @@ def read_policy(body: PolicyFields, volume: Volume, base: VolumePolicy) -> Volum
     if volume.type != "local" or volume.snapshot:
         kind = "a snapshot" if volume.snapshot else f"of type {volume.type}"
         refuse_problems((name, f"only local volumes have it, and this one is {kind}") for name in given)
-    if body.max_loss is not None:
-        refuse_problems(unreadable("max_loss", duration_s, body.max_loss))
-    policy = PolicyRequest(**given).apply_to(base)
+    request = PolicyRequest(**given)
+    refuse_problems(request.list_unreadable())
+    policy = request.apply_to(base)
     refuse_problems(policy.problems())
     return policy
 

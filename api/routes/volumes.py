@@ -40,6 +40,7 @@ class CreateBody(Struct, frozen=True, forbid_unknown_fields=True):
         pooled: whether the data belongs in the storage pool although it has no further copies.
         max_loss: the greatest lag at which a copy takes over by itself.
         failover: `manual` if a copy takes over only when a user promotes it.
+        sync_interval: how often changes are replicated, from 2 s (the default) to half of `max_loss`.
     """
 
     name: Reference
@@ -57,6 +58,7 @@ class CreateBody(Struct, frozen=True, forbid_unknown_fields=True):
     pooled: bool | None = None
     max_loss: Duration | None = None
     failover: FailoverMode | None = None
+    sync_interval: Duration | None = None
 
 
 class DeleteBody(Struct, frozen=True, forbid_unknown_fields=True):

@@ -8,9 +8,10 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import short
 from consensus.model.node import NodeStatus
 from consensus.model.volume import Volume
-from consensus.model.volume_group import LEAST_NODES_TO_FENCE
+from consensus.model.volume_group import LEAST_NODES_TO_FENCE, SYNC_INTERVAL_S
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.copy_records import is_member, list_active_users
+from consensus.queries.durable_responses import is_synchronous
 from consensus.queries.volume_groups import (
     can_have_pool,
     explain_unfenceable,
@@ -44,6 +45,10 @@ def warn_of_policy(state: State, volume: Volume, *, sees_nodes: bool) -> list[st
     warnings = list(_warn_of_pools(state, volume, merged.copies, sees_nodes=sees_nodes))
     if merged.copies > 1:
         warnings += _warn_of_companions(state, volume, affected)
+        if own.sync_interval_s > SYNC_INTERVAL_S and is_synchronous(state, volume.namespace, affected):
+            warnings.append("sync_interval: it has no effect with durable responses or a managed database")
+        elif own.sync_interval_s > merged.sync_interval_s:
+            warnings.append(f"sync_interval: a volume that is mounted with this one has {merged.sync_interval_s:g} s")
         if apps := sorted(short(spec.name) for spec in specs if isinstance(spec, AppSpec) and spec.is_global):
             warnings.append(f"copies: {apps[0]} is a global app with other data on each node, which is not copied")
         elif merged.failover == "auto":

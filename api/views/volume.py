@@ -56,6 +56,7 @@ class VolumeItem(Struct, frozen=True, kw_only=True):
         pooled: whether the data belongs in the storage pool although it has no further copies.
         max_loss: in seconds, the greatest lag at which a replica takes over automatically.
         failover: `auto`, or `manual` if a copy takes over only when a user promotes it.
+        sync_interval: in seconds, how often changes are to be replicated.
         in_pool: whether the data is in the storage pool of its node.
         replication: the copies as they are; null if the volume is to have none, and is not being moved.
         recovery: null if no schedule has made a backup of it.
@@ -84,6 +85,7 @@ class VolumeItem(Struct, frozen=True, kw_only=True):
     pooled: bool = False
     max_loss: float = 60.0
     failover: str = "auto"
+    sync_interval: float = 2.0
     in_pool: bool = False
     replication: ReplicationView | None = None
     recovery: RecoveryView | None = None
@@ -173,6 +175,7 @@ def volume_item(
         copies=policy.copies,
         pooled=policy.pooled,
         max_loss=policy.max_loss_s,
+        sync_interval=policy.sync_interval_s,
         failover=policy.failover,
         in_pool=is_in_pool(state, volume.name),
         replication=replication,

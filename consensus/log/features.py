@@ -256,7 +256,7 @@ from consensus.model.task import TaskStatus
 from consensus.model.tenant import Tenant
 from consensus.model.user import ApiKey, User
 from consensus.model.volume import Volume
-from consensus.model.volume_group import Failover, StoragePoolReport, VolumeGroup, VolumePolicy
+from consensus.model.volume_group import Failover, PolicyRequest, StoragePoolReport, VolumeGroup, VolumePolicy
 from consensus.model.wait import AwaitsDevice, AwaitsMove
 from consensus.store.tables import TABLES, find_command_table
 
@@ -400,6 +400,7 @@ PARTIAL_UNDO = 7
 """Outside the pool, a deploy of a folder keeps only the files that it replaces."""
 SAFE_RESTARTS = 7
 """From this level on, no move stops a replica that is initializing its data, and such replicas keep their hostname."""
+SYNC_INTERVALS = 7
 COMMANDS_SINCE: Mapping[type[Struct], int] = {
     CreateBackupSchedule: 2,
     UpdateBackupSchedule: 2,
@@ -741,6 +742,8 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (FinishFailover, "whole_databases"): OBSERVED_DATABASES,
     (FinishFailover, "snapshots"): COMPARED_FAILOVERS,
     (Clone, "copied"): STACK_STATES,
+    (VolumePolicy, "sync_interval_s"): SYNC_INTERVALS,
+    (PolicyRequest, "sync_interval"): SYNC_INTERVALS,
     (VolumePolicy, "auto_copies"): GROWING_PROTECTION,
     (VolumePolicy, "growth_problem"): GROWING_PROTECTION,
     (NodeCondition, "domains"): FINDINGS,

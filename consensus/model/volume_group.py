@@ -16,10 +16,12 @@ from typing import Annotated, Literal
 
 from msgspec import Meta, Struct
 
-from consensus.model.quantity import Duration, duration_s
+from consensus.model.quantity import Duration, duration_s, unreadable
 
 MOST_COPIES = 9
 LONGEST_MAX_LOSS_S = 365 * 86400.0
+SYNC_INTERVAL_S = 2.0
+"""The default and shortest time between rounds. Those of all groups begin at its multiples, and so share commits."""
 LEASE_S = 10.0
 """How long the containers of an armed group pass packets after their node has asked the leader."""
 RENEW_S = 1.0
@@ -41,6 +43,7 @@ class VolumePolicy(Struct, frozen=True, kw_only=True, omit_defaults=True):
         copies: the number of nodes with the data, including the writer.
         pooled: whether the data belongs in the storage pool although it has no further copies.
         max_loss_s: the greatest lag of a copy that is promoted without a person's order.
+        sync_interval_s: the time between rounds. Half of `max_loss_s` is left for the transfer.
         auto_copies: whether Hivemind chose `copies`. The leader then adds a replica once the cluster is large enough.
         growth_problem: why the leader has not added that replica.
     """
@@ -52,6 +55,11 @@ class VolumePolicy(Struct, frozen=True, kw_only=True, omit_defaults=True):
     failover: Literal["auto", "manual"] = "auto"
     auto_copies: bool = False
     growth_problem: str = ""
+    sync_interval_s: float = SYNC_INTERVAL_S
+
+    @property
+    def max_sync_interval_s(self) -> float:
+        return max(SYNC_INTERVAL_S, self.max_loss_s / 2)
 
     @property
     def awaits_replica(self) -> bool:
@@ -67,6 +75,9 @@ class VolumePolicy(Struct, frozen=True, kw_only=True, omit_defaults=True):
             yield "copies", f"expected a whole number from 1 to {MOST_COPIES}, got {self.copies}"
         if not 0 < self.max_loss_s <= LONGEST_MAX_LOSS_S:
             yield "max_loss", f"expected a duration above 0 and up to a year, got {self.max_loss_s:g} s"
+        elif not SYNC_INTERVAL_S <= self.sync_interval_s <= self.max_sync_interval_s:
+            limits = f"at least {SYNC_INTERVAL_S:g} s and at most half of max_loss ({self.max_loss_s:g} s)"
+            yield "sync_interval", f"expected {limits}, got {self.sync_interval_s:g} s"
 
 
 class PolicyRequest(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -77,15 +88,17 @@ class PolicyRequest(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         pooled: uses the storage pool even without replication.
         max_loss: the maximum replication lag for an automatic failover.
         failover: ``manual`` requires a user to promote a copy.
+        sync_interval: how often changes are replicated, from 2 s (the default) to half of `max_loss`.
     """
 
     copies: Annotated[int, Meta(ge=1, le=MOST_COPIES)] | None = None
     pooled: bool | None = None
     max_loss: Duration | None = None
     failover: Literal["auto", "manual"] | None = None
+    sync_interval: Duration | None = None
 
     def apply_to(self, policy: VolumePolicy) -> VolumePolicy:
-        """Return `policy` with the fields that are given. Raises ValueError if `max_loss` is no duration."""
+        """Return `policy` with the fields that are given. Raises ValueError for an unreadable duration."""
         return VolumePolicy(
             volume=policy.volume,
             copies=self.copies or policy.copies,
@@ -94,14 +107,19 @@ class PolicyRequest(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             failover=self.failover or policy.failover,
             auto_copies=policy.auto_copies and self.copies is None,
             growth_problem=policy.growth_problem if self.copies is None else "",
+            sync_interval_s=policy.sync_interval_s if self.sync_interval is None else duration_s(self.sync_interval),
         )
 
     def problems(self) -> Iterator[tuple[str, str]]:
         """The errors that the types cannot catch, as pairs of field and message."""
-        try:
-            yield from self.apply_to(VolumePolicy(volume="")).problems()
-        except ValueError as error:
-            yield "max_loss", str(error)
+        # Without `max_loss`, the volume's present one limits the interval.
+        base = VolumePolicy(volume="", max_loss_s=LONGEST_MAX_LOSS_S)
+        yield from list(self.list_unreadable()) or self.apply_to(base).problems()
+
+    def list_unreadable(self) -> Iterator[tuple[str, str]]:
+        for field, value in (("max_loss", self.max_loss), ("sync_interval", self.sync_interval)):
+            if value is not None:
+                yield from unreadable(field, duration_s, value)
 
 
 class StoragePoolReport(Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -5,9 +5,11 @@ A request may write through any app that it reaches, so a route covers the repli
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from consensus.model.app import App
 from consensus.model.namespace import short
-from consensus.model.volume_group import VolumeGroup
+from consensus.model.volume_group import SYNC_INTERVAL_S, VolumeGroup
 from consensus.queries.copy_records import is_away
 from consensus.queries.databases import explain_unconfirmed, list_volume_databases
 from consensus.queries.volume_groups import find_owners, merge_policies
@@ -42,6 +44,20 @@ def is_gated(state: State, group: VolumeGroup) -> bool:
     if not has_durable_routes(state, group.namespace):
         return False
     return _is_replicated(state, group) and not _has_only_databases(state, group)
+
+
+def find_sync_interval_s(state: State, group: VolumeGroup) -> float:
+    """Return the time between the group's rounds. Only a mirror with recent rounds can confirm writes or commits."""
+    interval_s = merge_policies(state, group.volumes).sync_interval_s
+    if interval_s == SYNC_INTERVAL_S or is_synchronous(state, group.namespace, group.keys):
+        return SYNC_INTERVAL_S
+    return interval_s
+
+
+def is_synchronous(state: State, namespace: str, volumes: Iterable[str]) -> bool:
+    """Return whether durable responses or a managed database wait for the replicas of the volumes."""
+    servers = (state.apps[row.app] for name in volumes for row in list_volume_databases(state, name))
+    return has_durable_routes(state, namespace) or any(app.spec.database for app in servers)
 
 
 def _is_replicated(state: State, group: VolumeGroup) -> bool:

@@ -140,7 +140,7 @@ def awaits_pool_move(state: State, volume: str) -> bool:
 
 
 def merge_policies(state: State, volumes: Collection[str]) -> VolumePolicy:
-    """Return the policy of volumes that are mounted together: the most copies, and the most careful failover.
+    """Return the policy of volumes that are mounted together: the most copies, and the least loss.
 
     Its `volume` is the first one with that many copies, which names the group in messages.
     """
@@ -149,7 +149,11 @@ def merge_policies(state: State, volumes: Collection[str]) -> VolumePolicy:
     copied = [policy for policy in policies if policy.copies > 1] or [first]
     is_manual = any(policy.failover == "manual" for policy in copied)
     return replace(
-        first, max_loss_s=min(each.max_loss_s for each in copied), failover="manual" if is_manual else "auto"
+        first,
+        max_loss_s=min(each.max_loss_s for each in copied),
+        failover="manual" if is_manual else "auto",
+        # The volumes of single replicas get their policy without a check against the cluster's default `max_loss`.
+        sync_interval_s=min(min(each.sync_interval_s, each.max_sync_interval_s) for each in copied),
     )
 
 

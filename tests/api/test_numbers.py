@@ -30,6 +30,7 @@ HARMLESS = {
         max_unavailable max_surge batch_delay monitor verification_timeout keep_old duration""",
     "has Docker's meaning, which compose files rely on": "stop_grace_period max_files",
     "gets the warnings of the volume's copies": "copies",
+    "is at most half of max_loss, which has a rule": "sync_interval",
 }
 HARMLESS_SETTINGS = ("scheduler.", "metrics.port", "tracing.sample_rate", "domains.http", "volumes.copies")
 

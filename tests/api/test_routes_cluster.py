@@ -144,6 +144,7 @@ async def test_volumes(admin: Any, world: Any, data_status: str) -> None:
         "copies": 1,
         "pooled": False,
         "max_loss": 60,
+        "sync_interval": 2,
         "failover": "auto",
         "in_pool": False,
         "replication": None,

@@ -70,6 +70,7 @@ async def test_a_change_keeps_the_other_fields_and_the_default_fills_a_new_volum
     [
         *({"copies": value} for value in (0, 10, -1, 1.5, "two", True)),
         *({"max_loss": value} for value in (0, -1, "", "soon", "400d", 1e300)),
+        *({"sync_interval": value} for value in (0, -1, 1, "", "soon", "31s", 1e300)),
         *({"size": value} for value in ("", "big", -1)),
         {"pooled": "yes"},
         {"failover": "never"},
@@ -83,6 +84,15 @@ async def test_a_bad_value_names_its_field_and_changes_nothing(admin: Any, world
         status, error = await admin.send(method, path, body | more)
         assert (status, error["message"].partition(":")[0]) == (400, *body), error
     assert (world.fsm.state.volumes, world.fsm.state.volume_policies) == (before.volumes, before.volume_policies)
+
+
+async def test_the_interval_stays_within_max_loss(admin: Any, world: Any) -> None:
+    await world.fill("data", pooled=True)
+    await patch(admin, "data", max_loss="10m", sync_interval="5m")
+    status, error = await admin.send("PATCH", "/volumes/data", {"max_loss": "9m"})
+    assert (status, "at most half of max_loss (540 s), got 300 s" in error["message"]) == (400, True)
+    await patch(admin, "data", sync_interval="4m")
+    assert (await admin.get("/volumes/data"))["sync_interval"] == 240
 
 
 async def test_only_local_volumes_have_the_fields(admin: Any, world: Any) -> None:

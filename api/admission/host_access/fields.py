@@ -130,7 +130,7 @@ RULES: Mapping[type[Struct], Mapping[str, Rule]] = {
         **_all(CONFINED, "mount_path read_only per_replica no_copy"),
         **_all(FREE, "shared policy"),
     },
-    PolicyRequest: _all(FREE, "copies pooled max_loss failover"),
+    PolicyRequest: _all(FREE, "copies pooled max_loss failover sync_interval"),
     BindMount: {**_all(CONFINED, "host_path mount_path read_only"), "shared": FREE},
     ScratchMount: {**_all(CONFINED, "mount_path name"), **_all(FREE, "memory size executable mode uid gid")},
     DataDirectory: _all(CONFINED, "mount_path empty"),

@@ -50,13 +50,23 @@ class SyncVolumeMethods(SyncOperations):
         max_loss: str | int | float | None = None,
         failover: str | None = None,
         size: str | int | None = None,
+        sync_interval: str | int | float | None = None,
     ) -> models.Done:
         """Change the number of copies, the failover policy or the size of a local volume.
 
         Data that is not in the storage pool yet moves there when replication is enabled, which restarts its apps
         once.
         """
-        body = given({"copies": copies, "pooled": pooled, "max_loss": max_loss, "failover": failover, "size": size})
+        body = given(
+            {
+                "copies": copies,
+                "pooled": pooled,
+                "max_loss": max_loss,
+                "failover": failover,
+                "size": size,
+                "sync_interval": sync_interval,
+            }
+        )
         return typed(self.patch(f"/volumes/{path_part(name)}", body), models.Done)
 
     def promote_volume(self, name: str, *, node: str | None = None, dry_run: bool | None = None) -> models.Promotion:

@@ -220,6 +220,7 @@ class Volume(Struct, frozen=True, kw_only=True):
         pooled: whether the data belongs in the storage pool although it has no further copies.
         max_loss: in seconds, the greatest lag at which a replica takes over automatically.
         failover: `auto`, or `manual` if a copy takes over only when a user promotes it.
+        sync_interval: in seconds, how often changes are to be replicated.
         in_pool: whether the data is in the storage pool of its node.
         replication: the copies as they are; null if the volume is to have none, and is not being moved.
         recovery: null if no schedule has made a backup of it.
@@ -248,6 +249,7 @@ class Volume(Struct, frozen=True, kw_only=True):
     pooled: bool = False
     max_loss: float = 0.0
     failover: str = ""
+    sync_interval: float = 0.0
     in_pool: bool = False
     replication: Replication | None = None
     recovery: Recovery | None = None

@@ -13,7 +13,8 @@ import trio
 from consensus.commands import ExtendLease, ReportFence
 from consensus.model.app_spec import AppSpec
 from consensus.model.task import HOLDER
-from consensus.model.volume_group import LEASE_S, LONGEST_LEASE_S, RENEW_S, VolumeGroup
+from consensus.model.volume_group import LEASE_S, LONGEST_LEASE_S, RENEW_S, SYNC_INTERVAL_S, VolumeGroup
+from consensus.queries.durable_responses import find_sync_interval_s
 from consensus.queries.volume_groups import explain_unfenceable, find_group, merge_policies
 from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
@@ -176,7 +177,10 @@ class FenceKeeper(Fences):
         Nothing is copied without a daemon. So they end in time for a copy to take over within `max_loss`.
         """
         state = self._fsm.state
-        losses_s = (merge_policies(state, group.volumes).max_loss_s for group in self._make_plan().groups)
+        losses_s = (
+            merge_policies(state, group.volumes).max_loss_s - (find_sync_interval_s(state, group) - SYNC_INTERVAL_S)
+            for group in self._make_plan().groups
+        )
         length_s = min(length_s, LONGEST_LEASE_S, *(loss_s - _LAG_AT_STOP_S for loss_s in losses_s))
         if not self._networks.by_number or length_s <= LEASE_S:
             return

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Hashable, Iterator
 import structlog
 import trio
 
-from consensus.model.volume_group import VolumeGroup
+from consensus.model.volume_group import SYNC_INTERVAL_S, VolumeGroup
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
@@ -23,7 +23,7 @@ from runtime.volumes.mirrors.images import PULL_IMAGES, MirrorImages
 from runtime.volumes.mirrors.in_sync import InSyncDeps
 from runtime.volumes.mirrors.promotion import Complete, Promoter
 from runtime.volumes.mirrors.receiver import Receiver
-from runtime.volumes.mirrors.sender import PERIOD_S, Link
+from runtime.volumes.mirrors.sender import Link
 from runtime.volumes.mirrors.services import KEEP_ROUND
 from runtime.volumes.mirrors.stamps import measure_age, read_stamp
 from runtime.volumes.mirrors.store import MirrorStore
@@ -53,7 +53,7 @@ class NodeMirrors:
         cleaner: VolumeCleaner,
         pulls: ImagePulls,
         caught_up: Callable[[], Awaitable[None]],
-        period_s: float = PERIOD_S,
+        period_s: float = SYNC_INTERVAL_S,
         complete: Complete | None = None,
         is_unfenced: Callable[[], bool] = lambda: False,
     ) -> None:

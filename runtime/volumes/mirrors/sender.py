@@ -11,6 +11,7 @@ import structlog
 import trio
 from msgspec import Struct
 
+from consensus.model.volume_group import SYNC_INTERVAL_S
 from runtime.backoff import Backoff
 from runtime.peers.errors import PeerError
 from runtime.peers.framing import FrameError
@@ -26,8 +27,6 @@ from runtime.volumes.results import VolumeError
 
 log = structlog.get_logger()
 
-PERIOD_S = 2.0
-"""Rounds of all groups begin at multiples of this, so that they share commits."""
 _RECORD_S = 600.0
 """How long a mirror may take to bring a round to its disk. After a first copy, that can be gigabytes."""
 _FIRST_PAUSE_S = 0.25
@@ -60,6 +59,8 @@ class _MirrorFailed(Exception):
 class Link:
     """The connection to the mirror on `node_id`. Times are by trio's clock.
 
+    Rounds begin at multiples of `period_s`, or of the result of `get_interval_s` if that is above the default.
+
     Attributes:
         delivered: the last round; None before the first of this link.
         is_current: whether the mirror has a round of this epoch; None until it has said so.
@@ -72,7 +73,14 @@ class Link:
     """
 
     def __init__(
-        self, nodes: Nodes, node_id: str, follow: Follow, rounds: Rounds, period_s: float, on_change: Callable[[], None]
+        self,
+        nodes: Nodes,
+        node_id: str,
+        follow: Follow,
+        rounds: Rounds,
+        period_s: float,
+        get_interval_s: Callable[[], float],
+        on_change: Callable[[], None],
     ) -> None:
         self.node_id = node_id
         self.delivered: Delivery | None = None
@@ -87,6 +95,7 @@ class Link:
         self._follow = follow
         self._rounds = rounds
         self._period_s = period_s
+        self._get_interval_s = get_interval_s
         self._wanted_s = -math.inf
         self._hurry = trio.Event()
         self._changed = trio.Event()
@@ -173,8 +182,18 @@ class Link:
             taken = await self._rounds.take(self.node_id, max(tick_s, self._wanted_s, self._stamps[0][0]))
             await self._send_round(wire, taken)
             if taken.at_s >= self._wanted_s:
-                with trio.move_on_at((taken.at_s // self._period_s + 1) * self._period_s):
-                    await self._hurry.wait()
+                await self._wait_until_due(taken.at_s)
+
+    async def _wait_until_due(self, last_s: float) -> None:
+        """Wait for the round after the one of `last_s`. A user may shorten the interval meanwhile."""
+        while not self._hurry.is_set():
+            interval_s = self._get_interval_s()
+            step_s = self._period_s if interval_s == SYNC_INTERVAL_S else interval_s
+            due_s, now_s = (last_s // step_s + 1) * step_s, trio.current_time()
+            if now_s >= due_s:
+                return
+            with trio.move_on_at(min(due_s, now_s + self._period_s)):
+                await self._hurry.wait()
 
     async def _send_round(self, wire: Wire, taken: Round) -> None:
         offer = self._make_offer(taken)

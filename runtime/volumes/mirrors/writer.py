@@ -13,6 +13,7 @@ from consensus.commands import ReportMirror
 from consensus.model.copy_record import is_pooled
 from consensus.model.volume_group import Handover, Mirror, VolumeGroup
 from consensus.queries.copy_records import find_live_copy
+from consensus.queries.durable_responses import find_sync_interval_s
 from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
@@ -34,7 +35,7 @@ from runtime.volumes.uses import VolumeUses
 
 
 class WriterDeps(Struct, frozen=True, kw_only=True):
-    """What the writers of all groups on a node share. `period_s` is the time between rounds."""
+    """What the writers of all groups on a node share. `period_s` is the default time between rounds."""
 
     fsm: StateMachine
     proposer: Proposer
@@ -101,7 +102,8 @@ class GroupWriter:
         follow, unit = Follow(group.id, group.epoch, group.keys), f"volume {group.volumes[0]}"
         notify = partial(deps.tickets.notify, group.id, group.epoch)
         self.links = {
-            node_id: self.links.get(node_id) or Link(deps.nodes, node_id, follow, rounds, deps.period_s, notify)
+            node_id: self.links.get(node_id)
+            or Link(deps.nodes, node_id, follow, rounds, deps.period_s, self._get_interval_s, notify)
             for node_id in group.mirror_ids
         }
         wanted: dict[Hashable, tuple[str, Work]] = {}
@@ -114,6 +116,9 @@ class GroupWriter:
         else:
             wanted["no handover"] = unit, rounds.drop_own
         return wanted
+
+    def _get_interval_s(self) -> float:
+        return find_sync_interval_s(self._deps.fsm.state, self.group)
 
     async def _report(self, link: Link) -> None:
         """Keep the state's record of a mirror true. A report that fails is made again after the next round."""

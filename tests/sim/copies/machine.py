@@ -20,7 +20,7 @@ from consensus.log.errors import ConsensusError, OutcomeUnknown
 from consensus.model.copy_record import CopyName
 from consensus.model.node import NodeStatus
 from consensus.model.task import HOLDER
-from consensus.model.volume_group import Mirror, StoragePoolReport
+from consensus.model.volume_group import SYNC_INTERVAL_S, Mirror, StoragePoolReport
 from consensus.queries.copy_records import find_live_copy
 from hivemind.orchestrator.volumes.keeper import VolumeKeeper
 from runtime import labels
@@ -33,7 +33,7 @@ from runtime.volumes.fence.promises import Promises
 from runtime.volumes.mirrors.handover import HandoverSteps
 from runtime.volumes.mirrors.images import PULL_IMAGES
 from runtime.volumes.mirrors.in_sync import InSyncDeps
-from runtime.volumes.mirrors.sender import PERIOD_S, Delivery
+from runtime.volumes.mirrors.sender import Delivery
 from runtime.volumes.mirrors.services import LEASE, PROMISE, MirrorStatus
 from runtime.volumes.mirrors.tickets import TicketServer
 from runtime.volumes.results import VolumeBusy, VolumeError, VolumeUnreachable
@@ -506,7 +506,7 @@ class Link:
                 self.failing_s, self.problem = self.failing_s if self.problem else self.failed_s, str(error)
             self._changed.notify()
             self._machine.tickets.notify(self._group.id, self.epoch)
-            with trio.move_on_after(PERIOD_S):
+            with trio.move_on_after(SYNC_INTERVAL_S):
                 await self._hurry.wait()
 
     async def _send_round(self):

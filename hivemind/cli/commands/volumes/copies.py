@@ -28,6 +28,7 @@ add_policy_options = combine_options(
             "--pooled/--no-pooled", default=None, help="Keep the data in the storage pool, even without replication."
         ),
         click.option("--max-loss", metavar="DURATION", help="Maximum replication lag for automatic failover."),
+        click.option("--sync-interval", metavar="DURATION", help="How often to replicate: 2s to half of --max-loss."),
         click.option(
             "--failover",
             type=click.Choice(["auto", "manual"]),
@@ -51,7 +52,7 @@ def update(session: Session, name: str, detach: bool, **options: Any) -> None:
     """
     path, body = f"/volumes/{path_part(name)}", {key: value for key, value in options.items() if value is not None}
     if not body:
-        raise click.UsageError("expected --copies, --pooled, --max-loss, --failover or --size")
+        raise click.UsageError("expected --copies, --pooled, --max-loss, --sync-interval, --failover or --size")
 
     async def change(client: AsyncRequests) -> tuple[Any, str | None]:
         return await client.patch(path, body), client.namespace

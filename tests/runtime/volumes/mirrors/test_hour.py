@@ -14,7 +14,7 @@ from contextlib import closing
 import pytest
 import trio
 
-from runtime.volumes.mirrors.sender import PERIOD_S
+from consensus.model.volume_group import SYNC_INTERVAL_S
 from tests.runtime.volumes.mirrors.machines import open_site
 
 SECONDS = float(os.environ.get("HIVEMIND_INCREMENTS_SECONDS", "3600"))
@@ -46,7 +46,7 @@ async def measure_span(link, writer, mirror):
         await link.wait_changed()
         assert not link.problem
         assert not link.delivered.is_full
-        await trio.sleep(random.uniform(0, PERIOD_S / 2))
+        await trio.sleep(random.uniform(0, SYNC_INTERVAL_S / 2))
         samples.append(
             {
                 "increment ms": link.delivered.duration_s * 1000,
@@ -64,7 +64,7 @@ async def measure_span(link, writer, mirror):
 @pytest.mark.timeout(SECONDS + 600)
 async def test_time_per_increment_and_disk_use_stay_level(tmp_path, btrfs_pool):
     stop, spans = threading.Event(), []
-    async with open_site(tmp_path, btrfs_pool, period_s=PERIOD_S, patience_s=SECONDS + 300) as site:
+    async with open_site(tmp_path, btrfs_pool, period_s=SYNC_INTERVAL_S, patience_s=SECONDS + 300) as site:
         writer, mirror = await site.add("ab")
         (data,) = await site.create(writer)
         create_table(data / "db")

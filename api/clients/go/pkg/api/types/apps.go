@@ -343,6 +343,8 @@ type PolicyRequest struct {
 	MaxLoss Quantity `json:"max_loss,omitempty"`
 	// Failover: manual requires a user to promote a copy.
 	Failover string `json:"failover,omitempty"`
+	// SyncInterval: how often changes are replicated, from 2 s (the default) to half of MaxLoss.
+	SyncInterval Quantity `json:"sync_interval,omitempty"`
 
 	rest string // of a newer server
 }

@@ -36,6 +36,8 @@ type StoredVolume struct {
 	MaxLoss float64 `json:"max_loss"`
 	// Failover: auto, or manual if a copy takes over only when a user promotes it.
 	Failover string `json:"failover"`
+	// SyncInterval: in seconds, how often changes are to be replicated.
+	SyncInterval float64 `json:"sync_interval"`
 	// InPool: whether the data is in the storage pool of its node.
 	InPool bool `json:"in_pool"`
 	// Replication: the copies as they are; null if the volume is to have none, and is not being moved.
@@ -179,6 +181,8 @@ type NewVolume struct {
 	MaxLoss Quantity `json:"max_loss,omitempty"`
 	// Failover: manual if a copy takes over only when a user promotes it.
 	Failover string `json:"failover,omitempty"`
+	// SyncInterval: how often changes are replicated, from 2 s (the default) to half of MaxLoss.
+	SyncInterval Quantity `json:"sync_interval,omitempty"`
 }
 
 // VolumeChange is the changes to a local volume. Fields that are left out stay as they are.
@@ -193,6 +197,8 @@ type VolumeChange struct {
 	Failover string `json:"failover,omitempty"`
 	// Size: the limit of a volume that is in the storage pool or has no node yet; 0 for none.
 	Size Quantity `json:"size,omitempty"`
+	// SyncInterval: how often changes are replicated, from 2 s (the default) to half of MaxLoss.
+	SyncInterval Quantity `json:"sync_interval,omitempty"`
 }
 
 // Promotion is a request to promote a replica. replication of the volume shows its progress and its result.
