@@ -53,6 +53,6 @@ def test_a_volume_with_a_long_interval_raises_no_alert_and_fails_over(simulate):
     assert max(sample_lags(2)) < 3
 
     volume.run("volume", "update", "data", "--sync-interval", "40s")
-    wait_until(lambda: sample_lags(1)[0] > 30, 90, "a lag")
+    assert any(sample_lags(1)[0] > 30 for _ in range(16))
     Faults(volume.cluster).power_off(2)
     assert 30 < wait_until(lambda: volume.read()["last_failover"], 60, "the failover", poll_s=2)["lag_s"] < 42
