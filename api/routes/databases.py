@@ -35,6 +35,7 @@ from consensus.model.volume import Volume
 from consensus.queries.copy_records import describe_absent, find_live_copy
 from consensus.queries.databases import apply_server_image, explain_upgrading, list_readable_archives
 from consensus.queries.namespaces import WORKLOADS, map_namespaces
+from consensus.queries.resumption import explain_no_restart
 from consensus.queries.undo import describe_keeping
 from consensus.rights.access import Access, Need
 from consensus.store.names import find_or_make_key
@@ -221,6 +222,8 @@ async def restore_database(call: Call) -> Response:
     if body.replace and (upgrading := explain_upgrading(call.state, database.app)):
         raise Conflict(upgrading)
     spec, node_id = call.state.apps[database.app].spec, _choose_reader(call, database, data, body.node)
+    if body.replace and (problem := explain_no_restart(call.state, data.volume, node_id)):
+        raise Conflict(problem)
     name = (
         short(database.app) if body.replace else body.new_name or f"{short(database.app)[: _LONGEST_NAME - 9]}-restored"
     )

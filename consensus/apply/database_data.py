@@ -36,8 +36,10 @@ from consensus.queries.databases import (
     read_server_image,
 )
 from consensus.queries.followed_apps import has_followers
+from consensus.queries.resumption import explain_no_restart
 from consensus.queries.undo import describe_keeping
 from consensus.queries.volume_groups import is_in_pool
+from consensus.store.state import State
 
 _REHEARSED_S = 3600.0
 """For how long a passed trial spares the next upgrade another load of all rows."""
@@ -121,6 +123,8 @@ def begin_upgrade(draft: Draft, command: BeginMajorUpgrade) -> AnyOutcome:
         return conflict(f"database {name!r} has not run with its present data yet: start it first")
     if not is_in_pool(state, data.volume):
         return conflict(f"an upgrade works on a snapshot, and volume {short(data.volume)!r} is not in the storage pool")
+    if not command.is_trial and (problem := _explain_no_restart(state, data.volume)):
+        return conflict(problem)
     spec = apply_server_image(state.apps[command.app].spec, data.volume, command.to)
     if refusal := refused_images(draft, spec) or _end_rollout(draft, command.app):
         return refusal
@@ -130,6 +134,10 @@ def begin_upgrade(draft: Draft, command: BeginMajorUpgrade) -> AnyOutcome:
         upgrade = replace(upgrade, is_rehearsed=_is_rehearsed(upgrade, database.upgrade))
     draft.put(replace(database, upgrade=upgrade))
     return Done()
+
+
+def _explain_no_restart(state: State, volume: str) -> str:
+    return explain_no_restart(state, volume, state.volumes[volume].node_id or "")
 
 
 def _is_rehearsed(upgrade: MajorUpgrade, last: MajorUpgrade | None) -> bool:
@@ -156,6 +164,8 @@ def pass_check(draft: Draft, command: PassUpgradeCheck) -> AnyOutcome:
     upgrade = replace(upgrade, warnings=command.warnings)
     if upgrade.is_trial:
         return _end_upgrade(draft, database.app, upgrade, "checked", command.message)
+    if database.data is not None and (problem := _explain_no_restart(draft.state, database.data.volume)):
+        return _end_upgrade(draft, database.app, upgrade, "failed", problem)
     was_running = draft.state.apps[database.app].spec.replicas > 0
     draft.put(replace(database, upgrade=replace(upgrade, stage="converting", was_running=was_running)))
     apps.stop(draft, StopApp(database.app))

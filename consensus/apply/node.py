@@ -30,6 +30,7 @@ from consensus.model.node import Node, NodeFacts, NodeStatus
 from consensus.model.task import Health
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
 from consensus.queries.leaving import explain_last
+from consensus.queries.resumption import map_interrupted
 from consensus.queries.volume_moves import list_last_copies, list_written
 
 _GONE = (NodeStatus.LOST, NodeStatus.LEFT, NodeStatus.JOINING)
@@ -150,7 +151,9 @@ def set_maintenance(draft: Draft, command: SetMaintenance) -> AnyOutcome:
     if drains and node.draining:
         # A repeated command continues the drain, so the tasks that have already left still count.
         count = max(count, node.drained_tasks)
-    draft.put_node(replace(node, maintenance=command.enable, draining=drains, drained_tasks=count))
+    interrupted = (map_interrupted(draft.state, node.id) | node.interrupted) if command.enable else {}
+    node = replace(node, maintenance=command.enable, draining=drains, drained_tasks=count, interrupted=interrupted)
+    draft.put_node(node)
     return Done()
 
 

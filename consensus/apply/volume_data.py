@@ -28,6 +28,7 @@ from consensus.queries.copy_records import (
 from consensus.queries.lost_replicas import list_succeeded
 from consensus.queries.namespaces import map_namespaces
 from consensus.queries.replica_volumes import make_owner_labels
+from consensus.queries.resumption import explain_no_restart
 from consensus.queries.undo import can_undo, describe_partial, explain_loading
 from consensus.queries.volume_groups import find_companions, list_with_data
 from consensus.store import lookups
@@ -95,6 +96,8 @@ def undo(draft: Draft, command: UndoVolume) -> AnyOutcome:
         return conflict(describe_partial(copy))
     if loading := explain_loading(state, volume):
         return conflict(f"{loading}: wait for its end")
+    if problem := explain_no_restart(state, volume.name, copy.node_id):
+        return conflict(problem)
     # What nobody could look at may have been replaced for long, so that the present data is worth as much.
     order = Undo(cause="an undo", index=draft.index, expires=copy.expires)
     return go_back(draft, volume, copy, order) or Done()
@@ -136,6 +139,8 @@ def replace_in_use(draft: Draft, name: str, node_id: str, engine_name: str, orde
         return conflict(f"node {node_id}, which has the new data of volume {short(name)!r}, is away or has deleted it")
     if loading := explain_loading(state, volume):
         return conflict(f"{loading}: wait for its end")
+    if problem := explain_no_restart(state, name, node_id):
+        return conflict(problem)
 
     def switch() -> None:
         volume_group.exchange_data(draft, name, node_id, engine_name)

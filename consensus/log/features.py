@@ -247,6 +247,7 @@ from consensus.model.origin import Once, Origin
 from consensus.model.ownership import Ownership
 from consensus.model.pipeline import Pipeline, PipelineBuild, PipelineSpec
 from consensus.model.pipeline_trigger import PipelineTriggers
+from consensus.model.restore import Restore
 from consensus.model.schedule import has_added_form
 from consensus.model.service import ServiceCheck, ServicePort
 from consensus.model.side_container import SideContainer
@@ -398,6 +399,8 @@ DURABLE_RESPONSES = 6
 """From this level on, a route can delay its responses to writes until these are replicated."""
 PARTIAL_UNDO = 7
 """Outside the pool, a deploy of a folder keeps only the files that it replaces."""
+STARTABLE_SUCCESSORS = 7
+"""From this level on, no operation stops a serving replica whose successor could not start."""
 SAFE_RESTARTS = 7
 """From this level on, no move stops a replica that is initializing its data, and such replicas keep their hostname."""
 SYNC_INTERVALS = 7
@@ -609,6 +612,7 @@ _REPLICA = (
 FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (Ownership, "chosen_by"): INPUT_AUTHORS,
     (StackDeploy, "adoption"): ADOPTIONS,
+    (Restore, "obstacle"): STARTABLE_SUCCESSORS,
     (CreateSecret, "author_rights"): INPUT_AUTHORS,
     (UpdateSecret, "author_rights"): INPUT_AUTHORS,
     (CreateConfigFile, "author_rights"): INPUT_AUTHORS,

@@ -117,6 +117,8 @@ class Node(Struct, frozen=True, kw_only=True, omit_defaults=True):
     Attributes:
         boot_id: the run of the daemon, by which the leader distinguishes a restart from a pause.
         drained_tasks: the number of tasks when the drain began.
+        interrupted: the apps that an operation was changing when the maintenance began, with the id of their
+            deployment or "". Their replicas may still start here; see `consensus.queries.resumption`.
         subnet: the node's part of the overlay's range; `subnet6` is that of IPv6.
         overlay: the state of the overlay on this node; None until the present run of the daemon has reported it.
         taken_ports: published ports that another program occupies on this node.
@@ -138,6 +140,7 @@ class Node(Struct, frozen=True, kw_only=True, omit_defaults=True):
     maintenance: bool = False
     draining: bool = False
     drained_tasks: int = 0
+    interrupted: dict[str, str] = field(default_factory=dict)
     labels: dict[str, str] = field(default_factory=dict)
     taints: list[Taint] = field(default_factory=list)
     subnet: str | None = None

@@ -110,7 +110,8 @@ class Restore(Struct, frozen=True, kw_only=True, omit_defaults=True):
         is_automatic: whether it is the undo of a restore whose dump did not load.
         is_swapping: true only within the log entry of the swap.
         opens_early: whether the domains are open before the restore has ended.
-        step_at_s: when the present stage began.
+        obstacle: why the restored services could not start, so that the stack keeps serving for now.
+        step_at_s: when the present stage, or the wait for an obstacle, began.
         swapped_at_s: None as long as nothing has changed.
         failures: the services that did not start on the restored data.
     """
@@ -133,6 +134,7 @@ class Restore(Struct, frozen=True, kw_only=True, omit_defaults=True):
     is_automatic: bool = False
     is_swapping: bool = False
     opens_early: bool = False
+    obstacle: str = ""
     created_at_s: float = 0.0
     step_at_s: float = 0.0
     swapped_at_s: float | None = None

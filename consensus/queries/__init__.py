@@ -31,6 +31,7 @@ leaving.py          what the cluster loses when a node leaves
 lost_replicas.py    replicas on lost nodes, which stay until their successors serve
 machine_order.py    builds the command that creates a cloud machine
 machine_progress.py  what a new cloud machine reports about its installation
+resumption.py       keeps a drain from stranding the replicas that an operation stops
 migrations.py       migrations whose node is lost or drained
 namespaces.py       the namespaces of rows
 new_versions.py     the versions of secrets and configs that an app has yet to get

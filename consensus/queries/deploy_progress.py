@@ -21,6 +21,7 @@ from consensus.model.stack_deploy import ObjectChange, StackDeploy, StackDeployS
 from consensus.model.strategy import RollingUpdate
 from consensus.model.task import Task, TaskState
 from consensus.queries.deadline import find_deadline_s, find_patience_s
+from consensus.queries.drain import map_staying
 from consensus.queries.endings import describe_failed_dependency, find_failed_dependency, has_ended, was_one_shot
 from consensus.queries.first_start import choose_watch_s
 from consensus.queries.followed_apps import awaits_restart
@@ -125,10 +126,13 @@ def _observe_job(state: State, job: Job) -> ServiceProgress | None:
 
 def _observe_app(state: State, row: StackDeploy, change: ObjectChange, app: App, clock: _Clock) -> ServiceProgress:
     tasks = [task for task in state.list_app_tasks(app.name) if not state.is_on_standby(task)]
-    replicas = [task for task in tasks if task.wanted]
+    staying = map_staying(state, app, tasks)
+    successors = set(staying.values())
+    replicas = [task for task in tasks if task.wanted and task.id not in successors]
     migrates = is_migration(state, app)
     working = [task for task in replicas if task.has_completed or (not migrates and _serves(state, task))]
-    current = [] if awaits_restart(state, app) else [task for task in working if not state.is_outdated(task)]
+    current = [task for task in working if task.id in staying or not state.is_outdated(task)]
+    current = [] if awaits_restart(state, app) else current
     seen = ServiceProgress(
         name=change.name, ready=len(current), wanted=app.spec.replicas, deployment_id=change.deployment_id
     )

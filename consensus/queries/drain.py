@@ -78,6 +78,14 @@ def omit_waiting_successors(state: State, tasks: Collection[Task]) -> list[Task]
     return [task for task in tasks if task.node_id is not None or (task.app, task.slot, task.revision) not in served]
 
 
+def map_staying(state: State, app: App, tasks: Collection[Task]) -> dict[str, str]:
+    """Return the up-to-date replicas that a drain cannot move, with the successors that find no node, by their ids."""
+    current = [task for task in tasks if (task.revision, task.generation) == (app.revision, app.generation)]
+    waiting = {task.slot: task.id for task in current if task.wanted and task.lacks_place}
+    serving = (task for task in current if task.slot in waiting and task.wanted and state.serves(task))
+    return {task.id: waiting[task.slot] for task in serving if state.nodes[str(task.node_id)].draining}
+
+
 def is_held(state: State, app: App, task: Task, available: int) -> bool:
     """Return whether a drain must leave the task on its node, to keep enough replicas of its app available.
 
@@ -133,6 +141,8 @@ def _explain_remaining(state: State, task: Task) -> Remaining:
     app = state.apps.get(task.app)
     if app is not None and awaits_migration(state, app, task):
         return Remaining(task.id, task.app, "it is a migration, which runs to its end")
+    if app is not None and app.rollout and state.nodes[str(task.node_id)].interrupted.get(app.name) == app.rollout:
+        return Remaining(task.id, task.app, f"its deployment {app.rollout} finishes first")
     if state.is_initializing(task):
         return Remaining(task.id, task.app, explain_initializing(state, task), blocked=task.failing)
     if app is not None and _stays_for_data(state, app, task) and (reason := describe_stranded(state, task)):

@@ -11,6 +11,7 @@ from consensus.model.node import NodeStatus
 from consensus.model.task import Task
 from consensus.model.volume_group import VolumeGroup
 from consensus.queries.copy_records import is_away
+from consensus.queries.resumption import find_interrupted_node
 from consensus.queries.volume_groups import (
     describe_initializing,
     find_initializing_user,
@@ -60,6 +61,8 @@ def find_resuming_node(state: State, task: Task) -> str:
     Otherwise a move that stops the apps and then fails would leave them stopped. A rollout waits for the move, since it
     would replace its own replicas on a draining node again and again.
     """
+    if node_id := find_interrupted_node(state, task):
+        return node_id
     groups = list_task_groups(state, task)
     app, node = state.apps.get(task.app), state.nodes.get(groups[0].writer) if len(groups) == 1 else None
     if app is None or app.rollout or task.run or task.bound_to or node is None or not node.maintenance:

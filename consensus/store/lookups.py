@@ -272,6 +272,7 @@ GIT_STACKS: Lookup[str] = _declare(
     "pipelines", "stack", lambda _, row: () if row.spec.stack_config is None else (row.namespace,)
 )
 """The pipelines that deploy a stack, by its name."""
+NODES_BY_INTERRUPTED_APP: Lookup[str] = _declare("nodes", "interrupted app", lambda _, row: tuple(row.interrupted))
 RESTORES_BY_STACK: Lookup[str] = _declare("restores", "stack", lambda _, row: (row.stack,))
 RESTORES_BY_TRAIT: Lookup[str] = _declare(
     "restores", "trait", lambda _, row: ("open",) if not row.status.is_final else ("undoable",) if row.previous else ()

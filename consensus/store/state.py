@@ -459,7 +459,15 @@ class State(Struct, frozen=True, kw_only=True):
             return True
         if not (node.draining or node.taints):
             return False
-        return node.draining or intolerable(node.taints, self.resolve_spec(task).tolerations, ("NoExecute",))
+        drains = node.draining and not self._finishes_operation(node, app, task)
+        return drains or intolerable(node.taints, self.resolve_spec(task).tolerations, ("NoExecute",))
+
+    def _finishes_operation(self, node: Node, app: App | None, task: Task) -> bool:
+        """Return whether the node's drain spares the task, until the operation that the drain has met is over."""
+        if app is None or (deployment_id := node.interrupted.get(app.name)) is None:
+            return False
+        has_served = task.serving_since_s is not None or task.first_served_at_s is not None
+        return not has_served or (bool(deployment_id) and deployment_id == app.rollout)
 
     def is_initializing(self, task: Task) -> bool:
         """Return whether the task is a replica with data that has never been ready, so that no move may stop it.

@@ -4,6 +4,7 @@ The new replica gets the same slot. By default it starts first, and the old one 
 node has room for the new one, the old one stops if the limits allow a replica to be missing. Otherwise it stays, and
 the pending task says why. A new replica that must be the only writer of a volume starts after the old one has ended.
 The old one then stops only when the new one is ready to start, so nothing stops if its image or a node is missing.
+No deployment or rollback stops a serving replica while no node would accept its successor.
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ from consensus.store.state import State
 from hivemind.orchestrator.batches import batched
 from hivemind.orchestrator.limits import Limits, limits_of
 from hivemind.orchestrator.replica_sets import ReplicaSet, fits, runs, sets_of
+from hivemind.orchestrator.successors import map_irreplaceable
 from runtime.supervision.containment import collect
 
 
@@ -49,7 +51,7 @@ def plan(state: State, apps: Iterable[str]) -> list[CreateTasks | RemoveTasks]:
 
 
 def list_dependent_rollouts(state: State) -> list[str]:
-    """List the apps whose deployment may go on because another app, or the move of a volume, has changed."""
+    """List the apps whose deployment may go on because another app, a node or the move of a volume has changed."""
 
     def select(name: str) -> list[str]:
         deployment = state.find_deployment(state.apps[name])
@@ -58,7 +60,8 @@ def list_dependent_rollouts(state: State) -> list[str]:
         old, new = state.apps[name].spec, state.specs[name, deployment.new_revision]
         may_await_move = state.volume_policies and (old.all_volumes or new.all_volumes)
         changes_volumes = old.written_volumes.keys() != new.written_volumes.keys()
-        return [name] if may_await_move or new.depends_on or changes_volumes else []
+        may_await_node = limits_of(state, state.apps[name], deployment).unavailable > 0
+        return [name] if may_await_move or new.depends_on or changes_volumes or may_await_node else []
 
     return collect("app", state.changing_apps, select)
 
@@ -109,7 +112,9 @@ def _plan_set(state: State, app: App, replica_set: ReplicaSet, limits: Limits) -
     giving = [] if limits.stop_first else turnover.blocked[:to_stop]
     stopped, started = _next(state, app, turnover, limits, to_stop - len(giving))
     gone = [*turnover.finished, *chain.from_iterable(ending), *chain.from_iterable(giving), *stopped]
-    commands: list[CreateTasks | RemoveTasks] = [RemoveTasks(batch) for batch in batched([task.id for task in gone])]
+    kept = map_irreplaceable(state, app, replica_set, gone)
+    removed = [task.id for task in gone if task.id not in kept]
+    commands: list[CreateTasks | RemoveTasks] = [RemoveTasks(batch) for batch in batched(removed)]
     for task in started:
         revision = replica_set.revisions[task.slot]
         commands.append(CreateTasks(app.name, [task.slot], 0 if revision == app.revision else revision))

@@ -36,6 +36,7 @@ from consensus.queries.restores import is_held
 from consensus.store.state import State
 from hivemind.orchestrator.hooks import Advance, after_hook, forgotten
 from hivemind.orchestrator.scheduler.impossible import why_impossible
+from hivemind.orchestrator.successors import explain_irreplaceable
 
 Command = AdvanceDeployment | EndStandby | ForgetRuns
 INF = float("inf")
@@ -180,7 +181,7 @@ def _failure(state: State, app: App, deployment: Deployment, seen: Progress, *, 
         since = f"no progress for {find_patience_s(state, app, strategy):g} s"
         if seen.counted >= seen.wanted:
             return f"the old replicas have not stopped, {since}"
-        blocked = "" if seen.unplaced is None else seen.unplaced.placement_message
+        blocked = explain_irreplaceable(state, app) if seen.unplaced is None else seen.unplaced.placement_message
         unfinished = "they have not completed" if deployment.one_shot else "they are not healthy"
         why = blocked or describe_failures(state, app, deployment) or unfinished
         return f"{serving}, {since}: {why}"
@@ -216,6 +217,7 @@ def _decide_back(state: State, app: App, deployment: Deployment, wall_s: float) 
 
     After `progress_deadline` without progress, it is forced: new replicas stop although old ones do not serve. After
     the same time again, it completes without the old replicas that cannot be restored, such as those of a lost node.
+    A new replica that serves stays as long as no node would accept the old one.
     """
     strategy, patience_s = deployment.strategy, deployment.strategy.progress_deadline_s
     wanted = [task for task in state.list_app_tasks(app.name) if task.wanted and not state.is_on_standby(task)]
@@ -236,6 +238,9 @@ def _decide_back(state: State, app: App, deployment: Deployment, wall_s: float) 
             return after_hook(state, deployment, "rollback", (Move.ROLLED_BACK, message)) or Wait()
     elif late and not deployment.forced:
         return Move.FORCE, ""
+    elif given_up and app.standby is None and (reason := explain_irreplaceable(state, app)):
+        message = f"{deployment.message}; new replicas keep serving until the old ones can start: {reason}"
+        return after_hook(state, deployment, "rollback", (Move.ROLLED_BACK, message)) or Wait()
     return Wait(next((at_s for at_s in (deadline_s, deadline_s + patience_s) if at_s > wall_s), INF))
 
 

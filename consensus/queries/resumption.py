@@ -1,0 +1,95 @@
+"""Keeps a drain or a cordon from stranding the replicas that an operation stops.
+
+An operation stops nothing while the node with the data takes no containers. If the node is drained later, the
+operation may still start its replicas there. The drain then treats them like any others.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from consensus.log.features import STARTABLE_SUCCESSORS
+from consensus.model.namespace import short
+from consensus.model.node import NodeStatus
+from consensus.model.restore import RestoreStatus
+from consensus.model.task import Task
+from consensus.queries.copy_records import list_active_users
+from consensus.queries.namespaces import WORKLOADS, map_namespaces
+from consensus.queries.restores import list_open_restores
+from consensus.queries.volume_groups import list_task_groups
+from consensus.store import lookups
+from consensus.store.names import find_or_make_key
+from consensus.store.state import State
+from consensus.store.tables import list_keys
+
+
+def explain_closed(state: State, node_id: str) -> str:
+    """Return why the node takes no containers, and the remedy; "" if it takes them."""
+    node = state.nodes.get(node_id)
+    if node is None or node.schedulable:
+        return ""
+    if node.maintenance:
+        cause = "is drained" if node.draining else "is in maintenance"
+        return f"node {node_id} {cause} until you run `hivemind node activate {node_id}`"
+    cause = f"is {node.status}" if node.obstacle is None else f"cannot start containers ({node.obstacle.message})"
+    return f"node {node_id} {cause}"
+
+
+def explain_no_restart(state: State, volume: str, node_id: str) -> str:
+    """Return why the replicas that serve from a volume must not stop for data on the node; "" if they may."""
+    if state.feature_level < STARTABLE_SUCCESSORS or not (reason := explain_closed(state, node_id)):
+        return ""
+    serving = sorted({short(task.app) for task in list_active_users(state, volume) if state.serves(task)})
+    return f"{', '.join(serving)} would stop and could not start again: {reason}" if serving else ""
+
+
+def map_interrupted(state: State, node_id: str) -> dict[str, str]:
+    """Return `Node.interrupted` for a node whose maintenance begins now."""
+    if state.feature_level < STARTABLE_SUCCESSORS:
+        return {}
+    is_last = not any(node.schedulable for node in state.nodes.values() if node.id != node_id)
+    found = dict.fromkeys(_list_stopped(state), "")
+    for name in sorted(state.changing_apps):
+        if not (rollout := state.apps[name].rollout):
+            continue
+        # A replicated volume leaves the node, and its rollout waits for that.
+        tasks = [task for task in state.list_app_tasks(name) if not list_task_groups(state, task)]
+        if any(is_last or node_id in _list_homes(state, task) for task in tasks):
+            found[name] = rollout
+    return found
+
+
+def _list_stopped(state: State) -> Iterator[str]:
+    """Yield the apps that a restore or a major upgrade has stopped, and is going to start."""
+    for row in sorted(list_open_restores(state), key=lambda row: row.id):
+        if row.status is not RestoreStatus.FETCHING:
+            coming: Iterable[str] = () if row.contents is None else row.contents.objects.apps
+            names = {*map(short, list_keys(state, "apps", row.stack)), *coming}.difference(row.spared)
+            yield from (find_or_make_key(map_namespaces(state, *WORKLOADS), row.stack, name) for name in sorted(names))
+    for app, database in sorted(state.databases.items()):
+        if database.upgrade is not None and database.upgrade.stage in ("converting", "starting"):
+            yield app
+
+
+def _list_homes(state: State, task: Task) -> set[str]:
+    volumes = (state.volumes.get(mount.name) for mount in state.resolve_spec(task).all_volumes)
+    return {volume.node_id for volume in volumes if volume is not None and volume.is_bound and volume.node_id}
+
+
+def find_interrupted_node(state: State, task: Task) -> str:
+    """Return the node in maintenance that takes the replica, because it can start nowhere else; "" if none."""
+    node_ids = state.get_members(lookups.NODES_BY_INTERRUPTED_APP, task.app)
+    if not node_ids or task.run or task.bound_to or (app := state.apps.get(task.app)) is None:
+        return ""
+    homes = _list_homes(state, task)
+    if not homes and any(node.schedulable for node in state.nodes.values()):
+        return ""
+    has_predecessor = any(
+        other.slot == task.slot and other.wanted and other.node_id for other in state.list_app_tasks(task.app)
+    )
+    for node in map(state.nodes.__getitem__, sorted(node_ids)):
+        continues = bool(app.rollout) and node.interrupted[app.name] == app.rollout
+        is_able = node.status is NodeStatus.READY and node.obstacle is None
+        if is_able and homes <= {node.id} and (continues or not has_predecessor):
+            return node.id
+    return ""

@@ -1,0 +1,53 @@
+"""Whether the successor of a replica could start anywhere, which decides if the replica may stop first."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from consensus.model.app import App
+from consensus.model.node import HostPort
+from consensus.model.task import Task
+from consensus.store.state import State
+from hivemind.orchestrator.replica_sets import ReplicaSet, fits, sets_of
+from hivemind.orchestrator.scheduler.capacity import ReservedCache
+from hivemind.orchestrator.scheduler.demand import Demand
+from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
+from hivemind.orchestrator.scheduler.place import place
+from hivemind.orchestrator.scheduler.snapshot import describe_tasks, take_snapshot
+
+
+def map_irreplaceable(state: State, app: App, replica_set: ReplicaSet, tasks: Iterable[Task]) -> dict[str, str]:
+    """Return those of `tasks` that serve and must stay, by id, with the reason why no node accepts their successor.
+
+    Room, ports and devices do not count, because stopping the task may free them. Drains and restarts have limits of
+    their own.
+    """
+    successors = []
+    for task in filter(state.serves, tasks):
+        revision = replica_set.revisions[task.slot]
+        is_placed = any(other.node_id and fits(state, other, revision) for other in replica_set.slots[task.slot])
+        if (app.rollout or task.revision != revision) and not is_placed:
+            successors.append(replace(task, revision=revision, node_id=None))
+    if not successors:
+        return {}
+    wishes = [replace(wish, demand=_omit_held(wish.demand)) for _, wish in describe_tasks(state, successors)]
+    decisions = place(take_snapshot(state, wishes, NodeMetrics(), ReservedCache()), wishes)
+    return {each.task_id: each.message for each in decisions if each.node_id is None}
+
+
+def _omit_held(demand: Demand) -> Demand:
+    ports = frozenset[HostPort]()
+    return replace(demand.hopeful(), cpu=0.0, memory_bytes=0, bound_ports=ports, host_ports=ports, devices=())
+
+
+def explain_irreplaceable(state: State, app: App) -> str:
+    """Return why outdated replicas of the app keep serving; "" if their successors could start."""
+    for each in sets_of(state, app):
+        old = (
+            task for slot, tasks in each.slots.items() for task in tasks if not fits(state, task, each.revisions[slot])
+        )
+        if reasons := map_irreplaceable(state, app, each, old):
+            return min(reasons.values())
+    return ""
