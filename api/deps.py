@@ -19,6 +19,7 @@ from consensus import clock
 from consensus.model.app_spec import AppSpec
 from consensus.model.certificate import IssuedCertificate, PemBundle
 from consensus.model.image import ImageFound
+from consensus.model.restore import Restore
 from consensus.model.secret import DataKey, SealedValue
 from consensus.outcomes import Refusal
 from consensus.replica.proposer import UserProposer
@@ -32,6 +33,7 @@ from runtime.node.node_vitals import NodeVitals
 from runtime.peers.nodes import Nodes
 from runtime.registry.messages import AnswerRegistry
 from runtime.scanning.gateway import ScanGateway
+from runtime.tasks.image_pulls import ImageRequest
 from runtime.user_urls import Network, UserUrls
 from runtime.volumes.folders.store import FolderStore
 from runtime.volumes.gateway import VolumeGateway
@@ -314,6 +316,8 @@ class Deps(Struct, frozen=True, kw_only=True):
         fingerprint_key: returns a secret that is always the same on all nodes, for fingerprints of requests.
         join_token: returns the token with which a new node joins.
         explain_homeless: `(state, node id)` → why replicas of the node would find no other place, by app. It blocks.
+        foresee_restore: `(state, restore)` → why the restored stack could not start, or "", and the images that
+            nodes need for that. It blocks.
         plan_deploy: `(spec, namespaces, updates)` → the plan of a deploy, without executing it. It mentions only apps
             in these namespaces (None: all). `updates`: whether the app may exist.
         resolve_image: resolves an image's name to a digest.
@@ -357,6 +361,7 @@ class Deps(Struct, frozen=True, kw_only=True):
     settings: Settings
     plan_deploy: Callable[[AppSpec, frozenset[str] | None, bool], Awaitable[DeployPlan | Refusal]]
     explain_homeless: Callable[[State, str], Mapping[str, str]]
+    foresee_restore: Callable[[State, Restore], tuple[str, Sequence[tuple[str, ImageRequest]]]]
     resolve_image: ResolveImage
     compare_images: CompareImages
     image_volumes: ImageVolumes

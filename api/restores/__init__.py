@@ -2,6 +2,7 @@
 
 objects.py     collects the objects of a namespace; contents.py: adds its secrets
 submission.py  reads a recovery point, admits its restore, and records it
+forecast.py    warns that the restored stack could not start
 selection.py   guards the choice of the newest recovery point
 swap.py        turns saved contents into operations, and commits them; values.py: those for secrets and config files
 data_rollback.py  the restore that undoes a deploy with its migration

@@ -16,6 +16,7 @@ from api.dispatch.repositories import use_repository
 from api.http.errors import Conflict, NotFound, PermissionDenied, translate_refusal
 from api.resources.names import get_read_need
 from api.restores.contents import collect_contents
+from api.restores.forecast import warn_of_obstacles
 from api.restores.selection import explain_doubt, has_same_owner, prefer_own
 from api.restores.swap import SwapPlan, rehearse_swap
 from consensus.commands import AnyCommand, BeginRestore
@@ -168,9 +169,11 @@ async def begin_restore(
     row = replace(row, number=1 if newest is None else newest.number + 1, created_at_s=call.now_s)
     plan = await rehearse_swap(call, row, [*records, BeginRestore(row)])
     row = replace(row, warnings=(*row.warnings, *plan.warnings))
+    # They may be over by the end of the restore, so they are not stored.
+    obstacles = await warn_of_obstacles(call, row, asks_registries=dry_run)
     if not dry_run:
         await run_atomically(call, [], titles=["restore"] * (len(records) + 1), last=[*records, BeginRestore(row)])
-    return row, plan
+    return replace(row, warnings=(*row.warnings, *obstacles)), plan
 
 
 async def submit_restore(

@@ -104,6 +104,8 @@ def _view_volume(row: Restore, volume: VolumeRestore) -> RestoreVolume:
 def _explain_wait(state: State, row: Restore) -> str:
     if lost := sorted({each.node_id for each in row.volumes if each.node_id and is_away(state, each.node_id)}):
         return f"waiting for node {_join(lost)}"
+    if row.obstacle:
+        return f"waiting to stop the stack, because {row.obstacle}"
     if row.status is RestoreStatus.STOPPING:
         return "stopping the services"
     if row.status is RestoreStatus.LOADING:

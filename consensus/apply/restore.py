@@ -10,6 +10,7 @@ from consensus.apply import copy_record
 from consensus.apply import run as runs
 from consensus.apply.draft import Draft
 from consensus.commands import AdvanceRestore, BeginFetch, BeginRestore, PlaceRestore, ReleaseRestore, ReportFetch
+from consensus.log.features import STARTABLE_SUCCESSORS
 from consensus.model.namespace import short
 from consensus.model.restore import KEPT_RESTORES, Restore, RestoreStatus, VolumeRestore
 from consensus.model.run import JobRunStatus
@@ -111,7 +112,14 @@ def _wake(draft: Draft, stack: str) -> None:
 def place(draft: Draft, command: PlaceRestore) -> AnyOutcome:
     if isinstance(row := find_open(draft, command.id, command.version), Refusal):
         return row
-    update(draft, row, volumes=command.volumes)
+    # The progress of nodes does not count as a version, so the command may have an older one.
+    nodes = {each.name: each for each in row.volumes if each.node_id}
+    volumes = tuple(
+        old if (old := nodes.get(new.name)) and old.node_id == new.node_id else new for new in command.volumes
+    )
+    for each in (each for each in row.staged_volumes if each not in volumes):
+        _discard(draft, row, each)
+    update(draft, row, volumes=volumes, obstacle="")
     return Done()
 
 
@@ -121,6 +129,8 @@ def advance(draft: Draft, command: AdvanceRestore) -> AnyOutcome:
     match row.status, command.status:
         case RestoreStatus.FETCHING, RestoreStatus.STOPPING if all(each.is_fetched for each in row.volumes):
             _stop(draft, row)
+        case RestoreStatus.FETCHING, RestoreStatus.FETCHING if draft.state.feature_level >= STARTABLE_SUCCESSORS:
+            update(draft, row, obstacle=command.message, step_at_s=row.step_at_s if row.obstacle else draft.time_s)
         case RestoreStatus.STARTING, RestoreStatus.STARTING:
             update(draft, row, opens_early=True)
         case RestoreStatus.STARTING, RestoreStatus.SUCCEEDED:
@@ -136,7 +146,7 @@ def advance(draft: Draft, command: AdvanceRestore) -> AnyOutcome:
 
 def _stop(draft: Draft, row: Restore) -> None:
     """The leader removes the replicas. Specs stay as they are, so a restore that fails has nothing to put back."""
-    row = update(draft, row, status=RestoreStatus.STOPPING, spared=restores.list_spared(draft.state, row))
+    row = update(draft, row, status=RestoreStatus.STOPPING, obstacle="", spared=restores.list_spared(draft.state, row))
     for run_id in sorted({task.run for task in restores.list_held_tasks(draft.state, row)}):
         if (run := draft.state.runs.get(run_id)) is not None and not run.status.finished:
             runs.finish(draft, run, JobRunStatus.STOPPED, "the stack is being restored")

@@ -23,7 +23,10 @@ class PlaceRestore(Command, frozen=True):
 
 
 class AdvanceRestore(Command, frozen=True):
-    """Moves a restore to another stage, or ends it. Repeating `starting` opens the domains early."""
+    """Moves a restore to another stage, or ends it.
+
+    Repeating `fetching` records `message` as its obstacle. Repeating `starting` opens the domains early.
+    """
 
     id: str
     version: int

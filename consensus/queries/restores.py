@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from msgspec.structs import replace
+
 from consensus.model.app_spec import HOOK_LABEL, RELEASE_LABEL, STACK_LABEL
 from consensus.model.cluster_image import ClusterImage, ImageVersion
 from consensus.model.namespace import short
@@ -151,6 +153,11 @@ def list_held_tasks(state: State, row: Restore) -> list[Task]:
 def list_running_tasks(state: State, row: Restore) -> list[Task]:
     """Return those of the held tasks that may still write. A lost node only has data that the swap replaces."""
     return [task for task in list_held_tasks(state, row) if task.node_id and not is_away(state, task.node_id)]
+
+
+def is_serving(state: State, row: Restore) -> bool:
+    """Return whether a restore that has not begun stopping would interrupt a replica that serves."""
+    return any(map(state.serves, list_held_tasks(state, replace(row, spared=list_spared(state, row)))))
 
 
 def name_by_digest(image: ClusterImage, version: ImageVersion) -> str:

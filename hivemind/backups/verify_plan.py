@@ -123,7 +123,7 @@ def _explain_misfit(state: State, clone: Clone, apps: list[AppSpec]) -> str:
             node_affinity=spec.node_affinity,
             tolerations=spec.tolerations,
         )
-        if not all(place_replicas(draft, demand)):
+        if not all(each.node_id for each in place_replicas(draft, demand)):
             tasks = draft.state.list_app_tasks(qualified(spec.namespace, spec.name))
             return f"{spec.name}: {next(task.placement_message for task in tasks if task.node_id is None)}"
     return ""

@@ -29,6 +29,7 @@ from hivemind.node.image_parts import ImageParts
 from hivemind.node.key_parts import KeyParts
 from hivemind.observability import metrics
 from hivemind.orchestrator.dry_run import explain_homeless
+from hivemind.orchestrator.restore_forecast import foresee_restore
 from membership import Membership
 from runtime.user_urls import UserUrls
 
@@ -88,6 +89,7 @@ def make_api_deps(
         join_token=join_token,
         render_metrics=figures.render,
         explain_homeless=explain_homeless,
+        foresee_restore=foresee_restore,
         plan_deploy=Planner(core.fsm, membership),
         resolve_image=ImageResolver(core.engine, keys.logins, lambda: core.fsm.state, now_s=trio.current_time),
         compare_images=ImageComparer(keys.logins, images.content.manifest),

@@ -21,15 +21,16 @@ new_versions.py     deploys apps again when their secrets or configs change
 image_updates.py    looks up the tags of apps, and reports or rolls out new images
 followers.py        restarts apps after others
 rollout.py          the next step of each deployment
-restores.py         the next step of each restore, driven from api_server; restore_placement.py: nodes for its volumes
-stack_deploys.py    the next step of each stack deploy; it has a loop of its own, in api_server
+restores.py         the next step of each restore, driven from stack_drivers; restore_placement.py: its nodes
+restore_forecast.py  whether the restored stack could start
+stack_deploys.py    the next step of each stack deploy; it has a loop of its own, in stack_drivers
 hooks.py            the hooks of a deployment
 failed_replicas.py  the last log lines of the replicas that made a deployment fail, and of failing runs
 replica_sets.py     the revision of each replica of an app
 limits.py           how many replicas of an app may be replaced at once
 replicas.py         creates missing replicas and removes surplus ones
 held_stops.py       keeps the replicas of stopped apps until their dependents have ended
-rolling.py          replaces outdated replicas
+rolling.py          replaces outdated replicas; successors.py: keeps those whose successor could not start
 jobs.py             starts scheduled runs, and prunes old ones
 runs.py             starts the attempts of a run, and ends it
 backups.py          starts scheduled backups; verifications.py: schedules their verification

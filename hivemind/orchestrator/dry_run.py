@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from consensus.apply import apply_command
 from consensus.apply.draft import Draft
-from consensus.commands import DeleteApp, DeployApp, PlaceTasks, RemoveTasks, RescheduleTasks
+from consensus.commands import DeleteApp, DeployApp, Placement, PlaceTasks, RemoveTasks, RescheduleTasks
 from consensus.log.entry import CommandId
 from consensus.model.app_spec import AppSpec
 from consensus.model.node import NodeStatus
@@ -72,8 +72,8 @@ def dry_run(
     return DryRun([by_task[task.id] for task in after.list_app_tasks(name) if task.id in by_task], preempted)
 
 
-def place_replicas(draft: Draft, spec: AppSpec) -> list[str]:
-    """Deploy a spec to the draft, and return the node of each replica: "" where none fits, none if it is refused."""
+def place_replicas(draft: Draft, spec: AppSpec) -> list[Placement]:
+    """Deploy a spec to the draft, and return the decision about each replica; none if the spec is refused."""
     _make_way(draft, spec)
     if not isinstance(outcome := apply_command(draft, DeployApp(spec)), Deployed):
         return []
@@ -83,7 +83,8 @@ def place_replicas(draft: Draft, spec: AppSpec) -> list[str]:
     ]
     explained = explain_all(take_snapshot(state, tasks, NodeMetrics(), ReservedCache()), tasks)
     apply_command(draft, PlaceTasks([one.placement for one in explained]))
-    return [draft.state.tasks[task_id].node_id or "" for task_id in outcome.task_ids]
+    placed = map(draft.state.tasks.__getitem__, outcome.task_ids)
+    return [Placement(task.id, task.node_id, task.placement_message) for task in placed]
 
 
 def _make_way(draft: Draft, spec: AppSpec) -> None:

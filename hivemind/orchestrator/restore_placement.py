@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus.apply import volume_group
@@ -16,7 +17,16 @@ from consensus.model.restore import Restore, VolumeRestore
 from consensus.model.stack_contents import StackContents
 from consensus.model.volume import Volume
 from consensus.queries.copy_records import is_away, list_live_copies
-from consensus.queries.restores import find_volume, find_volume_key, has_data, list_restores
+from consensus.queries.restores import (
+    find_volume,
+    find_volume_key,
+    has_data,
+    list_held_tasks,
+    list_restores,
+    list_spared,
+)
+from consensus.queries.resumption import explain_closed
+from consensus.queries.stack_deploys import find_row
 from consensus.queries.volume_groups import can_have_pool, find_policy, is_in_pool, make_default_policy, map_companions
 from consensus.store.state import State
 from consensus.store.tables import list_keys
@@ -31,28 +41,81 @@ class NoPlace(Exception):
         self.is_temporary = is_temporary
 
 
-def place_volumes(state: State, row: Restore) -> tuple[VolumeRestore, ...]:
-    """Return the volumes with their nodes. Those that are mounted together get the same one. Raises NoPlace."""
-    wanted = _read_present(state, row.stack) if row.contents is None else row.contents.objects
+class Start(Struct, frozen=True):
+    """Where an app of the restored stack would start.
+
+    Attributes:
+        homes: the nodes with its data.
+        problem: why a replica finds no node, or "".
+    """
+
+    spec: AppSpec
+    node_ids: tuple[str, ...]
+    homes: tuple[str, ...]
+    problem: str
+
+
+def place_volumes(state: State, row: Restore, *, stays: bool = True) -> tuple[VolumeRestore, ...]:
+    """Return the volumes with their nodes. Those that are mounted together get the same one. Raises NoPlace.
+
+    `stays`: whether a volume stays on the node of its present data even if its apps could not start there.
+    """
+    wanted = _read_wanted(state, row)
     specs = [*wanted.apps.values(), *(job.task_spec for job in wanted.jobs.values())]
     mounted = [(spec, names) for spec in specs if not spec.is_global for _, names in _list_slots(wanted, spec)]
     groups = {each.name: frozenset({each.name}) for each in row.volumes} | dict(map_companions(mounted))
-    nodes = {group: _find_home(state, row, group) for group in (groups[each.name] for each in row.volumes)}
+    homes = {group: _find_home(state, row, group) for group in (groups[each.name] for each in row.volumes)}
+    nodes = {group: required or (preferred if stays else "") for group, (required, preferred) in homes.items()}
     if not all(nodes.values()):
-        _schedule(state, wanted, specs, nodes)
+        _schedule(_make_draft(state, row, wanted, nodes), wanted, specs, nodes, homes)
     placed = []
     for each in row.volumes:
         group = groups[each.name]
         wants_pool = any(_wants_pool(state, wanted, name) for name in group)
-        node_id = nodes[group] or _choose_any(state, wanted, group)
+        node_id = nodes[group] or homes[group][1] or _choose_any(state, wanted, group)
         if wants_pool and node_id not in state.storage_pools:
             raise NoPlace(f"node {node_id} has not reported whether it supports a storage pool", is_temporary=True)
         wants_pool |= each.source == "snapshot" and is_in_pool(state, each.origin)
-        placed.append(replace(each, node_id=node_id, pooled=wants_pool and can_have_pool(state, node_id)))
+        if node_id != each.node_id:
+            pooled = wants_pool and can_have_pool(state, node_id)
+            each = replace(each, node_id=node_id, pooled=pooled, engine_name="", fetched_bytes=0, is_fetched=False)
+        placed.append(each)
     return tuple(placed)
 
 
-def _read_present(state: State, stack: str) -> StackContents:
+def rehearse_start(state: State, row: Restore, volumes: tuple[VolumeRestore, ...]) -> list[Start]:
+    """Place one replica of each app that the restore starts, or one for each slot with data."""
+    wanted, spared = _read_wanted(state, row), list_spared(state, row)
+    draft = _make_draft(state, row, wanted, {frozenset({each.name}): each.node_id for each in volumes})
+    starts = []
+    for spec in _sort_by_needs(wanted.apps.values()):
+        if (name := spec.name) in spared or name in wanted.finished or name in wanted.stopped:
+            continue
+        slots = [names for _, names in _list_slots(wanted, spec) if names]
+        mounted = (find_volume(draft.state, row.stack, each) for names in slots for each in names)
+        homes = tuple(sorted({volume.node_id for volume in mounted if volume is not None and volume.node_id}))
+        if spec.is_global:
+            app = find_row(state, "apps", row.stack, name)
+            tasks = [] if app is None else filter(state.serves, state.list_app_tasks(app.name))
+            starts.append(Start(spec, tuple(sorted({str(task.node_id) for task in tasks})), homes, ""))
+        elif spec.replicas:
+            placed = place_replicas(draft, _strip(spec, min(spec.replicas, max(1, len(slots)))))
+            # The draft does not link an app to its anonymous volumes.
+            problems = (*(each.message for each in placed), *(explain_closed(state, each) for each in homes))
+            node_ids = homes or tuple(sorted({each.node_id for each in placed if each.node_id}))
+            starts.append(Start(spec, node_ids, homes, next(filter(None, problems), "")))
+    return starts
+
+
+def _sort_by_needs(specs: Iterable[AppSpec]) -> list[AppSpec]:
+    """An app that runs anywhere must not choose the node for one that does not."""
+    return sorted(specs, key=lambda spec: not (spec.node_affinity or spec.device_needs or spec.host_paths))
+
+
+def _read_wanted(state: State, row: Restore) -> StackContents:
+    if row.contents is not None:
+        return row.contents.objects
+    stack = row.stack
     apps = list_keys(state, "apps", stack)
     return StackContents(
         namespace=stack,
@@ -75,11 +138,13 @@ def _list_slots(wanted: StackContents, spec: AppSpec) -> Iterator[tuple[int, fro
         yield slot, frozenset(name for name in names if name in wanted.volumes and wanted.volumes[name].type == "local")
 
 
-def _find_home(state: State, row: Restore, group: frozenset[str]) -> str:
-    """Return the node that existing data dictates or suggests; "" if there is none."""
+def _find_home(state: State, row: Restore, group: frozenset[str]) -> tuple[str, str]:
+    """Return the node that existing data dictates, and the one that it suggests; "" for none."""
     required, preferred = dict[str, str](), ""
     for name in sorted(group):
         new, volume = row.find_volume(name), find_volume(state, row.stack, name)
+        if new is not None and new.node_id:
+            preferred = new.node_id
         if new is not None and new.source == "snapshot":
             if not has_data(state, origin := state.volumes.get(new.origin)) or origin is None:
                 raise NoPlace(f"the snapshot of volume {name} was deleted, or its node is unreachable")
@@ -92,14 +157,16 @@ def _find_home(state: State, row: Restore, group: frozenset[str]) -> str:
     if len(required) > 1:
         places = " and ".join(f"{name} on node {node_id}" for node_id, name in required.items())
         raise NoPlace(f"volumes that are mounted together have their data on different nodes: {places}")
-    return next(iter(required), preferred)
+    return next(iter(required), ""), preferred
 
 
-def _schedule(state: State, wanted: StackContents, specs: list[AppSpec], nodes: dict[frozenset[str], str]) -> None:
-    """Fill in `nodes` by deploying one app after the other to a draft of the state."""
+def _make_draft(state: State, row: Restore, wanted: StackContents, nodes: dict[frozenset[str], str]) -> Draft:
+    """Return the state after the swap, without the stack's replicas. `nodes` has "" for a volume without one yet."""
     draft, stack = Draft(state, index=0, time_s=0.0, command_id=CommandId("dry-run", 1)), wanted.namespace
-    for row in list_restores(state, stack):
-        draft.delete(Restore, row.id)
+    for task in list_held_tasks(state, replace(row, spared=list_spared(state, row))):
+        draft.delete_task(task)
+    for each in list_restores(state, stack):
+        draft.delete(Restore, each.id)
     for name, policy in wanted.volume_policies.items():
         draft.put(replace(policy, volume=find_volume_key(state, stack, name)))
     for name, volume in wanted.volumes.items():
@@ -107,14 +174,30 @@ def _schedule(state: State, wanted: StackContents, specs: list[AppSpec], nodes: 
             draft.put(replace(volume, name=find_volume_key(state, stack, name), node_id=None))
     for group, node_id in nodes.items():
         _bind(draft, stack, group, node_id)
-    # An app that runs anywhere must not choose the node for one that does not.
-    for spec in sorted(specs, key=lambda spec: not (spec.node_affinity or spec.device_needs or spec.host_paths)):
+    return draft
+
+
+def _schedule(
+    draft: Draft,
+    wanted: StackContents,
+    specs: list[AppSpec],
+    nodes: dict[frozenset[str], str],
+    homes: dict[frozenset[str], tuple[str, str]],
+) -> None:
+    """Fill in `nodes` by deploying one app after the other to the draft. Data leaves its home only if it has to."""
+    for spec in _sort_by_needs(specs):
         slots = [names for _, names in _list_slots(wanted, spec) if names]
-        chosen = place_replicas(draft, _strip(spec, len(slots))) if slots else []
-        for names, node_id in zip(slots, chosen, strict=False):
-            for group in (group for group in nodes if node_id and not nodes[group] and names & group):
-                nodes[group] = node_id
-                _bind(draft, stack, group, node_id)
+        own = [group for group in nodes if not nodes[group] and any(group & names for names in slots)]
+        for tries_home in (True, False) if any(homes[group][1] for group in own) else (False,):
+            for group in own:
+                _bind(draft, wanted.namespace, group, homes[group][1] if tries_home else "")
+            placed = place_replicas(draft, _strip(spec, len(slots))) if slots else []
+            if all(each.node_id for each in placed):
+                break
+        for names, each in zip(slots, placed, strict=False):
+            for group in (group for group in own if each.node_id and not nodes[group] and names & group):
+                nodes[group] = str(each.node_id)
+                _bind(draft, wanted.namespace, group, nodes[group])
 
 
 def _bind(draft: Draft, stack: str, group: frozenset[str], node_id: str) -> None:

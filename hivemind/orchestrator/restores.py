@@ -13,13 +13,16 @@ from consensus.queries.restores import list_running_tasks, map_missing_images
 from consensus.queries.stack_deploys import find_row
 from consensus.queries.undo import get_undo_s
 from consensus.store.state import State
-from hivemind.orchestrator.restore_placement import NoPlace, place_volumes
+from hivemind.orchestrator.restore_forecast import forecast
+from hivemind.orchestrator.restore_placement import NoPlace
 from hivemind.orchestrator.stack_deploys import Wait, record_failures
 
 NODE_PATIENCE_S = 600.0
 """How long a restore waits for a node, which may be rebooting."""
 STOPPED_PATIENCE_S = 120.0
 """The same while the stack is stopped, and could run on its current data."""
+OBSTACLE_PATIENCE_S = 60.0
+"""How long a restore waits at least for the restored stack to become able to start."""
 STOP_LIMIT_S = 900.0
 CLOSED_LIMIT_S = 120.0
 """Domains open after this time even if a service is still starting: it may need them itself, as for single sign-on."""
@@ -76,14 +79,29 @@ def _decide_fetching(state: State, row: Restore, now_s: float) -> Decision:
     # Images come first, because a database's WAL is replayed by its own image.
     if map_missing_images(state, row):
         return Step.LOAD_IMAGES
-    if not all(each.node_id for each in row.volumes):
-        try:
-            return PlaceRestore(row.id, row.version, place_volumes(state, row))
-        except NoPlace as error:
-            # The nodes of a restored cluster have yet to start.
-            patience_s = math.inf if row.kind == "cluster" else STOPPED_PATIENCE_S
-            return _fail_at(row, now_s, row.step_at_s + patience_s if error.is_temporary else now_s, str(error))
-    return Step.STOP if all(each.is_fetched for each in row.volumes) else Wait()
+    is_placed, is_fetched = all(each.node_id for each in row.volumes), all(each.is_fetched for each in row.volumes)
+    # A cordon or a full disk may end before the download does.
+    if is_placed and not (is_fetched or any(state.nodes[each.node_id].draining for each in row.volumes)):
+        return Wait()
+    try:
+        found = forecast(state, row)
+    except NoPlace as error:
+        # The nodes of a restored cluster have yet to start.
+        patience_s = math.inf if row.kind == "cluster" else STOPPED_PATIENCE_S
+        return _fail_at(row, now_s, row.step_at_s + patience_s if error.is_temporary else now_s, str(error))
+    if found.obstacle and (is_fetched or not is_placed):
+        return postpone(row, found.obstacle, now_s)
+    if found.volumes != row.volumes:
+        return PlaceRestore(row.id, row.version, found.volumes)
+    return Step.STOP if is_fetched else Wait()
+
+
+def postpone(row: Restore, obstacle: str, now_s: float) -> AdvanceRestore | Wait:
+    """Show why the stack keeps serving, and fail if that lasts. A long download is not given up soon."""
+    if obstacle != row.obstacle:
+        return AdvanceRestore(row.id, row.version, RestoreStatus.FETCHING, obstacle)
+    patience_s = max(OBSTACLE_PATIENCE_S, row.step_at_s - row.created_at_s)
+    return _fail_at(row, now_s, row.step_at_s + patience_s, obstacle)
 
 
 def _decide_started(state: State, row: Restore, now_s: float) -> Decision:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
+from typing import TypeVar
 
 import structlog
 import trio
@@ -26,11 +27,15 @@ from consensus.store.state import State
 from consensus.store.tables import list_keys
 from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
-from hivemind.orchestrator.restores import STOP_LIMIT_S, Decision, Step, decide, fail
+from hivemind.orchestrator.restore_forecast import forecast
+from hivemind.orchestrator.restores import STOP_LIMIT_S, Decision, Step, decide, fail, postpone
 from hivemind.orchestrator.stack_deploys import Wait
 from hivemind.stack_drivers.deploys import RETRY_S, follow_decisions
 from runtime.backups.images import reload_images
+from runtime.container_access import GatewayError
+from runtime.images.node import ENSURE
 from runtime.supervision.workers import Workers
+from runtime.tasks.image_pulls import ImageRequest
 from runtime.volumes.backups.store import StoreError
 
 log = structlog.get_logger()
@@ -39,6 +44,8 @@ LoadImages = Callable[[RepositoryAccess | None, Sequence[ImageVersion]], Awaitab
 """Copies images from a repository to this node. Raises StoreError."""
 _INPUTS = ("restores", "apps", "tasks", "deployments", "nodes", "tenants", "storage_pools")
 _THREAD_FROM_APPS = 20
+_PULL_AGAIN_S = 10.0
+T = TypeVar("T")
 
 
 class RestoreDriver:
@@ -108,7 +115,10 @@ class RestoreDriver:
         return None
 
     async def _decide(self, state: State, row: Restore) -> Decision:
-        make = partial(decide, state, row, self._deps.now_s())
+        return await self._compute(row, partial(decide, state, row, self._deps.now_s()))
+
+    async def _compute(self, row: Restore, make: Callable[[], T]) -> T:
+        state = self._fsm.state
         apps = row.contents.objects.apps if row.contents else state.get_members(lookups.IN_NAMESPACE["apps"], row.stack)
         return make() if len(apps) < _THREAD_FROM_APPS else await trio.to_thread.run_sync(make)
 
@@ -132,9 +142,32 @@ class RestoreDriver:
         elif step is Step.STOP:
             # A fetch may take hours. The stack must not stop for a swap that would be refused by now.
             await rehearse_swap(make_author_call(self._services, row), row)
-            await self._propose(AdvanceRestore(row.id, row.version, RestoreStatus.STOPPING))
+            if obstacle := await self._pull_images(row):
+                waiting = postpone(row, obstacle, self._deps.now_s())
+                if isinstance(waiting, Wait):
+                    await trio.sleep(_PULL_AGAIN_S)
+                else:
+                    await self._propose(waiting)
+            elif await self._decide(self._fsm.state, row) is step:
+                await self._propose(AdvanceRestore(row.id, row.version, RestoreStatus.STOPPING))
         else:
             await commit_swap(make_author_call(self._services, row), row)
+
+    async def _pull_images(self, row: Restore) -> str:
+        """Get the images on the nodes where the stack is going to start. Returns why one is missing, or ""."""
+        found = await self._compute(row, partial(forecast, self._fsm.state, row))
+        problems = []
+
+        async def pull(node_id: str, request: ImageRequest) -> None:
+            try:
+                await self._deps.nodes.call(node_id, ENSURE, request)
+            except GatewayError as error:
+                problems.append(f"node {node_id} cannot get image {request.image}: {error}")
+
+        async with trio.open_nursery() as nursery:
+            for node_id, request in found.pulls:
+                nursery.start_soon(pull, node_id, request)
+        return min(problems, default="")
 
     async def _load_image(self, row: Restore, name: str, version: ImageVersion) -> None:
         """Store an image under its digest alone. Only the swap moves its tag."""

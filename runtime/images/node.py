@@ -34,6 +34,10 @@ class PruneRequest(Struct, frozen=True):
 LIST = Service("image.list", NOTHING, list[NodeImage])
 PROGRESS = Service("image.progress", NOTHING, list[PullUnderWay])
 PULL = Service("image.pull", PullRequest, PulledImage, timeout_s=3600.0)
+ENSURE = Service("image.ensure", ImageRequest, NOTHING, timeout_s=3600.0)
+"""Gets an image as a container would, so that its start cannot fail for lack of it."""
+FIND = Service("image.find", ImageRequest, bool, timeout_s=20.0)
+"""Returns whether the node or the registry has an image."""
 PRUNE = Service("image.prune", PruneRequest, list[RemovedImage], timeout_s=600.0)
 
 
@@ -63,6 +67,8 @@ class NodeImages:
         nodes.serve(LIST, self._list)
         nodes.serve(PROGRESS, self._list_pulls)
         nodes.serve(PULL, self._pull)
+        nodes.serve(ENSURE, self._ensure)
+        nodes.serve(FIND, self._find)
         nodes.serve(PRUNE, self._prune)
 
     async def _list(self, request: None) -> list[NodeImage]:
@@ -96,6 +102,14 @@ class NodeImages:
         with _translated():
             found = await self._pulls.ensure(wanted, lambda _: None)
         return PulledImage(found.image_id, found.digest, found.pulled)
+
+    async def _ensure(self, request: ImageRequest) -> None:
+        with _translated():
+            await self._pulls.ensure(request, lambda _: None)
+
+    async def _find(self, request: ImageRequest) -> bool:
+        with _translated():
+            return await self._pulls.is_available(request)
 
     async def _prune(self, request: PruneRequest) -> list[RemovedImage]:
         with _translated():

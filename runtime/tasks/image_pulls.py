@@ -12,6 +12,7 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
+from consensus.model.app_spec import AppSpec
 from consensus.model.image import digest_in, pinned, repository, tag_for_digest
 from runtime.engine.base import Engine, ImageRef, PullPolicy, PullProgress
 from runtime.engine.errors import (
@@ -52,6 +53,14 @@ class ImageRequest(Struct, frozen=True):
     policy: PullPolicy = "missing"
     by_user: bool = False
     platform: str = ""
+
+
+def list_requests(spec: AppSpec) -> list[ImageRequest]:
+    """Return what a replica needs to start."""
+    images = (spec.pinned_image, *(pinned(side.image, side.image_digest) for side in spec.side_containers))
+    return [
+        ImageRequest(each, spec.namespace, "never" if spec.pull_policy == "never" else "missing") for each in images
+    ]
 
 
 class ImageKeeper(Protocol):
@@ -169,6 +178,16 @@ class ImagePulls:
             found = await self._from_registry(request, on_progress)
         self._resolved[self.name_on_engine(request.image, request.namespace)] = found
         return found
+
+    async def is_available(self, request: ImageRequest) -> bool:
+        """Return whether this node or the registry has the image, without pulling it. Raises EngineError."""
+        with suppress(ImageNotFound):
+            await self._shared(replace(request, policy="never"), None, lambda _: None)
+            return True
+        if request.policy == "never":
+            return False
+        login = await self._logins.login_for(request.image, request.namespace)
+        return await self._engine.in_registry(request.image, login=login)
 
     async def _from_registry(self, request: ImageRequest, on_progress: Listener) -> ImageRef:
         try:

@@ -49,6 +49,7 @@ from hivemind.credentials.data_keys import DataKeys
 from hivemind.credentials.sealing import MemberKeys
 from hivemind.credentials.secret_values import SecretValues
 from hivemind.orchestrator.dry_run import explain_homeless
+from hivemind.orchestrator.restore_forecast import foresee_restore
 from runtime.addresses.services import ADDRESS_PROBE, ADDRESS_STATUS
 from runtime.adoption.survey import FIND_PROJECT
 from runtime.container_access import (
@@ -323,6 +324,8 @@ class FakeNodes:
             databases.STATUS: lambda node, apps: world.databases.read_status(node, apps),
             databases.RANGES: lambda node, app: world.databases.list_ranges(node, app),
             databases.RESTORE: lambda node, request: world.databases.restore(node, request),
+            images.ENSURE: lambda node, request: world.images.ensure(node),
+            images.FIND: lambda node, request: world.images.find(node),
             images.LIST: lambda node, _: world.images.all(node),
             images.PROGRESS: lambda node, _: world.images.under_way(node),
             images.PULL: lambda node, request: world.images.pull(node, *astuple(request)),
@@ -506,6 +509,13 @@ class FakeImages:
         self._note("all", node_id)
         return self.images
 
+    async def ensure(self, node_id: str) -> None:
+        self._note("ensure", node_id)
+
+    async def find(self, node_id: str) -> bool:
+        self._note("find", node_id)
+        return True
+
     async def under_way(self, node_id: str) -> list[PullUnderWay]:
         self._note("under_way", node_id)
         return [PullUnderWay("web:1", "Downloading", 5, 10)]
@@ -668,6 +678,7 @@ class World:
             resolve_image=self.registry,
             plan_deploy=self._plan,
             explain_homeless=explain_homeless,
+            foresee_restore=foresee_restore,
             token_key=lambda: self.token_key,
             previous_token_key=lambda: self.previous_token_key,
             run_key=b"of runs",

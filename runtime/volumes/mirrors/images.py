@@ -7,13 +7,12 @@ from collections.abc import Callable
 import structlog
 import trio
 
-from consensus.model.image import pinned
 from consensus.model.volume_group import VolumeGroup
 from consensus.queries.volume_groups import list_group_tasks
 from consensus.store.state import State
 from runtime.engine.errors import EngineError
 from runtime.peers.nodes import NOTHING, Service
-from runtime.tasks.image_pulls import ImagePulls, ImageRequest
+from runtime.tasks.image_pulls import ImagePulls, ImageRequest, list_requests
 from runtime.volumes.gateway import VOLUME_ERRORS
 from runtime.volumes.results import VolumeError
 
@@ -29,11 +28,7 @@ _AGAIN_S = 300.0
 def list_images(state: State, group: VolumeGroup) -> set[ImageRequest]:
     """Return what the group's tasks need to start."""
     specs = (state.resolve_spec(task) for task in list_group_tasks(state, group) if not task.is_ended_attempt)
-    return {
-        ImageRequest(image, spec.namespace, "never" if spec.pull_policy == "never" else "missing")
-        for spec in specs
-        for image in (spec.pinned_image, *(pinned(side.image, side.image_digest) for side in spec.side_containers))
-    }
+    return {request for spec in specs for request in list_requests(spec)}
 
 
 class MirrorImages:

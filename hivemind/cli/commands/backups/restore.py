@@ -149,6 +149,10 @@ def follow(session: Session, started: Mapping[str, Any], *, detach: bool, summar
         return
     with explain_interrupt(f"The restore continues. {hint}"):
         row = session.run(lambda client: wait_for_restore(client, started))
+    # Slow to import.
+    from hivemind.watching.replication import wait_for_replication
+
+    wait_for_replication(session.in_namespace(stack), [each["name"] for each in row["volumes"]])
     lines = [summary or f"Restored stack {stack} to {describe_source(row)}."]
     for each in (each for each in row["volumes"] if each["latest_commits"]):
         lines.append(

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from tests.sim.cluster.histories.project import PROGRESS_DEADLINE_S
 from tests.sim.cluster.histories.record import Effect, Operation, Record, Violation
 
 _RECENT_S = 10.0
@@ -114,16 +113,6 @@ def _awaits_newer_migration(record: Record, violation: Violation) -> bool:
     return bool(lost) and running == {"db", "migrate"}
 
 
-@_known("restore-to-cordoned-node", ["site-recovers"], "1 plain; cordon data; restore")
-def _restores_to_cordoned_node(record: Record, violation: Violation) -> bool:
-    """A restore stops the stack without checking that the node of its data takes containers."""
-    home = next(each.node for each in reversed(record.containers) if each.role == "db")
-    is_cordoned = any(each.node == home for each in record.list_operations(Effect.CORDONS))
-    has_db = any(each.role == "db" for each in violation.running)
-    restores = record.list_operations(Effect.RESTORES, violation.since_s - _RECENT_S)
-    return is_cordoned and not has_db and bool(restores)
-
-
 @_known(
     "undo-installs-half-deploy",
     ["one-version", "status-is-true", "site-recovers", "operation-ends", "can-be-restored"],
@@ -190,23 +179,3 @@ def _rolls_database_back(record: Record, violation: Violation) -> bool:
     is_aborted = _list_named(record, ["cancel"], deploy.began_s) or _find_superseding(record, violation)
     databases = [each for each in record.containers if each.role == "db"]
     return bool(is_aborted) and databases[-1].started_s > deploy.began_s
-
-
-@_known("rollback-stops-drained-replica", ["no-gap", "site-recovers"], "1 plain+; drain web; deploy")
-def _stops_drained_replica(record: Record, violation: Violation) -> bool:
-    """During a rollback, a drain stops the replica that it otherwise keeps because no other node takes it."""
-    stopped = violation.container or next(each for each in reversed(record.containers) if each.role == "db")
-    drains = [each for each in _list_named(record, ["drain"]) if each.node == stopped.node]
-    deploys = record.list_operations(Effect.DEPLOYS, violation.since_s - PROGRESS_DEADLINE_S - _RECENT_S)
-    later = [each for each in deploys if drains and each.began_s > drains[0].began_s and each.status != "succeeded"]
-    return bool(later) and stopped not in violation.running
-
-
-@_known("drain-fails-database-update", ["site-recovers"], "3 plain+; deploy db; until migrating; drain data")
-def _rolls_back_on_drained_node(record: Record, violation: Violation) -> bool:
-    """A drain fails the finished update of a database, whose rollback stops it on a node that starts no containers."""
-    db = next(each for each in reversed(record.containers) if each.role == "db")
-    deploys = record.list_operations(Effect.DEPLOYS, db.started_s, db.started_s)
-    drains = [each for each in record.list_operations(Effect.CORDONS, db.started_s) if each.node == db.node]
-    is_stopped_by_deploy = any(each.ended_s >= db.ended_s - _RECENT_S for each in deploys)
-    return bool(drains) and is_stopped_by_deploy and not any(each.role == "db" for each in violation.running)

@@ -14,6 +14,9 @@ pytestmark = pytest.mark.slow
 REGRESSIONS = [
     "1 plain; deploy rename rename-db",
     "3 copies; isolate data; wait 15",
+    "1 plain; cordon data; restore",
+    "1 plain+; drain web; deploy",
+    "3 plain+; deploy db; until migrating; drain data",
 ]
 SEEDS = [9, 12]
 

@@ -1,0 +1,121 @@
+"""No restore, undo or rollback stops a serving replica unless its successor has a node, its images and its data."""
+
+from __future__ import annotations
+
+import time
+
+import pytest
+
+from consensus.model.restore import RestoreStatus
+from consensus.queries.restores import find_newest_restore
+from runtime.engine.errors import ImageNotFound
+from tests.sim.cluster.test_restores import open_shop, slow_down_fetches  # noqa: F401
+from tests.support.simulated.engine import SimulatedEngine
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.slow
+
+
+def release_twice(shop, **more):
+    shop.release("old", **more)
+    shop.back_up()
+    shop.release("new", **more)
+    return shop
+
+
+def find_home(shop, volume="rows"):
+    return next(each.node_id for key, each in shop.state.volumes.items() if key.endswith(volume))
+
+
+def wait_for_restore(shop, condition):
+    wait_until(lambda: condition(find_newest_restore(shop.state, "shop")), 60, "the restore", poll_s=0.02)
+
+
+def test_a_restore_and_its_undo_wait_for_the_only_node(open_shop):  # noqa: F811
+    shop = release_twice(open_shop())
+    node = find_home(shop)
+    shop.run("node", "maintenance", node)
+    assert f"hivemind node activate {node}" in shop.restore("--dry-run")
+    assert "nothing was changed" in shop.restore(fails=True)
+    assert shop.starts == []
+
+    shop.restore("--detach")
+    time.sleep(20)
+    assert "could not start again" in shop.read("backup", "restores", "shop")[0]["message"]
+    shop.run("node", "activate", node)
+    assert shop.wait_restored().status is RestoreStatus.SUCCEEDED
+    shop.check("old")
+
+    shop.starts.clear()
+    shop.run("node", "drain", node)
+    for undo in ("backup", "undo", "shop"), ("volume", "undo", "rows", "-n", "shop", "--yes"):
+        assert f"hivemind node activate {node}" in shop.run(*undo, fails=True)
+    assert shop.starts == []
+    shop.check("old")
+
+
+def test_a_restore_finishes_on_a_node_that_is_drained_after_the_stop(open_shop):  # noqa: F811
+    shop = release_twice(open_shop(), db={"command": ["sh", "-c", "trap '' TERM; serve"], "stop_grace_period": "5s"})
+    shop.restore("--detach")
+    wait_for_restore(shop, lambda row: row.status is RestoreStatus.STOPPING)
+    shop.run("node", "drain", find_home(shop))
+    assert not find_newest_restore(shop.state, "shop").is_swapped
+    assert shop.wait_restored().status is RestoreStatus.SUCCEEDED
+    count = len(shop.starts)
+    time.sleep(30)
+    assert len(shop.starts) == count
+    shop.check("old")
+
+
+def test_a_download_moves_away_from_a_drained_node(open_shop, monkeypatch):  # noqa: F811
+    shop = release_twice(open_shop(3))
+    node = find_home(shop)
+    slow_down_fetches(monkeypatch, 10)
+    shop.restore("--detach")
+    wait_for_restore(shop, lambda row: all(each.engine_name for each in row.volumes))
+    shop.run("node", "drain", node)
+    row = shop.wait_restored()
+    assert row.status is RestoreStatus.SUCCEEDED, row.message
+    assert node not in {each.node_id for each in row.volumes}
+    shop.check("old")
+    shop.wait_tidy()
+
+
+def test_a_restore_gets_its_images_before_it_stops_anything(open_shop, monkeypatch):  # noqa: F811
+    shop = open_shop()
+    shop.release("old", web={"image": "web:1", "pull_policy": "missing"})
+    shop.back_up()
+    shop.release("new")
+    ensure_image = SimulatedEngine.ensure_image
+
+    async def drop_image(engine, image, **options):
+        if "web" in image:
+            raise ImageNotFound(f"{image}: manifest unknown")
+        return await ensure_image(engine, image, **options)
+
+    async def lack_image(engine, image, **options):
+        return "web" not in image
+
+    monkeypatch.setattr(SimulatedEngine, "ensure_image", drop_image)
+    monkeypatch.setattr(SimulatedEngine, "in_registry", lack_image)
+    assert "nor in its registry" in shop.restore("--dry-run")
+    output = shop.restore(fails=True)
+    assert "manifest unknown" in output
+    assert "nothing was changed" in output
+    assert shop.starts == []
+    shop.check("new")
+    shop.wait_tidy()
+
+
+def test_a_stop_first_update_keeps_the_replica_that_no_node_could_replace(open_shop):  # noqa: F811
+    shop = open_shop()
+    shop.release("old", web={"deploy": {"update_config": {"order": "stop-first"}}, "volumes": []})
+    node = find_home(shop)
+    shop.run("node", "maintenance", node)
+    shop.run("app", "update", "web", "-n", "shop", "--env", "NOTE=1", "--detach")
+    time.sleep(30)
+    shop.check("old")
+    assert shop.starts == []
+    shop.run("node", "activate", node)
+    wait_until(lambda: shop.starts and not shop.state.changing_apps, 60, "the update")
+    assert shop.state.apps["shop/web"].spec.env["NOTE"] == "1"
