@@ -11,6 +11,7 @@ from api.http.errors import Conflict
 from consensus.model.recovery_point import RepositoryAccess
 from runtime.backups.opening import Repositories
 from runtime.backups.repository.repository import Repository
+from runtime.volumes.backups.retries import fail_fast
 from runtime.volumes.backups.store import StoreError
 
 
@@ -22,6 +23,7 @@ def _make_repositories(deps: Deps) -> Repositories:
 def use_repository(call: Call, access: RepositoryAccess | None = None) -> Iterator[Repository]:
     """Yield a repository, by default the policy's. Its errors become Conflict, because the store has retried."""
     try:
-        yield call.services.get_shared(_make_repositories).open(access)
+        with fail_fast():
+            yield call.services.get_shared(_make_repositories).open(access)
     except StoreError as error:
         raise Conflict(str(error)) from error

@@ -26,6 +26,7 @@ from runtime.backups.capture.services import PROBE
 from runtime.backups.repository.errors import RepositoryExists, WrongPassphrase
 from runtime.backups.repository.repository import Repository
 from runtime.volumes.backups.location import open_location
+from runtime.volumes.backups.retries import fail_fast
 from runtime.volumes.backups.store import StoreError
 from runtime.volumes.results import VolumeError
 
@@ -95,7 +96,8 @@ async def init_backups(call: Call) -> Response:
     command = SetBackupPolicy(RepositoryAccess(target=target, key_sealed=b""), "", _merge_settings(call, body))
     await call.rehearse(command)
     try:
-        repository, warnings = await _provide_repository(call, target, secret_key, body.passphrase)
+        with fail_fast():
+            repository, warnings = await _provide_repository(call, target, secret_key, body.passphrase)
     except WrongPassphrase as error:
         raise InvalidRequest(f"passphrase: {error}") from error
     except StoreError as error:

@@ -31,6 +31,7 @@ from consensus.rights.access import CHANGE_NODES, Access
 from runtime.backups.repository.errors import NoRepository, WrongPassphrase
 from runtime.backups.repository.repository import Repository
 from runtime.volumes.backups.location import open_location
+from runtime.volumes.backups.retries import fail_fast
 from runtime.volumes.backups.store import StoreError
 
 PointChoice = Annotated[str, Meta(min_length=1, max_length=100)]
@@ -168,7 +169,8 @@ async def _unlock(call: Call, given: RestoreRepository) -> RepositoryAccess:
     call.identity.authorise_in(CHANGE_NODES, None)
     target, secret = read_target(call, given.target, "repository.target")
     try:
-        repository = await Repository.unlock(open_location(target, secret), given.passphrase)
+        with fail_fast():
+            repository = await Repository.unlock(open_location(target, secret), given.passphrase)
     except WrongPassphrase as error:
         raise InvalidRequest(f"repository.passphrase: {error}") from error
     except NoRepository as error:

@@ -29,6 +29,7 @@ from runtime.databases.server import Moment, Server
 from runtime.databases.services import ArchiveStatus
 from runtime.databases.session import QueryFailed, SessionLost, describe_first
 from runtime.databases.settings import PREFIX
+from runtime.volumes.backups.retries import fail_fast
 from runtime.volumes.backups.store import StoreError
 from runtime.volumes.results import VolumeError
 
@@ -125,10 +126,12 @@ class Archiver:
 
     async def run(self) -> None:
         """Run until cancelled. Raises SessionLost, in an exception group."""
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._keep_looking)
-            nursery.start_soon(self._keep_pruning)
-            await self._keep_sending()
+        # The archiver retries by its own schedule, and shows each failure.
+        with fail_fast():
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._keep_looking)
+                nursery.start_soon(self._keep_pruning)
+                await self._keep_sending()
 
     async def _keep_looking(self) -> None:
         while True:

@@ -176,7 +176,7 @@ class _Extraction:
         if not member.isdir():
             # tarfile leaves out attributes, nanoseconds, and the time of a symbolic link.
             _set_attributes(path, member)
-            os.utime(path, ns=(_find_time_ns(member),) * 2, follow_symlinks=False)
+            os.utime(path, ns=(find_time_ns(member),) * 2, follow_symlinks=False)
         elif _find_type(path) == stat.S_IFDIR:
             self._leave_folders(name)
             self._folders[name] = member
@@ -221,7 +221,7 @@ class _Extraction:
         return True
 
     def _set_metadata(self, path: str, member: tarfile.TarInfo, descriptor: int | None = None) -> None:
-        file, time_ns = path if descriptor is None else descriptor, _find_time_ns(member)
+        file, time_ns = path if descriptor is None else descriptor, find_time_ns(member)
         # As in tarfile, a file system without owners or modes does not fail the extraction.
         with suppress(OSError):
             if os.geteuid() == 0:
@@ -240,7 +240,7 @@ def _set_attributes(path: str, member: tarfile.TarInfo) -> None:
     set_attributes(path, given)
 
 
-def _find_time_ns(member: tarfile.TarInfo) -> int:
+def find_time_ns(member: tarfile.TarInfo) -> int:
     if exact := _TIME.fullmatch(member.pax_headers.get("mtime", "")):
         return int(exact[1] + exact[2].ljust(9, "0"))
     return int(member.mtime * 10**9)

@@ -6,11 +6,11 @@ import os
 import sys
 import tempfile
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from consensus.durable import open_private_file
-from hivemind.recovery.export.point import ExportError, Write
+from hivemind.recovery.export.point import ExportError, FileFacts, Write
 
 
 def refuse_existing(path: Path) -> None:
@@ -26,6 +26,17 @@ def create_file(path: Path) -> Iterator[Write]:
     with open_private_file(path) as file:
         yield file.write
         refuse_existing(path)
+
+
+def set_metadata(path: Path, facts: FileFacts) -> None:
+    """As in an exported directory, set-ID bits are left out, and only root keeps the owner."""
+    # A file system without owners or modes does not fail the export.
+    with suppress(PermissionError):
+        if sys.platform != "win32" and os.geteuid() == 0:
+            os.chown(path, facts.uid, facts.gid)
+        path.chmod(facts.mode & 0o777)
+    if facts.mtime_ns is not None:
+        os.utime(path, ns=(facts.mtime_ns, facts.mtime_ns))
 
 
 @contextmanager

@@ -34,6 +34,15 @@ class Summary(Struct, frozen=True, kw_only=True):
     size_bytes: int
 
 
+class FileFacts(Struct, frozen=True):
+    """What an exported file keeps. `mtime_ns` is None if the backup has no time for it."""
+
+    mode: int
+    uid: int
+    gid: int
+    mtime_ns: int | None = None
+
+
 class Point(ABC):
     """A recovery point. Methods raise ExportError, and OSError for their output.
 
@@ -53,8 +62,8 @@ class Point(ABC):
         """Pass the path of each file to `show`."""
 
     @abstractmethod
-    async def copy_file(self, path: str, write: Write) -> None:
-        """Pass the contents of one of those files to `write`."""
+    async def copy_file(self, path: str, write: Write) -> FileFacts | None:
+        """Pass the contents of one of those files to `write`, and return its metadata if it has any."""
 
     @abstractmethod
     async def copy_all(self, write: Write) -> None:

@@ -20,7 +20,7 @@ from hivemind.recovery.export.compose import VOLUMES, ComposeProject, ProjectFil
 from hivemind.recovery.export.images import StoredImages
 from hivemind.recovery.export.location import reading
 from hivemind.recovery.export.outputs import create_directory, create_file
-from hivemind.recovery.export.point import ExportError, Point, Summary, Write
+from hivemind.recovery.export.point import ExportError, FileFacts, Point, Summary, Write
 from hivemind.recovery.export.volumes import DumpPoint, FilesPoint, normalize_path
 from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.repository import Repository
@@ -96,19 +96,20 @@ class StackPoint(Point):
             else:
                 await part.list_files(partial(lambda folder, name: show(f"{folder}/{name}"), path))
 
-    async def copy_file(self, path: str, write: Write) -> None:
+    async def copy_file(self, path: str, write: Write) -> FileFacts | None:
         path, parts = normalize_path(path), self._open_volumes()
         top = "/".join(path.split("/")[:2])
         # The data stays readable even if the specs are not.
         plan = _Plan(parts, []) if top in parts else await self._plan()
-        if path in plan.files:
-            write(plan.files[path].content)
-        elif path in plan.parts:
+        if (file := plan.files.get(path)) is not None:
+            write(file.content)
+            return FileFacts(file.mode, file.uid, file.gid)
+        if path in plan.parts:
             await plan.parts[path].copy_all(write)
-        elif isinstance(part := plan.parts.get(top), FilesPoint):
-            await part.copy_file(path.removeprefix(f"{top}/"), write)
-        else:
-            raise ExportError(f"--file: {self._point.id} has no file {path!r}; --list shows its files")
+            return None
+        if isinstance(part := plan.parts.get(top), FilesPoint):
+            return await part.copy_file(path.removeprefix(f"{top}/"), write)
+        raise ExportError(f"--file: {self._point.id} has no file {path!r}; --list shows its files")
 
     async def copy_all(self, write: Write) -> None:
         raise ExportError(f"--to: expected a directory for a stack; `--file {VOLUMES}/NAME` prints a volume as a tar")

@@ -15,7 +15,7 @@ import trio
 
 from hivemind.recovery.export.location import Passphrase, reading
 from hivemind.recovery.export.outputs import create_directory, create_file
-from hivemind.recovery.export.point import ExportError, Point, Summary, Write
+from hivemind.recovery.export.point import ExportError, FileFacts, Point, Summary, Write
 from runtime.volumes.archive import (
     PIECE_BYTES,
     Peekable,
@@ -30,6 +30,7 @@ from runtime.volumes.backups.increments import DATA_FOLDER, Increments
 from runtime.volumes.backups.location import Location
 from runtime.volumes.backups.names import parse_name
 from runtime.volumes.backups.stored_pieces import read_stored
+from runtime.volumes.tar_reader import find_time_ns
 from runtime.volumes.tar_writer import ATTRIBUTE
 from runtime.volumes.thread_streams import ThreadReader
 
@@ -107,7 +108,7 @@ class FilesPoint(_StoredPoint):
 
         await self._read(walk)
 
-    async def copy_file(self, path: str, write: Write) -> None:
+    async def copy_file(self, path: str, write: Write) -> FileFacts:
         member = await self._read(partial(_copy_member, path=normalize_path(path), write=write))
         if member is not None and member.islnk():
             # The contents are with the file's first name, which the stream has passed.
@@ -117,6 +118,7 @@ class FilesPoint(_StoredPoint):
         if not member.isreg():
             kind = f"a link to {member.linkname!r}" if member.linkname else "a directory or a special file"
             raise ExportError(f"--file: expected a regular file, and {path!r} is {kind}")
+        return FileFacts(member.mode, member.uid, member.gid, find_time_ns(member))
 
     async def copy_all(self, write: Write) -> None:
         def copy(packed: IO[bytes]) -> None:

@@ -17,7 +17,7 @@ import trio
 
 from hivemind.recovery.export.location import Passphrase, reading
 from hivemind.recovery.export.outputs import create_directory
-from hivemind.recovery.export.point import ExportError, Point, Summary, Write
+from hivemind.recovery.export.point import ExportError, FileFacts, Point, Summary, Write
 from hivemind.recovery.export.volumes import FilesPoint
 from runtime.databases.catalog import BaseFacts, Chain, Chunk, Entry
 from runtime.databases.positions import Timeline, floor_to_segment, format_history, name_history, name_segment
@@ -66,14 +66,13 @@ class WalPoint(Point):
         for name in sorted({*segments, *self._history}):
             show(f"{WAL}/{name}")
 
-    async def copy_file(self, path: str, write: Write) -> None:
+    async def copy_file(self, path: str, write: Write) -> FileFacts | None:
         folder, _, name = path.partition("/")
         if folder == VOLUME:
-            await self._base.copy_file(name, write)
-            return
+            return await self._base.copy_file(name, write)
         if folder == WAL and name in self._history:
             write(self._history[name])
-            return
+            return None
         segment_bytes = (await self._read_facts()).segment_bytes
         chunks = [each for each in self._chunks if any(name == part[0] for part in _split(each, segment_bytes))]
         if folder != WAL or not chunks:
@@ -83,6 +82,7 @@ class WalPoint(Point):
             async with await trio.open_file(Path(scratch, name), "rb") as file:
                 while piece := await file.read(PIECE_BYTES):
                     write(piece)
+        return None
 
     async def copy_all(self, write: Write) -> None:
         raise ExportError("--to: expected a directory for a base backup with its WAL, or --file")

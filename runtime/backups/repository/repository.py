@@ -42,6 +42,7 @@ from runtime.backups.repository.sealed_store import MOST_BYTES, SealedStore
 from runtime.volumes.archive import ArchiveError, compress_pieces, unpack_tar
 from runtime.volumes.backups.dump_format import DumpPacker, unpack_dump
 from runtime.volumes.backups.location import Location, open_location
+from runtime.volumes.backups.retries import fail_fast
 from runtime.volumes.backups.s3_addresses import Resolve
 from runtime.volumes.backups.store import StoreError, read_start, write_bytes
 from runtime.volumes.results import VolumeContents
@@ -102,8 +103,9 @@ class Repository:
 
     async def probe(self) -> None:
         """Also check that this machine can write, read, list and delete there."""
-        await self.check()
-        await _probe(self.location)
+        with fail_fast():
+            await self.check()
+            await _probe(self.location)
 
     async def change_passphrase(self, passphrase: str) -> None:
         """Encrypt the key with a new passphrase. This also replaces a lost or damaged key file."""
@@ -326,7 +328,8 @@ def open_repository(
         key, secret_key = unseal(access.key_sealed), None if sealed is None else unseal(sealed).decode()
     except CryptoError as error:
         raise StoreError("this node cannot decrypt the key of the backup repository") from error
-    return Repository(open_location(target, secret_key, resolve if is_guarded else None), key, incarnation)
+    location = open_location(target, secret_key, resolve if is_guarded else None, has_worked=True)
+    return Repository(location, key, incarnation)
 
 
 async def _probe(location: Location) -> None:

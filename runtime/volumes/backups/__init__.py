@@ -12,6 +12,7 @@ increments        stores and reads incremental backups; `increment_format` write
 stored_pieces     encrypts and decrypts what is stored
 names             pure: the names of backups, and which backups have expired
 store             the interface of backup stores; `directory_store` and `s3_store` implement it
+retries           how long the transient errors of a store are retried
 location          a directory or a prefix in S3, whose folders are stores
 s3_addresses      makes botocore connect only to addresses that were checked
 """

@@ -13,7 +13,7 @@ import trio
 
 from consensus import durable
 from runtime.folders import read_entries
-from runtime.volumes.backups.store import ObjectMissing, StoreError
+from runtime.volumes.backups.store import ObjectMissing, StoreError, write_bytes
 from runtime.volumes.results import StoredBackup
 
 _UNFINISHED = ".unfinished"
@@ -27,6 +27,10 @@ class DirectoryStore:
         self._root = Path(root)
         self._folder = self._root / schedule
 
+    def open_folder(self, path: str) -> DirectoryStore:
+        """Return the store of a folder below this one, which must exist."""
+        return DirectoryStore(str(self._folder), path)
+
     async def stored(self) -> list[StoredBackup]:
         with self._store_errors():
             return await trio.to_thread.run_sync(self._stored)
@@ -39,6 +43,19 @@ class DirectoryStore:
             files = (each for each in entries if each.is_file(follow_symlinks=False))
             sizes = read_entries(files, os.path.getsize)
             return [StoredBackup(file.name, size) for file, size in sizes if not file.name.endswith(_UNFINISHED)]
+
+    async def list_nested(self) -> list[StoredBackup]:
+        """Return the objects in the folders below this one, by their relative paths."""
+
+        def list_all() -> list[StoredBackup]:
+            return [
+                StoredBackup(f"{folder}/{each.name}", each.size_bytes)
+                for folder in self._list_folders()
+                for each in self.open_folder(folder)._stored()
+            ]
+
+        with self._store_errors():
+            return await trio.to_thread.run_sync(list_all)
 
     async def list_folders(self) -> list[str]:
         with self._store_errors():
@@ -70,6 +87,19 @@ class DirectoryStore:
         for left_over in self._folder.glob(f".*{_UNFINISHED}"):
             if is_own(left_over.name[1:].removesuffix(_UNFINISHED).partition("~")[0]):
                 left_over.unlink(missing_ok=True)
+
+    async def clear_nested(self) -> None:
+        """Remove the remains of all interrupted writes in the folders below this one, at any depth."""
+
+        def clear_all() -> None:
+            for left_over in self._folder.rglob(f".*{_UNFINISHED}"):
+                left_over.unlink(missing_ok=True)
+
+        with self._store_errors():
+            await trio.to_thread.run_sync(clear_all)
+
+    async def put(self, name: str, data: bytes) -> None:
+        await write_bytes(self, name, data)
 
     async def write(self, name: str, pieces: AsyncIterator[bytes]) -> int:
         # Two nodes may write the same object to a shared directory at the same time.
@@ -108,6 +138,20 @@ class DirectoryStore:
         with file:
             async with aclosing(self._pieces(file)) as pieces:
                 yield pieces
+
+    async def read_range(self, name: str, start: int, size: int) -> bytes:
+        """Return `size` bytes from `start` on, or fewer at the end of the object. Raises ObjectMissing."""
+
+        def read() -> bytes:
+            with (self._folder / name).open("rb") as file:
+                file.seek(start)
+                return file.read(size)
+
+        with self._store_errors():
+            try:
+                return await trio.to_thread.run_sync(read)
+            except FileNotFoundError as error:
+                raise ObjectMissing(f"directory {self._folder}: {error.strerror}") from error
 
     async def _pieces(self, file: BinaryIO) -> AsyncGenerator[bytes, None]:
         with self._store_errors():

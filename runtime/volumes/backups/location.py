@@ -37,8 +37,10 @@ class DirectoryLocation(Location):
 class S3Location(Location):
     """Its stores share their connections."""
 
-    def __init__(self, target: S3Target, secret_key: str | None, resolve: Resolve | None = None) -> None:
-        self._top = S3Store(target, secret_key, "", resolve=resolve)
+    def __init__(
+        self, target: S3Target, secret_key: str | None, resolve: Resolve | None = None, *, has_worked: bool = False
+    ) -> None:
+        self._top = S3Store(target, secret_key, "", resolve=resolve, has_worked=has_worked)
         self._url = f"s3://{target.bucket}/{target.prefix}".removesuffix("/")
         self.name = self._url.rpartition("/")[2]
 
@@ -49,8 +51,10 @@ class S3Location(Location):
         return self._top.open_folder("/".join(filter(None, folders)), expected_bytes)
 
 
-def open_location(target: Target, secret_key: str | None, resolve: Resolve | None = None) -> Location:
-    """With `resolve`, requests to S3 go only to the addresses that it returns."""
+def open_location(
+    target: Target, secret_key: str | None, resolve: Resolve | None = None, *, has_worked: bool = False
+) -> Location:
+    """`resolve` and `has_worked` are those of `S3Store`."""
     if isinstance(target, S3Target):
-        return S3Location(target, secret_key, resolve)
+        return S3Location(target, secret_key, resolve, has_worked=has_worked)
     return DirectoryLocation(Path(target.path))

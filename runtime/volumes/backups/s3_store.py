@@ -9,12 +9,13 @@ import copy
 import hashlib
 import io
 import os
+import tempfile
 import threading
 from base64 import b64encode
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Sequence
-from contextlib import aclosing, asynccontextmanager, contextmanager
+from contextlib import aclosing, asynccontextmanager, closing, contextmanager
 from functools import cache
-from typing import Any, TypeVar
+from typing import IO, Any, TypeVar
 
 import httpx2
 import structlog
@@ -22,6 +23,7 @@ import trio
 
 from consensus.model.backup import S3Target
 from runtime.outgoing_tls import provide_ca_file
+from runtime.volumes.backups.retries import Backoff, StoreUnavailable
 from runtime.volumes.backups.s3_addresses import Resolve, pin_addresses
 from runtime.volumes.backups.store import ObjectMissing, StoreError
 from runtime.volumes.results import StoredBackup
@@ -33,17 +35,29 @@ T = TypeVar("T")
 CONNECT_TIMEOUT_S = 10
 READ_TIMEOUT_S = 60
 ATTEMPTS = 4
+"""botocore makes these within seconds. `retries` decides about further ones."""
+MAX_CONNECTIONS = 24
 ABORT_TIMEOUT_S = 15.0
-MAX_PARTS = 10_000
+PLANNED_PARTS, MAX_PARTS = 1000, 10_000
+"""Scaleway's limit, and that of AWS."""
 _MAX_DELETED_KEYS = 1000
-_MAX_OBJECT_BYTES = 5 << 40
+_MAX_PART_BYTES = 5 << 30
 _MIB = 1 << 20
 MIN_PART_BYTES = 16 * _MIB
 _BUFFERED_PARTS = 3
-"""One part is filled while the others are sent. Of larger parts than the smallest, fewer are in memory."""
+"""One part is filled while the others are sent. Larger parts than the smallest are buffered on disk."""
+_SPOOL = "/var/tmp"
+"""`/tmp` is often in memory."""
 _GROWTH_FACTOR = 1.25
 _READ_BYTES = 256 * 1024
-_PARTIAL_CONTENT, _FORBIDDEN = 206, 403
+_PARTIAL_CONTENT, _FORBIDDEN, _BEYOND_END, _SERVER_ERRORS = 206, 403, 416, 500
+_TRANSIENT_STATUSES, _PERMANENT_STATUSES = (408, 429, 499), (501, 505, 507)
+_TRANSIENT_CODES = frozenset(
+    {
+        *("BadDigest", "IncompleteBody", "InternalError", "OperationAborted", "RequestLimitExceeded", "RequestTimeout"),
+        *("ServiceUnavailable", "SlowDown", "Throttling", "ThrottlingException", "TooManyRequests"),
+    }
+)
 _CANNOT_ABORT = ("AccessDenied", "MethodNotAllowed", "NotImplemented", "NoSuchUpload")
 _NEEDS_VIRTUAL_HOST = ("SecondLevelDomainForbidden", "PathStyleDomainForbidden", "VirtualHostDomainRequired")
 """The errors of Alibaba OSS, Tencent COS and Huawei OBS for a bucket in the path."""
@@ -53,10 +67,10 @@ def part_bytes(expected_bytes: int) -> int:
     """The size of the parts in which a backup of about `expected_bytes` is uploaded.
 
     All parts but the last are of this size, as Cloudflare's R2 requires. The backup may be 25 % larger than expected
-    without exceeding S3's limit of 10,000 parts.
+    without exceeding 1,000 parts.
     """
-    needed = min(int(expected_bytes * _GROWTH_FACTOR), _MAX_OBJECT_BYTES) // MAX_PARTS
-    return max(MIN_PART_BYTES, (needed // _MIB + 1) * _MIB)
+    needed = int(expected_bytes * _GROWTH_FACTOR) // PLANNED_PARTS
+    return min(max(MIN_PART_BYTES, (needed // _MIB + 1) * _MIB), _MAX_PART_BYTES)
 
 
 @cache
@@ -70,28 +84,50 @@ def _service_descriptions() -> Any:
     return Session().get_component("data_loader")
 
 
-def _md5(data: bytes) -> str:
+def _md5(data: IO[bytes]) -> str:
     """The Content-MD5 header (RFC 1864). Buckets with Object Lock require a checksum; all stores support this one."""
-    return b64encode(hashlib.md5(data, usedforsecurity=False).digest()).decode()
-
-
-def _as_body(data: io.BytesIO) -> dict[str, Any]:
-    """A file is sent in small writes. One large write would have to finish within the timeout, even on a slow line."""
+    checksum = hashlib.md5(usedforsecurity=False)
     data.seek(0)
-    return {"Body": data, "ContentMD5": _md5(data.getvalue())}
+    while piece := data.read(_MIB):
+        checksum.update(piece)
+    data.seek(0)
+    return b64encode(checksum.digest()).decode()
+
+
+def _as_body(data: IO[bytes]) -> dict[str, Any]:
+    """A file is sent in small writes. One large write would have to finish within the timeout, even on a slow line."""
+    return {"Body": data, "ContentMD5": _md5(data)}
 
 
 def _add_md5(request: Any, **_: Any) -> None:
     """botocore sends only a CRC with DeleteObjects, and many stores still require Content-MD5."""
     del request.headers["Content-MD5"]
-    request.headers["Content-MD5"] = _md5(request.body)
+    request.headers["Content-MD5"] = _md5(io.BytesIO(request.body))
+
+
+def _spool(buffer: IO[bytes], data: bytes) -> IO[bytes]:
+    """Return a temporary file with the contents of `buffer`, which may be that file already, and then `data`."""
+    try:
+        if isinstance(memory := buffer, io.BytesIO):
+            buffer = tempfile.TemporaryFile(dir=_SPOOL if os.access(_SPOOL, os.W_OK) else None)  # noqa: SIM115
+            buffer.write(memory.getvalue())
+        buffer.write(data)
+    except OSError as error:
+        buffer.close()
+        raise StoreError(f"a part of the upload cannot be buffered in {_SPOOL}: {error.strerror}") from error
+    return buffer
+
+
+def _is_transient(status: int, code: str) -> bool:
+    is_server_error = status >= _SERVER_ERRORS and status not in _PERMANENT_STATUSES
+    return is_server_error or status in _TRANSIENT_STATUSES or code in _TRANSIENT_CODES
 
 
 class _Connection:
     """The client that the folders of a store share, and the addressing style that the server accepts."""
 
-    def __init__(self, style: str) -> None:
-        self.style = style
+    def __init__(self, style: str, has_worked: bool) -> None:
+        self.style, self.has_worked = style, has_worked
         self.client: Any = None
         self.lock = threading.Lock()
 
@@ -102,6 +138,7 @@ class S3Store:
     Args:
         expected_bytes: the approximate size of the backups to write, rather too high than too low.
         resolve: if given, requests go only to the addresses that it returns.
+        has_worked: whether the address is known to be right. Until it is, failures to connect are not retried for long.
     """
 
     def __init__(
@@ -112,6 +149,7 @@ class S3Store:
         expected_bytes: int = 0,
         *,
         resolve: Resolve | None = None,
+        has_worked: bool = False,
     ) -> None:
         self._resolve = resolve
         self._target = target
@@ -121,7 +159,7 @@ class S3Store:
         self._part_bytes = part_bytes(expected_bytes)
         # Many stores have no host names for their buckets.
         has_default_path = target.addressing_style == "auto" and target.endpoint is not None
-        self._connection = _Connection("path" if has_default_path else target.addressing_style)
+        self._connection = _Connection("path" if has_default_path else target.addressing_style, has_worked)
 
     def open_folder(self, path: str, expected_bytes: int = 0) -> S3Store:
         """Return the store of a folder below this one, which uses the same connections."""
@@ -135,19 +173,40 @@ class S3Store:
         return f"bucket {self._target.bucket!r} at {self._target.endpoint or 'AWS'}"
 
     async def stored(self) -> list[StoredBackup]:
-        return await self._in_thread(self._stored)
+        return (await self._list(Delimiter="/"))[0]
 
-    def _stored(self) -> list[StoredBackup]:
-        return [StoredBackup(item["Key"].removeprefix(self._prefix), item["Size"]) for item in self._list("Contents")]
+    async def list_nested(self) -> list[StoredBackup]:
+        """Return the objects in the folders below this one, by their relative paths."""
+        return [each for each in (await self._list())[0] if each.name.count("/") == 1]
 
     async def list_folders(self) -> list[str]:
-        start = len(self._prefix)
-        return await self._in_thread(lambda: [item["Prefix"][start:-1] for item in self._list("CommonPrefixes")])
+        return (await self._list(Delimiter="/"))[1]
 
-    def _list(self, section: str) -> Iterator[dict[str, Any]]:
-        listing = self._client().get_paginator("list_objects_v2")
-        for page in listing.paginate(Bucket=self._target.bucket, Prefix=self._prefix, Delimiter="/"):
-            yield from page.get(section, ())
+    async def _list(self, **options: str) -> tuple[list[StoredBackup], list[str]]:
+        """Return all objects and folders. Pruning trusts listings, so an incomplete one is an error."""
+        objects, folders, start = list[StoredBackup](), list[str](), len(self._prefix)
+        position, tried = dict[str, str](), set[str]()
+        while True:
+            page = await self._in_thread(self._list_page, options | position)
+            keys = [item["Key"] for item in page.get("Contents", ())]
+            prefixes = [item["Prefix"] for item in page.get("CommonPrefixes", ())]
+            objects += [StoredBackup(item["Key"][start:], item["Size"]) for item in page.get("Contents", ())]
+            folders += [each[start:-1] for each in prefixes]
+            if not page.get("IsTruncated"):
+                return objects, list(dict.fromkeys(folders))
+            # Some stores send no token. A folder stands for all keys in it.
+            last = max([*keys, *(f"{each}\U0010ffff" for each in prefixes)], default="")
+            token = page.get("NextContinuationToken")
+            if not (token or last) or (token or last) in tried:
+                raise StoreError(f"{self._where}: the listing of {self._prefix!r} is truncated and cannot be continued")
+            tried.add(token or last)
+            position = {"ContinuationToken": token} if token else {"StartAfter": last}
+
+    def _list_page(self, options: dict[str, str]) -> dict[str, Any]:
+        page: dict[str, Any] = self._client().list_objects_v2(
+            Bucket=self._target.bucket, Prefix=self._prefix, **options
+        )
+        return page
 
     async def create_folder(self) -> None:
         """A folder in S3 is only a prefix of keys."""
@@ -173,13 +232,25 @@ class S3Store:
                 log.info("backup_parts_left", key=prefix, reason=str(error))
                 return
 
+    async def clear_nested(self) -> None:
+        """Abort all incomplete uploads in the folders below this one."""
+        await self.clear([], lambda _name: True)
+
     async def write(self, name: str, pieces: AsyncIterator[bytes]) -> int:
         key = self._prefix + name
-        buffer, size, count, upload_id = io.BytesIO(), 0, 0, ""
+        size, count, upload_id = 0, 0, ""
         parts: dict[int, dict[str, Any]] = {}
-        spare_buffers = trio.Semaphore(max(0, _BUFFERED_PARTS * MIN_PART_BYTES // self._part_bytes - 1))
+        is_spooled = self._part_bytes > MIN_PART_BYTES
+        spare_buffers = trio.Semaphore(1 if is_spooled else _BUFFERED_PARTS - 1)
+        buffers: list[IO[bytes]] = [io.BytesIO()]
 
-        async def send(number: int, data: io.BytesIO) -> None:
+        async def append(data: bytes) -> None:
+            if is_spooled and buffers[-1].tell() + len(data) > MIN_PART_BYTES:
+                buffers[-1] = await trio.to_thread.run_sync(_spool, buffers[-1], data)
+            else:
+                buffers[-1].write(data)
+
+        async def send(number: int, data: IO[bytes]) -> None:
             parts[number] = await self._in_thread(self._send, key, upload_id, number, data)
             # botocore's reference cycles would keep the memory until the next garbage collection.
             data.close()
@@ -189,44 +260,64 @@ class S3Store:
             async with open_plain_nursery() as nursery:
                 async for piece in pieces:
                     size += len(piece)
-                    while len(piece) > (room := self._part_bytes - buffer.tell()):
+                    while len(piece) > (room := self._part_bytes - buffers[-1].tell()):
                         if (count := count + 1) == MAX_PARTS:
                             raise StoreError(f"the volume grew to over {size >> 30} GiB while it was read: try again")
                         upload_id = upload_id or await self._in_thread(self._begin, key)
-                        buffer.write(piece[:room])
-                        nursery.start_soon(send, count, buffer)
-                        buffer, piece = io.BytesIO(), piece[room:]
+                        await append(piece[:room])
+                        nursery.start_soon(send, count, buffers[-1])
+                        buffers.append(io.BytesIO())
+                        piece = piece[room:]
                         await spare_buffers.acquire()
-                    buffer.write(piece)
+                    await append(piece)
                 if upload_id:
-                    await send(count + 1, buffer)
+                    await send(count + 1, buffers[-1])
             if upload_id:
-                await self._in_thread(self._complete, key, upload_id, [parts[number] for number in sorted(parts)])
+                ordered = [parts[number] for number in sorted(parts)]
+                await self._in_thread(self._complete, key, upload_id, ordered, size)
             else:
-                await self._in_thread(self._put, key, buffer)
+                await self._in_thread(self._put, key, buffers[-1])
             await self._in_thread(self._check, key, size)
         except BaseException:
             if upload_id:
                 await self._abort_upload(key, upload_id)
             raise
+        finally:
+            for each in buffers:
+                each.close()
         return size
+
+    async def put(self, name: str, data: bytes) -> None:
+        """Store an object with one request, without copying it."""
+        with io.BytesIO(data) as body:
+            await self._in_thread(self._put, self._prefix + name, body)
+        await self._in_thread(self._check, self._prefix + name, len(data))
 
     def _begin(self, key: str) -> str:
         return str(self._client().create_multipart_upload(Bucket=self._target.bucket, Key=key)["UploadId"])
 
-    def _send(self, key: str, upload_id: str, number: int, data: io.BytesIO) -> dict[str, Any]:
+    def _send(self, key: str, upload_id: str, number: int, data: IO[bytes]) -> dict[str, Any]:
         answer = self._client().upload_part(
             Bucket=self._target.bucket, Key=key, UploadId=upload_id, PartNumber=number, **_as_body(data)
         )
         return {"ETag": answer["ETag"], "PartNumber": number}
 
-    def _put(self, key: str, data: io.BytesIO) -> None:
+    def _put(self, key: str, data: IO[bytes]) -> None:
         self._client().put_object(Bucket=self._target.bucket, Key=key, **_as_body(data))
 
-    def _complete(self, key: str, upload_id: str, parts: list[dict[str, Any]]) -> None:
-        self._client().complete_multipart_upload(
-            Bucket=self._target.bucket, Key=key, UploadId=upload_id, MultipartUpload={"Parts": parts}
-        )
+    def _complete(self, key: str, upload_id: str, parts: list[dict[str, Any]], size: int) -> None:
+        from botocore.exceptions import ClientError
+
+        client, bucket = self._client(), self._target.bucket
+        try:
+            client.complete_multipart_upload(
+                Bucket=bucket, Key=key, UploadId=upload_id, MultipartUpload={"Parts": parts}
+            )
+        except ClientError as error:
+            # The response to an earlier attempt may have been lost.
+            is_gone = error.response.get("Error", {}).get("Code") == "NoSuchUpload"
+            if not is_gone or client.head_object(Bucket=bucket, Key=key)["ContentLength"] != size:
+                raise
 
     def _check(self, key: str, size: int) -> None:
         """Whatever answers 200 counts as a store for botocore, such as the web server of a wrong endpoint."""
@@ -273,8 +364,9 @@ class S3Store:
             log.info("batch_deletion_rejected", bucket=self._target.bucket, reason=str(error))
             return False
         if failed := next((each for each in response.get("Errors", ()) if each.get("Code") != "NoSuchKey"), None):
+            kind = StoreUnavailable if failed.get("Code") in _TRANSIENT_CODES else StoreError
             reason = f"{failed.get('Code', '?')}: {failed.get('Message', '')}"
-            raise StoreError(f"{self._where}: {failed.get('Key')!r} was not deleted: {reason}")
+            raise kind(f"{self._where}: {failed.get('Key')!r} was not deleted: {reason}")
         return True
 
     @asynccontextmanager
@@ -293,15 +385,14 @@ class S3Store:
 
     async def _pieces(self, key: str, answer: dict[str, Any]) -> AsyncGenerator[bytes, None]:
         """A large backup is read for hours, in which connections break. Then the rest is asked for."""
-        body, done, failures = answer["Body"], 0, 0
+        body, done, failures, backoff = answer["Body"], 0, 0, Backoff()
         try:
             while done < answer["ContentLength"]:
                 try:
-                    piece = await self._in_thread(body.read, _READ_BYTES)
+                    piece = await self._attempt(body.read, _READ_BYTES)
                 except StoreError as error:
-                    failures += 1
-                    if failures == ATTEMPTS:
-                        raise
+                    if (failures := failures + 1) >= ATTEMPTS:
+                        await backoff.pause(error)
                     log.info("backup_read_again", key=key, from_byte=done, reason=str(error))
                     body.close()
                     rest = await self._in_thread(self._get, key, {"Range": f"bytes={done}-", "IfMatch": answer["ETag"]})
@@ -311,10 +402,28 @@ class S3Store:
                     continue
                 if not piece:
                     return
-                done, failures = done + len(piece), 0
+                done, failures, backoff = done + len(piece), 0, Backoff()
                 yield piece
         finally:
             body.close()
+
+    async def read_range(self, name: str, start: int, size: int) -> bytes:
+        """Return `size` bytes from `start` on, or fewer at the end of the object. Raises ObjectMissing."""
+        return await self._in_thread(self._read_range, self._prefix + name, start, size) if size else b""
+
+    def _read_range(self, key: str, start: int, size: int) -> bytes:
+        from botocore.exceptions import ClientError
+
+        try:
+            answer = self._get(key, {"Range": f"bytes={start}-{start + size - 1}"})
+        except ClientError as error:
+            if error.response["ResponseMetadata"]["HTTPStatusCode"] == _BEYOND_END:
+                return b""
+            raise
+        with closing(answer["Body"]) as body:
+            data: bytes = body.read()
+        # A server may ignore the range.
+        return data if answer["ResponseMetadata"]["HTTPStatusCode"] == _PARTIAL_CONTENT else data[start : start + size]
 
     def _client(self) -> Any:
         with self._connection.lock:
@@ -339,6 +448,7 @@ class S3Store:
                 config=Config(
                     connect_timeout=CONNECT_TIMEOUT_S,
                     read_timeout=READ_TIMEOUT_S,
+                    max_pool_connections=MAX_CONNECTIONS,
                     retries={"total_max_attempts": ATTEMPTS, "mode": "standard"},
                     s3={"addressing_style": self._connection.style},
                     # Many other stores do not support the newer checksums.
@@ -354,9 +464,19 @@ class S3Store:
         return client
 
     async def _in_thread(self, work: Callable[..., T], *arguments: Any) -> T:
+        backoff = Backoff()
+        while True:
+            try:
+                return await self._attempt(work, *arguments)
+            except StoreError as error:
+                await backoff.pause(error)
+
+    async def _attempt(self, work: Callable[..., T], *arguments: Any) -> T:
         def run() -> T:
             with self._store_errors():
-                return self._run_in_accepted_style(work, *arguments)
+                result = self._run_in_accepted_style(work, *arguments)
+            self._connection.has_worked = True
+            return result
 
         # On cancellation, do not wait for a store that does not answer. The abandoned request does no harm.
         return await trio.to_thread.run_sync(run, abandon_on_cancel=True)
@@ -380,15 +500,28 @@ class S3Store:
 
     @contextmanager
     def _store_errors(self) -> Iterator[None]:
-        from botocore.exceptions import BotoCoreError, ClientError
+        from botocore import exceptions
+        from botocore.httpsession import URLLib3SSLError
+        from botocore.parsers import ResponseParserError
 
         where = self._where
         try:
             yield
-        except ClientError as error:
-            answer = error.response.get("Error", {})
-            raise (ObjectMissing if answer.get("Code") == "NoSuchKey" else StoreError)(
-                f"{where}: {error.operation_name} was answered {answer.get('Code', '?')}: {answer.get('Message', '')}"
+        except exceptions.ClientError as error:
+            answer, status = error.response.get("Error", {}), error.response["ResponseMetadata"]["HTTPStatusCode"]
+            code = answer.get("Code", "?")
+            kind = StoreUnavailable if _is_transient(status, code) else StoreError
+            raise (ObjectMissing if code == "NoSuchKey" else kind)(
+                f"{where}: {error.operation_name} was answered {code}: {answer.get('Message', '')}"
             ) from error
-        except (BotoCoreError, OSError, httpx2.ConnectError) as error:
+        except (
+            exceptions.ConnectionError,
+            exceptions.HTTPClientError,
+            exceptions.IncompleteReadError,
+            ResponseParserError,
+            URLLib3SSLError,
+            OSError,
+        ) as error:
+            raise (StoreUnavailable if self._connection.has_worked else StoreError)(f"{where}: {error}") from error
+        except (exceptions.BotoCoreError, httpx2.ConnectError) as error:
             raise StoreError(f"{where}: {error}") from error

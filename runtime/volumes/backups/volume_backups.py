@@ -33,6 +33,7 @@ from runtime.volumes.backups.names import (
     owner_mark,
     parse_name,
 )
+from runtime.volumes.backups.retries import fail_fast
 from runtime.volumes.backups.s3_store import S3Store
 from runtime.volumes.backups.slots import Slots
 from runtime.volumes.backups.store import BackupStore, StoreError
@@ -272,7 +273,8 @@ class VolumeBackups:
         spec = self.find_spec(schedule)
         owner = self.mark_owner(self._state().backup_schedules[schedule])
         try:
-            sizes = {stored.name: stored.size_bytes for stored in await self.open_store(spec).stored()}
+            with fail_fast():
+                sizes = {stored.name: stored.size_bytes for stored in await self.open_store(spec).stored()}
             names = backups_of(spec.volume, sizes)
             data = await self._open_increments(spec).measure_data() if any(name.base for name in names) else {}
         except StoreError as error:

@@ -109,6 +109,15 @@ def test_a_project(repository):
         assert tar.getnames() == [".", "./day"]
 
 
+def test_one_file_keeps_its_mode_and_time(repository):
+    Path("data/run").touch()
+    Path("data/run").chmod(0o4750)
+    os.utime("data/run", ns=(0, 1_234_567_890_123_456_789))
+    store(repository, 1)
+    export("--file", "volumes/data/run", "--to", "run")
+    assert (os.stat("run").st_mode & 0o7777, os.stat("run").st_mtime_ns) == (0o750, 1_234_567_890_123_456_789)
+
+
 @pytest.mark.soak
 @pytest.mark.skipif(not Path(COMPOSE).is_file(), reason="docker compose is not installed")
 def test_docker_compose_reads_every_text_as_it_was(repository):

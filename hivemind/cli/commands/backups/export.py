@@ -145,7 +145,7 @@ def _print_path(path: str) -> None:
 
 
 async def _extract(point: Point, member: str | None, destination: str) -> None:
-    from hivemind.recovery.export.outputs import create_file
+    from hivemind.recovery.export.outputs import create_file, set_metadata
 
     remarks = []
     if destination == "-":
@@ -155,6 +155,8 @@ async def _extract(point: Point, member: str | None, destination: str) -> None:
         remarks = await point.extract(Path(destination))
     else:
         with create_file(Path(destination)) as write_file:
-            await point.copy_file(member, write_file)
+            facts = await point.copy_file(member, write_file)
+        if facts is not None:
+            set_metadata(Path(destination), facts)
     for remark in (f"Exported {point.summary.point}.", *remarks):
         print_remark(remark)

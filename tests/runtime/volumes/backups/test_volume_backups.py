@@ -35,7 +35,7 @@ from consensus.model.backup import (
 from consensus.model.volume import Volume
 from consensus.store.state import State
 from runtime.volumes import key_derivation, sealing
-from runtime.volumes.backups import s3_store
+from runtime.volumes.backups import retries, s3_store
 from runtime.volumes.backups.s3_store import S3Store
 from runtime.volumes.backups.store import StoreError, write_bytes
 from runtime.volumes.backups.stored_pieces import WritingKeys
@@ -397,7 +397,8 @@ async def test_stores_with_stricter_rules_than_moto(
     for began in (2, 3):
         await store._in_thread(store._begin, f"nightly/{small.stored.replace('1Z-1', f'{began}Z-{began}')}")
     assert len(await _uploads(store)) == 2
-    monkeypatch.setattr(s3_store, "MIN_PART_BYTES", 256 << 10)
+    # Parts above this size are buffered on disk.
+    monkeypatch.setattr(s3_store, "MIN_PART_BYTES", 100 << 10)
     monkeypatch.setattr(s3_store, "_MIB", 256 << 10)
     killed = BackupResult(number=2, node_id="n1", started_at_s=run(2).started_at_s, ended_at_s=0, error="node lost")
     large = await node.backups.make(replace(schedule, last=killed), run(3))
@@ -470,18 +471,19 @@ async def test_a_restore_continues_after_its_connection_broke(
         raise ResponseStreamingError(error="connection reset by peer")
 
     monkeypatch.setattr(StreamingBody, "read", fails)
+    monkeypatch.setattr(retries, "RETRY_S", 0)
     with pytest.raises(BackupStoreFailed, match="connection reset"):
         await node.backups.restore("nightly", made.stored, "v")
 
 
 def test_parts_allow_25_percent_more_than_expected() -> None:
     gib = 1 << 30
-    for expected in (0, 100 * gib, 1000 * gib, 4000 * gib):
+    for expected in (0, 16 * gib, 100 * gib, 1000 * gib, 4000 * gib):
         size = s3_store.part_bytes(expected)
         assert size % (1 << 20) == 0
-        assert size * 10_000 >= expected * 1.25
-    assert s3_store.part_bytes(0) == s3_store.part_bytes(100 * gib) == 16 << 20
-    assert s3_store.part_bytes(10**18) * 10_000 < 5.1 * (1 << 40), "sparse files look larger than any object may be"
+        assert size * 1000 >= expected * 1.25
+    assert s3_store.part_bytes(0) == s3_store.part_bytes(12 * gib) == 16 << 20
+    assert s3_store.part_bytes(10**18) == 5 * gib, "sparse files look larger than any part may be"
 
 
 async def test_an_endpoint_that_the_library_refuses_fails_only_its_backup():

@@ -1,0 +1,51 @@
+"""How long the transient errors of a store are retried: for minutes, unless somebody waits for the result."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+
+import structlog
+import trio
+
+from runtime.volumes.backups.store import StoreError
+
+log = structlog.get_logger()
+
+RETRY_S = 600.0
+_MAX_PAUSE_S = 20.0
+_fails_fast = ContextVar("fails_fast", default=False)
+
+
+class StoreUnavailable(StoreError):
+    """The store is unreachable, overloaded or failing, so the same request may succeed later."""
+
+
+@contextmanager
+def fail_fast() -> Iterator[None]:
+    """Retry for only a few seconds in this block and in the tasks that it starts."""
+    token = _fails_fast.set(True)
+    try:
+        yield
+    finally:
+        _fails_fast.reset(token)
+
+
+class Backoff:
+    """The pauses between the attempts of one request."""
+
+    def __init__(self) -> None:
+        self._deadline_s: float | None = None
+        self._pause_s = 1.0
+
+    async def pause(self, error: StoreError) -> None:
+        """Wait for the next attempt, or raise `error` if there is none."""
+        if self._deadline_s is None:
+            self._deadline_s = trio.current_time() + RETRY_S
+        if not isinstance(error, StoreUnavailable) or _fails_fast.get() or trio.current_time() >= self._deadline_s:
+            raise error
+        log.info("backup_store_retried", reason=str(error))
+        await trio.sleep(self._pause_s * random.uniform(0.5, 1))
+        self._pause_s = min(2 * self._pause_s, _MAX_PAUSE_S)

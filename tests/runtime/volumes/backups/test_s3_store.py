@@ -1,0 +1,91 @@
+"""S3 stores that are overloaded, unreachable, or list in their own way."""
+
+from __future__ import annotations
+
+import pytest
+import trio
+
+from runtime.volumes.backups import retries, s3_store
+from runtime.volumes.backups.directory_store import DirectoryStore
+from runtime.volumes.backups.s3_store import S3Store
+from runtime.volumes.backups.store import ObjectMissing, StoreError, read_start, write_bytes
+from tests.support.faulty_s3 import FAULTS, serve_faulty_s3
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def server(tmp_path, monkeypatch):
+    monkeypatch.setattr(s3_store, "ATTEMPTS", 1)
+    with serve_faulty_s3(tmp_path / "bucket") as server:
+        yield server
+
+
+@pytest.fixture
+def pauses(monkeypatch):
+    """The pauses between attempts take no time, and only they move the clock."""
+    pauses = []
+
+    class Clock:
+        current_time = staticmethod(lambda: sum(pauses))
+
+        @staticmethod
+        async def sleep(seconds):
+            pauses.append(seconds)
+            await trio.lowlevel.checkpoint()
+
+    monkeypatch.setattr(retries, "trio", Clock)
+    return pauses
+
+
+@pytest.mark.parametrize("fault", FAULTS)
+async def test_every_request_outlasts_minutes_of_a_transient_error(server, pauses, fault):
+    store = S3Store(server.target, "secret", "nightly", has_worked=True)
+    server.choose_fault = lambda _: fault if sum(pauses) < 180 else ""
+    for request, expected in (
+        (lambda: write_bytes(store, "a", b"0123456789"), 10),
+        (lambda: read_start(store, "a", 100), b"0123456789"),
+        (lambda: store.read_range("a", 2, 4), b"2345"),
+        (store.list_folders, []),
+        (lambda: store.remove("a"), None),
+    ):
+        pauses.clear()
+        assert await request() == expected
+        assert sum(pauses) >= 180 or fault == "cut"
+
+
+async def test_what_is_not_retried_for_long(server, pauses):
+    store = S3Store(server.target, "secret", "nightly")
+    for fault in ("reset", "403 AccessDenied", "507 InsufficientStorage"):
+        server.choose_fault = lambda _, fault=fault: fault
+        with pytest.raises(StoreError):
+            await store.stored()
+    server.choose_fault = lambda _: "503 SlowDown"
+    with retries.fail_fast(), pytest.raises(StoreError, match="SlowDown"):
+        await store.stored()
+    assert not pauses
+    with pytest.raises(StoreError, match="SlowDown"):
+        await store.stored()
+    assert retries.RETRY_S <= sum(pauses) < retries.RETRY_S + 60
+
+
+async def test_a_truncated_listing_without_a_token_is_continued_or_fails(server):
+    store, server.page_size = S3Store(server.target, "secret", "wal"), 2
+    for name in ("a", "b/1", "b/2", "b0", "c/1", "d", "e"):
+        await store.put(name, b"")
+    for server.sends_tokens in (True, False):
+        assert [each.name for each in await store.stored()] == ["a", "b0", "d", "e"]
+        assert [each.name for each in await store.list_nested()] == ["b/1", "b/2", "c/1"]
+        assert await store.list_folders() == ["b", "c"]
+    server.knows_start_after = False
+    with pytest.raises(StoreError, match="truncated"):
+        await store.stored()
+
+
+async def test_ranges(server):
+    await S3Store(server.target, "secret", "x").put("a", b"0123456789")
+    for store in (S3Store(server.target, "secret", "x"), DirectoryStore(str(server.root), "x")):
+        found = [await store.read_range("a", *part) for part in ((0, 1), (8, 5), (10, 5), (3, 0))]
+        assert found == [b"0", b"89", b"", b""]
+        with pytest.raises(ObjectMissing):
+            await store.read_range("b", 0, 1)
