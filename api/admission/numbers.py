@@ -89,6 +89,7 @@ SETTINGS: Mapping[str, Rule] = {
     "images.max_build_cache": Rule("count", 0.001, "builds lose their layer cache, and restart unchanged services"),
     "volumes.max_loss_s": _MAX_LOSS,
     "volumes.replace_after_s": Rule("duration", _MINUTE_S, "each reboot of a node deletes its copies of volumes"),
+    "volumes.scrub_interval_s": Rule("duration", _HOUR_S, "the nodes keep reading their whole pools", zero_lifts=True),
     "volumes.update_snapshots": Rule("count", 1, "no snapshot protects a volume from an update"),
     "volumes.undo_s": Rule("duration", _HOUR_S, "what restores and deploys have replaced is deleted after so long"),
 }

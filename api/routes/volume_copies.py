@@ -25,7 +25,14 @@ from consensus.model.volume import Volume
 from consensus.model.volume_group import MOST_COPIES, PolicyRequest, VolumeGroup, VolumePolicy
 from consensus.outcomes import Refusal
 from consensus.queries.copy_records import is_away
-from consensus.queries.volume_groups import find_companions, find_group, find_policy, find_promotable, is_in_pool
+from consensus.queries.volume_groups import (
+    find_companions,
+    find_group,
+    find_policy,
+    find_promotable,
+    is_damaged,
+    is_in_pool,
+)
 from consensus.rights.access import Access
 from consensus.store.state import State
 
@@ -217,9 +224,13 @@ def _find_newest(copies: Sequence[VolumeCopyView]) -> VolumeCopyView | None:
     return max((copy for copy in copies if copy.data_at), key=lambda copy: copy.data_at or "", default=None)
 
 
+def _prefer_intact(state: State, group: VolumeGroup, copies: Sequence[VolumeCopyView]) -> Sequence[VolumeCopyView]:
+    return [copy for copy in copies if copy.data_at and not is_damaged(state, group.keys, copy.node_id)] or copies
+
+
 def _describe_loss(state: State, group: VolumeGroup, candidates: Sequence[VolumeCopyView]) -> str:
     names = f"volume{'s' * (len(group.keys) > 1)} {', '.join(map(short, group.volumes))}"
-    newest = _find_newest(candidates)
+    newest = _find_newest(_prefer_intact(state, group, candidates))
     if newest is None:
         loss = f"No node has reported a complete copy of {names}, so it is unknown how much would be lost."
     else:
@@ -239,7 +250,11 @@ def _warn_of_promotion(
             f"node {group.writer} is not fenced: if that machine still runs, its containers keep accepting writes that"
             " the copy never gets. Turn it off first"
         )
-    newest = _find_newest(copies)
+    candidates = [copy for copy in copies if copy.role == "copy" and chosen in ("", copy.node_id)]
+    for copy in _prefer_intact(state, group, candidates):
+        if is_damaged(state, group.keys, copy.node_id):
+            yield f"the copy on node {copy.node_id} has unreadable files, which `hivemind alert ls` names"
+    newest = _find_newest(_prefer_intact(state, group, copies))
     own = _find_newest([copy for copy in copies if copy.node_id == chosen])
     if newest is not None and own is not None and newest.data_at != own.data_at:
         yield f"the copy on node {newest.node_id} is newer, with the data up to {newest.data_at}"

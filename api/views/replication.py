@@ -18,6 +18,7 @@ from consensus.queries.volume_groups import (
     find_zone,
     foresee_failover_problem,
     has_lost_writer,
+    is_damaged,
     merge_policies,
 )
 from consensus.store.state import State
@@ -36,6 +37,7 @@ class VolumeCopyView(Struct, frozen=True, kw_only=True):
         role: `writer` or `copy`.
         state: the writer is `writing`, its data is `missing`, or without a leader it is `unknown` whether it is fenced.
             A copy is `ready`, `late` if its lag is above `max_loss`,
+            `damaged` until it is rebuilt,
             `syncing` until it has all data of the current writer, or `unknown` if its node did not respond.
             Both are `unreachable` while their node is offline.
         lag_s: how old the copy's data is at most; null for the writer, and if the node has not said so or
@@ -214,6 +216,8 @@ def list_copies(state: State, group: VolumeGroup, read_rounds: ReadRounds, *, wi
             status = _find_common_round(group, answers[node_id])
             if status is None or status.epoch != group.epoch:
                 word = "syncing"
+            elif is_damaged(state, group.keys, node_id):
+                word = "damaged"
             else:
                 # Without a writer, every copy ages, although it misses nothing more.
                 word = "late" if status.age_s > max_loss_s and not is_lost else "ready"
@@ -253,6 +257,8 @@ def _explain_manual_failover(group: VolumeGroup, policy: VolumePolicy, copies: l
         return group.no_room and f"its apps could not start after a failover: {group.no_room}"
     if "unknown" in states:
         return "no copy is known to be ready, because a node did not answer"
+    if "damaged" in states:
+        return "the copy is damaged"
     if "late" in states:
         return f"the lag is above max_loss ({policy.max_loss_s:g} s)"
     return "no copy is complete yet" if "syncing" in states else "the nodes with the replicas are offline"

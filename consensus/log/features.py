@@ -404,6 +404,7 @@ STARTABLE_SUCCESSORS = 7
 SAFE_RESTARTS = 7
 """From this level on, no move stops a replica that is initializing its data, and such replicas keep their hostname."""
 SYNC_INTERVALS = 7
+VERIFIED_POOLS = 7
 COMMANDS_SINCE: Mapping[type[Struct], int] = {
     CreateBackupSchedule: 2,
     UpdateBackupSchedule: 2,
@@ -754,6 +755,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (CloudMachine, "stage"): FINDINGS,
     (CloudMachine, "failure"): FINDINGS,
     (ReportCloudMachine, "stage"): FINDINGS,
+    (StoragePoolReport, "damage"): VERIFIED_POOLS,
     (StoragePoolReport, "has_failed"): WRITERS_STAY_UP,
     **{(kind, "lacks_copy"): WRITERS_STAY_UP for kind in (DelayFailover, Failover)},
     **{(VolumeGroup, name): WRITERS_STAY_UP for name in ("lag_bounds", "no_room", "former_addresses")},
@@ -803,6 +805,8 @@ ALERT_KINDS_SINCE: Mapping[str, int] = {
     AlertKind.COPY_MISSING: 4,
     AlertKind.FAILOVER_WAITS: 4,
     AlertKind.POOL_FAILED: WRITERS_STAY_UP,
+    AlertKind.POOL_DAMAGED: VERIFIED_POOLS,
+    AlertKind.VOLUME_DAMAGED: VERIFIED_POOLS,
     AlertKind.RESTORE_FAILED: UNDO,
     AlertKind.BACKUP_UNREADABLE: VERIFIED_BACKUPS,
     AlertKind.DISK_REVERTED: COMPARED_AGES,

@@ -55,6 +55,8 @@ class AlertKind(enum.StrEnum):
     COPY_MISSING = "copy-missing"
     FAILOVER_WAITS = "failover-waits"
     POOL_FAILED = "pool-failed"
+    POOL_DAMAGED = "pool-damaged"
+    VOLUME_DAMAGED = "volume-damaged"
     RESTORE_FAILED = "restore-failed"
     BACKUP_UNREADABLE = "backup-unreadable"
     DISK_REVERTED = "disk-reverted"

@@ -44,6 +44,8 @@ TITLES: Mapping[AlertKind, str] = {
     AlertKind.COPY_MISSING: "Volume {resource} is under-replicated",
     AlertKind.FAILOVER_WAITS: "Volume {resource} is waiting for a failover",
     AlertKind.POOL_FAILED: "Storage pool of {resource} failed",
+    AlertKind.POOL_DAMAGED: "Storage pool of {resource} has disk errors",
+    AlertKind.VOLUME_DAMAGED: "Volume {resource} has damaged files",
     AlertKind.RESTORE_FAILED: "Restore of {resource} failed",
     AlertKind.BACKUP_UNREADABLE: "Backup of {resource} cannot be read",
     AlertKind.DISK_REVERTED: "Disk of {resource} reverted to an earlier state",

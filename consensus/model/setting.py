@@ -49,6 +49,7 @@ _LEVELS = {
     "domains": 3,
     "volumes": 4,
     "volumes.undo_s": 5,
+    "volumes.scrub_interval_s": 7,
     "auth": 4,
     "tls": 5,
     "logging.tenant_id": 4,

@@ -122,6 +122,26 @@ class PolicyRequest(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
                 yield from unreadable(field, duration_s, value)
 
 
+class DamagedVolume(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """`files`: some of `count` unreadable files, in printable form. `problem`: why the last rebuild failed."""
+
+    files: tuple[str, ...]
+    count: int
+    problem: str = ""
+
+
+class PoolDamage(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """What a node has found after errors of its pool.
+
+    Attributes:
+        volumes: its damaged live data and mirrors, by volume.
+        errors_in: the pool's path, if it has errors that no volume explains.
+    """
+
+    volumes: dict[str, DamagedVolume] = {}
+    errors_in: str = ""
+
+
 class StoragePoolReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """Whether a node can have a storage pool, which it makes when a volume first needs it.
 
@@ -135,6 +155,7 @@ class StoragePoolReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
     kind: Literal["", "path", "file"] = ""
     problem: str = ""
     has_failed: bool = False
+    damage: PoolDamage | None = None
 
 
 class Mirror(Struct, frozen=True, omit_defaults=True):

@@ -26,6 +26,9 @@ class VolumeSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     replace_after_s: Annotated[
         float, Meta(ge=0, le=365 * 86400, description="how long a node may be down until its copies are made elsewhere")
     ] = 300.0
+    scrub_interval_s: Annotated[
+        float, Meta(ge=0, le=365 * 86400, description="how often each node verifies its storage pool; 0 for never")
+    ] = 7 * 86400.0
     update_snapshots: Annotated[
         int,
         Meta(ge=0, le=100, description="how many snapshots from before updates a pooled volume keeps; 0 takes none"),

@@ -217,13 +217,23 @@ def explain_outage(state: State, group: VolumeGroup) -> str:
     if pool is not None and pool.has_failed and any(is_in_pool(state, name) for name in group.keys):
         return "has lost its storage pool"
     # Containers may outlive their engine, so the writer keeps its lease unless a copy can take over.
-    has_successor = group.fence == "armed" and any(
-        mirror.current and not is_away(state, mirror.node_id) for mirror in group.mirrors
-    )
+    has_successor = group.fence == "armed" and bool(list_intact_mirrors(state, group))
     lacks_engine = node.evacuated and node.condition(ConditionKind.ENGINE_UNAVAILABLE) is not None
     if lacks_engine and has_successor and state.feature_level >= WRITERS_STAY_UP:
         return "has lost its container engine"
     return ""
+
+
+def is_damaged(state: State, volumes: Iterable[str], node_id: str) -> bool:
+    """Return whether the node has found unreadable files in its data or replica of one of `volumes`."""
+    pool = state.storage_pools.get(node_id)
+    return pool is not None and pool.damage is not None and not pool.damage.volumes.keys().isdisjoint(volumes)
+
+
+def list_intact_mirrors(state: State, group: VolumeGroup) -> list[str]:
+    """Return the reachable mirrors that are complete, and not known to be damaged."""
+    complete = (mirror.node_id for mirror in group.mirrors if mirror.current)
+    return [each for each in complete if not is_away(state, each) and not is_damaged(state, group.keys, each)]
 
 
 def list_promotable_nodes(state: State, group: VolumeGroup) -> list[str]:

@@ -16,7 +16,7 @@ from consensus.log.errors import ConsensusError
 from consensus.model.node import NodeStatus
 from consensus.model.volume_group import Handover, VolumeGroup
 from consensus.outcomes import Refusal
-from consensus.queries.volume_groups import find_group
+from consensus.queries.volume_groups import find_group, list_intact_mirrors
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
@@ -151,5 +151,5 @@ class Shutdown:
 
 def _list_current_targets(state: State, group: VolumeGroup) -> list[str]:
     """Return the nodes that need only an increment. A whole copy would hardly be done in time."""
-    current = {mirror.node_id for mirror in group.mirrors if mirror.current}
+    current = list_intact_mirrors(state, group)
     return [each for each in list_targets(state, group, Layout(state).make_hosts(group.volumes)) if each in current]

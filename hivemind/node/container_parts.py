@@ -98,7 +98,9 @@ class ContainerParts:
         self.pool = StoragePool(
             find_directory(config.data_dir), growth=Growth(max_bytes=config.pool_max_size), docker_host=core.docker_host
         )
-        self.pool_reporter = make_pool_reporter(node_id, core.boot_id, fsm, core.proposer, self.pool)
+        self.pool_reporter = make_pool_reporter(
+            node_id, core.boot_id, fsm, core.proposer, self.pool, lambda: self.mirrors.health.describe()
+        )
 
         def note_status(task_id: str, status: TaskStatus) -> None:
             network.packet_rules.note_report()
@@ -272,6 +274,7 @@ class ContainerParts:
         """Return the parts beside the agent."""
         return [
             Part("storage-pool", self.pool.run),
+            Part("pool-health", self.mirrors.health.run),
             Part("pool-reports", self.pool_reporter.run),
             Part("former-nodes", self.former_nodes.run),
             Part("vitals", self.vitals.run),

@@ -56,8 +56,8 @@ def _find_cause(group: VolumeGroup, link: Link, now_s: float, limit_s: float) ->
         return link.problem if is_behind or link.failed_s - link.failing_s > FAILING_S else ""
     if now_s - link.heard_at_s > limit_s:
         return f"node {link.node_id} has not responded for more than {limit_s:g} s"
-    # A first copy takes as long as it takes.
-    if is_behind and Mirror(link.node_id, current=True) in group.mirrors:
+    # A full copy takes as long as it takes, and a rebuild has its own alert.
+    if is_behind and not link.rebuilding and Mirror(link.node_id, current=True) in group.mirrors:
         return f"it is more than {limit_s:g} s behind, because the data changes faster than it can be sent"
     return ""
 

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import subprocess
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
-from runtime.volumes.pool import image, loop
+from runtime.volumes.pool import btrfs, image, loop
 from runtime.volumes.pool.growth import Growth
 from runtime.volumes.pool.pool import StoragePool
 from tests.support.reaper import reap_after_exit
@@ -78,3 +79,21 @@ class PoolMaker:
 def unmount_pool(directory: Path) -> None:
     """Unmount the pool in `directory` with all of its writes, so that its file can be copied or replaced."""
     subprocess.run(["umount", StoragePool(directory).root], check=True)
+
+
+def damage_block(pool: StoragePool, *contents: bytes) -> None:
+    """Change a byte wherever the pool's file has one of `contents`, as a failing disk would."""
+    btrfs.sync(pool.root)
+    with pool.file.open("r+b", buffering=0) as file:
+        # Pages that were read ahead would no longer count as holes.
+        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_RANDOM)
+        places: list[int] = []
+        with suppress(OSError):  # Only a hole follows.
+            while True:
+                start = os.lseek(file.fileno(), file.tell(), os.SEEK_DATA)
+                data = os.pread(file.fileno(), os.lseek(file.fileno(), start, os.SEEK_HOLE) - start, start)
+                places += (start + found.start() for each in contents for found in re.finditer(re.escape(each), data))
+        assert len(places) >= len(contents)
+        for place in places:
+            os.pwrite(file.fileno(), bytes([os.pread(file.fileno(), 1, place)[0] ^ 0xFF]), place)
+        os.fsync(file.fileno())

@@ -152,8 +152,9 @@ class VolumeCopy(Struct, frozen=True, kw_only=True):
         zone: null if the node has none, and for users who may not read nodes.
         role: `writer` or `copy`.
         state: the writer is `writing`, its data is `missing`, or without a leader it is `unknown` whether it is fenced.
-            A copy is `ready`, `late` if its lag is above `max_loss`, `syncing` until it has all data of the current
-            writer, or `unknown` if its node did not respond. Both are `unreachable` while their node is offline.
+            A copy is `ready`, `late` if its lag is above `max_loss`, `damaged` until it is rebuilt, `syncing` until it
+            has all data of the current writer, or `unknown` if its node did not respond. Both are `unreachable` while
+            their node is offline.
         lag_s: how old the copy's data is at most; null for the writer, and if the node has not said so or cannot tell.
         data_at: up to which time the copy has the data; null if the node has not said so.
     """

@@ -12,7 +12,7 @@ from consensus.model.namespace import in_command, short
 from consensus.model.volume_group import CLOCK_RATIO, LEASE_S, RENEW_S, Failover, Promotion, VolumeGroup
 from consensus.queries.durable_responses import explain_missing_writes
 from consensus.queries.stranded import suggest_kept_copy, suggest_recovery
-from consensus.queries.volume_groups import explain_held_failover, explain_outage, merge_policies
+from consensus.queries.volume_groups import explain_held_failover, explain_outage, is_damaged, merge_policies
 from consensus.store.state import State
 from hivemind.orchestrator.volumes.leases import Leases
 from runtime.volumes.mirrors.services import MirrorStatus
@@ -63,25 +63,36 @@ def choose_copy(
         lacks = (_explain_incomplete(group, each, answers.get(each)) for each in asked)
         return f"there is no complete copy ({', '.join(lacks) or 'no other node has had one'})"
 
-    def rank(choice: Choice) -> tuple[int, bool, float, float, str]:
+    damaged = {node_id for node_id in complete if is_damaged(state, group.keys, node_id)}
+
+    def rank(choice: Choice) -> tuple[bool, int, bool, float, float, str]:
         # A former writer that was cut off may have sent later data, but of a history that has been given up.
         promotion = choice.promotion
         epoch = min(status.epoch for status in complete[promotion.node_id].values())
         lacks_commits = bool(explain_missing_writes(state, group, promotion.node_id))
-        return -epoch, lacks_commits, -promotion.data_at_s, promotion.lag_s, promotion.node_id
+        return (
+            promotion.node_id in damaged,
+            -epoch,
+            lacks_commits,
+            -promotion.data_at_s,
+            promotion.lag_s,
+            promotion.node_id,
+        )
 
     choices = sorted((_make_choice(group, each, found, leases, asked_s) for each, found in complete.items()), key=rank)
     if not failover.ordered:
         newest = choices[0].promotion
         max_loss_s = merge_policies(state, group.volumes).max_loss_s
         reasons = [
-            explain_missing_writes(state, group, each.promotion.node_id)
+            (f"the copy on node {each.promotion.node_id} is damaged" if each.promotion.node_id in damaged else "")
+            or explain_missing_writes(state, group, each.promotion.node_id)
             or _explain_unsafe(group, complete[each.promotion.node_id], each, max_loss_s)
             for each in choices
         ]
         choices = [choice for choice, reason in zip(choices, reasons, strict=True) if not reason]
         if reason := explain_held_failover(state, group, wall_s) or ("" if choices else reasons[0]):
             return f"{reason}; the copy on node {newest.node_id} has the data up to {format_utc(newest.data_at_s)}"
+    choices = [choice for choice in choices if choice.promotion.node_id not in damaged] or choices
     # Data counts for more than a place to run: the apps can follow by a handover.
     equals = (choice for choice in choices if choice.rounds == choices[0].rounds)
     return next((choice for choice in equals if can_run(choice.promotion.node_id)), choices[0])

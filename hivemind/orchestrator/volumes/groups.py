@@ -28,6 +28,7 @@ from consensus.queries.volume_groups import (
     find_group,
     find_zone,
     has_lost_writer,
+    is_damaged,
     is_in_pool,
     list_mounted_with,
     list_with_data,
@@ -234,6 +235,7 @@ class _Planner:
         present = sorted({node_id for group in former for node_id in group.mirror_ids if node_id in nodes})
         # Of groups that are joined, a node is current only if it has them all.
         current = {each for each in present if all(Mirror(each, current=True) in group.mirrors for group in former)}
+        current -= {each for each in present for group in former if is_damaged(self._state, group.keys, each)}
         chosen: list[str] = []
 
         def rank(node: Node) -> tuple[object, ...]:

@@ -16,6 +16,7 @@ from consensus.queries.drain import count_available
 from consensus.queries.volume_groups import (
     belongs_in_pool,
     can_have_pool,
+    is_damaged,
     is_in_pool,
     list_group_tasks,
     list_placed_users,
@@ -85,8 +86,10 @@ def plan_room_note(state: State, group: VolumeGroup, hosts: Hosts) -> NoteRoom |
 
 
 def list_targets(state: State, group: VolumeGroup, hosts: Hosts) -> list[str]:
-    """Return the nodes that could become the writer now: mirrors, the current ones first, or else any other node."""
-    mirrors = sorted(group.mirrors, key=lambda mirror: (not mirror.current, mirror.node_id))
+    """Return the nodes that could become the writer now: mirrors, the best ones first, or else any other node."""
+    mirrors = sorted(
+        group.mirrors, key=lambda each: (is_damaged(state, group.keys, each.node_id), not each.current, each.node_id)
+    )
     nodes = (state.nodes[mirror.node_id] for mirror in mirrors if can_have_pool(state, mirror.node_id))
     fitting = [node.id for node in nodes if node.schedulable and not hosts.explain_unfit(node)]
     if fitting:

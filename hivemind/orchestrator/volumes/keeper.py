@@ -20,6 +20,7 @@ from consensus.commands import (
 from consensus.log.features import COMPARED_FAILOVERS, OBSERVED_DATABASES, WRITERS_STAY_UP
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.volume_group import Failover, VolumeGroup
+from consensus.queries import damage
 from consensus.queries.alerts import Problem, match_alerts
 from consensus.queries.copy_records import is_away
 from consensus.queries.databases import list_confirmed_databases
@@ -150,7 +151,8 @@ class VolumeKeeper:
                 )
         problems |= {(AlertKind.RESPONSES_UNCONFIRMED, name): problem for name, problem in list_unconfirmed(state)}
         kinds = AlertKind.COPY_MISSING, AlertKind.FAILOVER_WAITS, AlertKind.POOL_FAILED, AlertKind.RESPONSES_UNCONFIRMED
-        return match_alerts(state, kinds, problems, self._wall_s())
+        problems.update(damage.list_problems(state))
+        return match_alerts(state, (*kinds, *damage.KINDS), problems, self._wall_s())
 
     # -- failovers
 

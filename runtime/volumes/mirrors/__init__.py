@@ -3,6 +3,7 @@
 services   the calls between the leader, writers and mirrors
 node       assembles the modules below, and follows the state
 store      this node's snapshots, and its record of the complete ones
+health     scrubs the pool, and knows which volumes and replicas in it are damaged
 
 On a group's writer:
 

@@ -10,8 +10,10 @@ import structlog
 import trio
 
 from consensus.commands import CancelHandover, FinishHandover, StopForHandover
+from consensus.log.features import VERIFIED_POOLS
+from consensus.model.namespace import short
 from consensus.model.volume_group import Handover, VolumeGroup
-from consensus.queries.volume_groups import find_initializing_user, list_placed_users
+from consensus.queries.volume_groups import find_initializing_user, is_damaged, list_placed_users
 from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
@@ -22,7 +24,7 @@ from runtime.volumes.mirrors.continuity import Continuity
 from runtime.volumes.mirrors.images import PULL_IMAGES
 from runtime.volumes.mirrors.rounds import Rounds
 from runtime.volumes.mirrors.sender import Delivery, Link
-from runtime.volumes.mirrors.services import PREPARE, PrepareRequest
+from runtime.volumes.mirrors.services import PREPARE, VERIFY_REPLICAS, PrepareRequest
 from runtime.volumes.mirrors.stamps import read_stamp
 from runtime.volumes.mirrors.store import MirrorStore
 from runtime.volumes.results import VolumeBusy, VolumeError
@@ -98,6 +100,7 @@ class HandoverSteps:
     async def _copy(self) -> None:
         """Bring images and data to the target, and have the tasks stopped."""
         await self._pull_images()
+        await self._verify_target()
         stop = StopForHandover(self._group.id, self._group.epoch, self._handover.since_s)
         reported = ""
         while not self._is_stopping():
@@ -111,6 +114,31 @@ class HandoverSteps:
                     log.info("move_waits", volumes=self._group.volumes, reason=problem)
                 reported = problem
                 await self._wait_until_stoppable()
+
+    async def _verify_target(self) -> None:
+        """Have a damaged replica rebuilt first. A shutdown has no time to look for damage."""
+        if self._handover.reason == "shutdown" or not await self._list_damaged():
+            return
+        # The reply to one round asks for the rebuild, and the next round brings it.
+        for _ in range(2):
+            await self._deliver(COPYING_PATIENCE_S)
+        if damaged := await self._list_damaged():
+            raise _GivenUp(self._describe_damage(damaged))
+
+    async def _list_damaged(self) -> list[str]:
+        if self._fsm.state.feature_level < VERIFIED_POOLS:
+            return []
+        try:
+            return await self._nodes.call(self._handover.to, VERIFY_REPLICAS, self._group.volumes)
+        except VolumeError as error:
+            # The rounds wait for a node that is restarting, and known damage still stops the move.
+            log.info("replica_not_verified", volumes=self._group.volumes, node=self._handover.to, reason=str(error))
+            return []
+
+    def _describe_damage(self, volumes: list[str]) -> str:
+        return (
+            f"the replica of volume {short(volumes[0])} on node {self._handover.to} is damaged: see `hivemind alert ls`"
+        )
 
     async def _wait_until_stoppable(self) -> None:
         await trio.sleep(QUICK_S)
@@ -195,6 +223,8 @@ class HandoverSteps:
     async def _try_to_finish(self) -> str:
         """Return why the target has not become the writer; "" if it has. Raises VolumeError and OSError, too."""
         group = self._group
+        if damaged := [name for name in group.volumes if is_damaged(self._fsm.state, [name], self._handover.to)]:
+            return self._describe_damage(damaged)
         for name in group.volumes:
             await self._uses.refuse_users(name)
             # Before the round, so that a write which begins during it keeps this copy from being removed.

@@ -19,12 +19,13 @@ from runtime.volumes.cleaner import VolumeCleaner
 from runtime.volumes.fence.promises import Promises
 from runtime.volumes.mirrors.cleaner import MirrorCleaner, list_ordered_keys, list_used_keys
 from runtime.volumes.mirrors.continuity import Continuity
+from runtime.volumes.mirrors.health import PoolHealth
 from runtime.volumes.mirrors.images import PULL_IMAGES, MirrorImages
 from runtime.volumes.mirrors.in_sync import InSyncDeps
 from runtime.volumes.mirrors.promotion import Complete, Promoter
 from runtime.volumes.mirrors.receiver import Receiver
 from runtime.volumes.mirrors.sender import Link
-from runtime.volumes.mirrors.services import KEEP_ROUND
+from runtime.volumes.mirrors.services import KEEP_ROUND, VERIFY_REPLICAS
 from runtime.volumes.mirrors.stamps import measure_age, read_stamp
 from runtime.volumes.mirrors.store import MirrorStore
 from runtime.volumes.mirrors.tickets import TicketServer
@@ -61,6 +62,7 @@ class NodeMirrors:
         self._fsm = fsm
         self._caught_up = caught_up
         self.store = store = MirrorStore(pool)
+        self.health = health = PoolHealth(node_id, provider.state, store, caught_up)
         continuity = Continuity(store)
         in_sync = InSyncDeps(
             fsm=fsm,
@@ -88,8 +90,9 @@ class NodeMirrors:
         self._cleaner = MirrorCleaner(node_id, provider.state, proposer, store, promoter)
         self._promises = Promises(nodes, provider.state, report=promoter.report, prepare=promoter.prepare)
         nodes.serve(KEEP_ROUND, promoter.keep_round)
+        nodes.serve(VERIFY_REPLICAS, health.verify_replicas)
         nodes.serve(PULL_IMAGES, self._images.pull)
-        nodes.serve_stream(SERVICE, Receiver(node_id, provider.state, store, self._promises.is_following).serve)
+        nodes.serve_stream(SERVICE, Receiver(node_id, provider.state, store, health, self._promises.is_following).serve)
 
     def list_links(self) -> list[tuple[VolumeGroup, Link]]:
         """Return the links of the groups that this node writes."""

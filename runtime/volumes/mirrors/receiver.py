@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -15,6 +16,7 @@ from consensus.store.state import State
 from runtime.peers.channel import PeerStream
 from runtime.peers.errors import PeerError
 from runtime.peers.framing import FrameError
+from runtime.volumes.mirrors.health import PoolHealth
 from runtime.volumes.mirrors.programs import ProgramFailed, start_receive
 from runtime.volumes.mirrors.stamps import advance, read_stamp
 from runtime.volumes.mirrors.store import HeldRound, MirrorStore, lock_folder
@@ -38,12 +40,18 @@ class Receiver:
     """`state` returns the present state of this node's replica. `is_following` is that of Promises."""
 
     def __init__(
-        self, node_id: str, state: Callable[[], State], store: MirrorStore, is_following: Callable[[str, int], bool]
+        self,
+        node_id: str,
+        state: Callable[[], State],
+        store: MirrorStore,
+        health: PoolHealth,
+        is_following: Callable[[str, int], bool],
     ) -> None:
         self._is_following = is_following
         self._node_id = node_id
         self._state = state
         self._store = store
+        self._health = health
         self._unsynced_slices = 0
 
     async def serve(self, peer: str, body: Any, stream: PeerStream) -> None:
@@ -76,17 +84,35 @@ class Receiver:
             rounds = [self._store.get_round(key) for key in held]
             is_current = all(each is not None and each.epoch == follow.epoch for each in rounds)
             is_binding = self._is_following(follow.group, follow.epoch)
-            await wire.send(Reply(stamp=read_stamp(), held=held, is_current=is_current, is_binding=is_binding))
+            damaged = self._list_damaged(follow)
+            await wire.send(
+                Reply(stamp=read_stamp(), held=held, is_current=is_current, is_binding=is_binding, damaged=damaged)
+            )
             offer = await wire.receive(Offer)
             self._check_writer(peer, follow)
             try:
-                await self._receive_snapshots(offer, held, wire)
-                self._check_writer(peer, follow)
-                held = await self._record(follow, offer, held)
+                with self._health.rebuilding([name for name, key in follow.keys.items() if key in offer.rebuilt]):
+                    await self._receive_snapshots(offer, held, wire)
+                    await self._verify_rebuilt(offer, wire)
+                    self._check_writer(peer, follow)
+                    held = await self._record(follow, offer, held)
             except Exception:
                 # Whatever the cause, half a round must not keep its space. `serve` reports the error.
                 await self._remove_unfinished(follow)
                 raise
+
+    def _list_damaged(self, follow: Follow) -> frozenset[str]:
+        group = self._state().volume_groups.get(follow.group)
+        return frozenset(() if group is None else (group.keys[name] for name in self._health.list_rebuilds(group)))
+
+    async def _verify_rebuilt(self, offer: Offer, wire: Wire) -> None:
+        """Read full copies back from the disk, before they replace damaged ones."""
+        for part in offer.parts:
+            if part.key in offer.rebuilt:
+                snapshot = self._store.get_folder(part.key) / part.snapshot
+                report = Reply(stamp=read_stamp(), is_verifying=True)
+                if await self._health.find_damage(snapshot, keep_alive=partial(wire.send, report)) is not None:
+                    raise OSError("the new copy is damaged, too")
 
     async def _receive_snapshots(self, offer: Offer, held: dict[str, list[str]], wire: Wire) -> None:
         if sorted(part.key for part in offer.parts) != sorted(held):
@@ -159,8 +185,9 @@ class Receiver:
         if all(each is not None and (each.id, each.epoch) == (offer.round, follow.epoch) for each in earlier):
             self._store.refresh(rounds)
             return held
+        intact = {key: names if key not in offer.rebuilt else [] for key, names in held.items()}
         kept = {
-            key: [*(name for name in held[key] if name in offer.keep and name != new.snapshot), new.snapshot]
+            key: [*(name for name in intact[key] if name in offer.keep and name != new.snapshot), new.snapshot]
             for key, new in rounds.items()
         }
         await self._store.record(rounds, kept)

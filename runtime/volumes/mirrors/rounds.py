@@ -141,9 +141,14 @@ class Rounds:
                     shared.update(names[:1])
         return frozenset(shared)
 
-    async def take(self, node_id: str, not_before_s: float) -> Round:
-        """Return a round with all writes before a time of trio's clock. It stays until the next `note_held`."""
+    async def take(self, node_id: str, not_before_s: float, *, is_new: bool = False) -> Round:
+        """Return a round with all writes before a time of trio's clock. It stays until the next `note_held`.
+
+        With `is_new`, it has new snapshots also of unchanged volumes, which a mirror can receive beside its old ones.
+        """
         async with self._lock:
+            if is_new:
+                self._newest = None
             if self._newest is None or self._newest.at_s < not_before_s:
                 # Before the snapshots, whose commit then serves for the deletions, too.
                 await self._prune()

@@ -67,6 +67,7 @@ class Link:
         problem: why the last attempt failed; "" once a round has arrived.
         needs_person: whether that problem lasts until somebody changes the volume.
         failing_s, failed_s: the first and the last failure since a round arrived.
+        rebuilding: the keys of which the mirror wants a full copy, because its own is damaged.
         heard_at_s: when the mirror last answered, or else the link began.
         confirmed_s: if the mirror is promoted, it has all writes before this time.
         unanswered_since_s: since when the mirror has owed progress; infinite while it is this node's turn.
@@ -87,6 +88,7 @@ class Link:
         self.is_current: bool | None = None
         self.problem = ""
         self.needs_person = False
+        self.rebuilding: frozenset[str] = frozenset()
         self.began_s = self.heard_at_s = self.failing_s = self.failed_s = trio.current_time()
         self._logged_at_s = -math.inf
         self.confirmed_s, self.unanswered_since_s = -math.inf, math.inf
@@ -179,9 +181,10 @@ class Link:
         while True:
             self._hurry = trio.Event()
             tick_s = trio.current_time() // self._period_s * self._period_s
-            taken = await self._rounds.take(self.node_id, max(tick_s, self._wanted_s, self._stamps[0][0]))
+            not_before_s = max(tick_s, self._wanted_s, self._stamps[0][0])
+            taken = await self._rounds.take(self.node_id, not_before_s, is_new=bool(self.rebuilding))
             await self._send_round(wire, taken)
-            if taken.at_s >= self._wanted_s:
+            if taken.at_s >= self._wanted_s and not self.rebuilding:
                 await self._wait_until_due(taken.at_s)
 
     async def _wait_until_due(self, last_s: float) -> None:
@@ -202,7 +205,7 @@ class Link:
         is_full = False
         for part in offer.parts:
             if part.is_sent:
-                trusts_parent = self._bad_streams < _FAILURES_BEFORE_FULL_COPY
+                trusts_parent = self._bad_streams < _FAILURES_BEFORE_FULL_COPY and part.key not in offer.rebuilt
                 parent = self._rounds.find_parent(self.node_id, part.key) if trusts_parent else ""
                 is_full |= not parent
                 await self._send_snapshot(wire, taken.snapshots[part.key], parent)
@@ -237,6 +240,7 @@ class Link:
             after_s=taken.at_s - arrived_s,
             data_at_s=taken.data_at_s,
             keep=self._rounds.list_shared(self.node_id),
+            rebuilt=self.rebuilding,
         )
 
     async def _send_snapshot(self, wire: Wire, snapshot: Snapshot, parent: str) -> None:
@@ -253,17 +257,19 @@ class Link:
                 self.unanswered_since_s = trio.current_time()
 
     async def _read_reply(self, wire: Wire, timeout_s: float) -> Reply:
-        with trio.fail_after(timeout_s):
-            reply = await wire.receive(Reply)
-        self.heard_at_s = trio.current_time()
-        if reply.problem:
-            raise _MirrorFailed(reply)
-        return reply
+        while True:
+            with trio.fail_after(timeout_s):
+                reply = await wire.receive(Reply)
+            self.heard_at_s = trio.current_time()
+            if reply.problem:
+                raise _MirrorFailed(reply)
+            if not reply.is_verifying:
+                return reply
 
     def _note_holdings(self, reply: Reply) -> None:
         self._stamps.append((trio.current_time(), reply.stamp))
         self._rounds.note_held(self.node_id, reply.held)
-        self.is_current = reply.is_current
+        self.is_current, self.rebuilding = reply.is_current, reply.damaged
 
     def _notify(self) -> None:
         self._on_change()

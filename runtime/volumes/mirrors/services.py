@@ -108,6 +108,8 @@ PREPARE = Service("volume.prepare", PrepareRequest, dict[str, str], 30.0, VOLUME
 """Answers with the engine's names of the new copies, by volume. The same request gets the same copies."""
 KEEP_ROUND = Service("volume.keep_round", KeepRequest, NOTHING, 60.0, VOLUME_ERRORS)
 """Answers once the cluster has the copies. Older versions lack it, and so get no round that would replace theirs."""
+VERIFY_REPLICAS = Service("volume.verify_replicas", list[str], list[str], 60.0, VOLUME_ERRORS)
+"""Takes volumes, reads their replicas for some seconds, and returns the damaged ones, whose rebuild is then due."""
 LEASE = Service("volume.lease", LeaseRequest, dict[str, float], 2.0, VOLUME_ERRORS)
 """Asked of the leader. By engine name, the seconds for which containers may serve with it, counted from before the
 request. Copies that get no lease are left out. A node that does not lead raises VolumeUnreachable."""

@@ -65,6 +65,7 @@ class Offer(Struct, frozen=True, kw_only=True):
         stamp: from an earlier Reply. The writer had the data `after_s` seconds after that Reply arrived.
         data_at_s: as in MirrorStatus.
         keep: earlier snapshots that other mirrors have, too. After a failover, increments start from them.
+        rebuilt: the keys of the last Reply's `damaged`. They are sent in full, and replace all earlier snapshots.
     """
 
     round: str
@@ -73,6 +74,7 @@ class Offer(Struct, frozen=True, kw_only=True):
     after_s: float
     data_at_s: float
     keep: frozenset[str] = frozenset()
+    rebuilt: frozenset[str] = frozenset()
 
 
 class SliceEnd(Struct, frozen=True):
@@ -87,6 +89,8 @@ class Reply(Struct, frozen=True, kw_only=True, omit_defaults=True):
         is_current: whether the mirror has a round of this epoch.
         is_binding: whether the mirror will not be promoted with an older round than it has now.
         blames_stream: as in ProgramFailed.
+        damaged: the keys of which the mirror wants a full copy. Older writers ignore it.
+        is_verifying: the mirror is reading such a copy, and a further Reply follows.
     """
 
     stamp: Stamp
@@ -95,6 +99,8 @@ class Reply(Struct, frozen=True, kw_only=True, omit_defaults=True):
     problem: str = ""
     blames_stream: bool = False
     is_binding: bool = False
+    damaged: frozenset[str] = frozenset()
+    is_verifying: bool = False
 
 
 class Wire:

@@ -51,7 +51,7 @@ class StoragePool:
     Attributes:
         root: the top of the pool's files.
         file: the file that holds the pool; it does not exist on a disk with btrfs.
-        changed: set, and then replaced, when `examine` may have another answer.
+        changed: set, and then replaced, when the node's report about the pool may be outdated.
     """
 
     def __init__(self, directory: Path, *, growth: Growth | None = None, docker_host: str = "") -> None:
@@ -154,10 +154,18 @@ class StoragePool:
                 self._distant_limits[subvolume], limit_bytes = limit_bytes, None
             await trio.to_thread.run_sync(quotas.set_limit, subvolume, limit_bytes)
 
-    async def run(self) -> None:
-        """Mount an existing pool, and grow it ahead of need. Without a pool, wait until one is needed."""
+    async def wait_until_used(self) -> None:
+        """Return once the pool exists, or is needed."""
         if not self.exists:
             await self._needed.wait()
+
+    def note_change(self) -> None:
+        self.changed.set()
+        self.changed = trio.Event()
+
+    async def run(self) -> None:
+        """Mount an existing pool, and grow it ahead of need. Without a pool, wait until one is needed."""
+        await self.wait_until_used()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._keep_quotas)
             nursery.start_soon(self._keep_balance)
@@ -230,8 +238,7 @@ class StoragePool:
             if failure:
                 log.warning("pool_unavailable", reason=failure)
             self._failure = failure
-            self.changed.set()
-            self.changed = trio.Event()
+            self.note_change()
 
     def _open(self) -> int:
         """Return the device of the pool's folders."""

@@ -1,13 +1,15 @@
-"""Tells the cluster whether this node can have a storage pool."""
+"""Tells the cluster whether this node can have a storage pool, and what is damaged in it."""
 
 from __future__ import annotations
+
+from collections.abc import Callable
 
 import trio
 
 from consensus.commands import ReportPool
-from consensus.log.features import COMMANDS_SINCE, WRITERS_STAY_UP
+from consensus.log.features import COMMANDS_SINCE, VERIFIED_POOLS, WRITERS_STAY_UP
 from consensus.model.node import Node
-from consensus.model.volume_group import StoragePoolReport
+from consensus.model.volume_group import PoolDamage, StoragePoolReport
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.node.reporter import NodeReporter
@@ -18,9 +20,17 @@ RECHECK_S = 15.0
 
 
 def make_pool_reporter(
-    node_id: str, boot_id: str, fsm: StateMachine, proposer: Proposer, pool: StoragePool
+    node_id: str,
+    boot_id: str,
+    fsm: StateMachine,
+    proposer: Proposer,
+    pool: StoragePool,
+    describe_damage: Callable[[], PoolDamage | None],
 ) -> NodeReporter:
-    """Return the reporter, which proposes only what the cluster's record lacks."""
+    """Return the reporter, which proposes only what the cluster's record lacks.
+
+    `describe_damage` returns None until it knows, and the cluster's record then stays.
+    """
     changed, has_problem = pool.changed, False
 
     def is_known_to_all() -> bool:
@@ -33,8 +43,17 @@ def make_pool_reporter(
         changed, found = pool.changed, pool.examine()
         has_problem = bool(found.problem)
         has_failed = pool.has_failed and fsm.state.feature_level >= WRITERS_STAY_UP
-        report = StoragePoolReport(node_id=node_id, kind=found.kind, problem=found.problem, has_failed=has_failed)
-        return None if fsm.state.storage_pools.get(node_id) == report else ReportPool(report)
+        recorded, damage = fsm.state.storage_pools.get(node_id), describe_damage()
+        if damage is None:
+            damage = None if recorded is None else recorded.damage
+        elif damage == PoolDamage():
+            damage = None
+        elif fsm.state.feature_level < VERIFIED_POOLS:
+            damage, has_problem = None, True
+        report = StoragePoolReport(
+            node_id=node_id, kind=found.kind, problem=found.problem, has_failed=has_failed, damage=damage
+        )
+        return None if recorded == report else ReportPool(report)
 
     async def wait_for_change() -> None:
         if not is_known_to_all():

@@ -15,7 +15,15 @@ from consensus.model.http_route import HttpRoute
 from consensus.model.mounts import VolumeMount
 from consensus.model.node import NodeStatus
 from consensus.model.volume import Volume
-from consensus.model.volume_group import LEASE_S, Promotion, StoragePoolReport, VolumePolicy, mirror_id
+from consensus.model.volume_group import (
+    LEASE_S,
+    DamagedVolume,
+    PoolDamage,
+    Promotion,
+    StoragePoolReport,
+    VolumePolicy,
+    mirror_id,
+)
 from consensus.model.wait import AwaitsMove
 from consensus.outcomes import Refusal
 from consensus.queries.alerts import raise_alert
@@ -26,7 +34,8 @@ from hivemind.orchestrator import placement, replicas, rescheduling
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from hivemind.orchestrator.volumes.durable_alerts import list_unconfirmed
 from hivemind.orchestrator.volumes.failover import Choice, choose_copy
-from hivemind.orchestrator.volumes.groups import make_plan
+from hivemind.orchestrator.volumes.groups import Layout, make_plan
+from hivemind.orchestrator.volumes.handovers import list_targets
 from hivemind.orchestrator.volumes.leases import Leases
 from runtime.volumes.mirrors.services import MirrorStatus
 from tests.consensus.making import Feed, facts, running, spec
@@ -400,6 +409,37 @@ def test_a_copy_that_lags_more_than_max_loss_waits_for_an_order():
     assert "node n2 does not respond" in cluster.choose()
     cluster.accepted(c.PromoteCopy("data"))
     assert isinstance(cluster.choose(n2=4000), Choice)
+
+
+def report_damage(cluster, node_id):
+    damage = PoolDamage(volumes={"data": DamagedVolume(files=("photo",), count=1)})
+    cluster.accepted(c.ReportPool(StoragePoolReport(node_id=node_id, kind="file", damage=damage)))
+
+
+def test_a_damaged_copy_takes_over_only_by_an_order_and_without_an_intact_one():
+    cluster = make_copied(copies=3)
+    report_damage(cluster, "n2")
+    cluster.lose_writer()
+    for age_s in (12, 13):
+        assert cluster.choose(n2=12, n3=age_s).promotion.node_id == "n3"
+    assert "the copy on node n2 is damaged" in cluster.choose(n2=12)
+    cluster.accepted(c.PromoteCopy("data"))
+    assert cluster.choose(n2=12, n3=4000).promotion.node_id == "n3"
+    assert cluster.choose(n2=12).promotion.node_id == "n2"
+
+
+def test_a_drain_prefers_an_intact_copy():
+    cluster = make_copied(copies=3)
+    report_damage(cluster, "n2")
+    assert list_targets(cluster.state, cluster.group, Layout(cluster.state).make_hosts(["data"])) == ["n3", "n2"]
+
+
+def test_fewer_copies_never_leave_only_the_damaged_one():
+    cluster = make_copied(copies=3)
+    report_damage(cluster, "n2")
+    cluster.accepted(c.SetVolumePolicy(VolumePolicy(volume="data", copies=2)))
+    cluster.settle()
+    assert cluster.group.mirror_ids == ["n3"]
 
 
 def test_an_order_that_cannot_be_followed_lapses():

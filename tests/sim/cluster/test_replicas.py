@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import errno
 import json
+import os
 import time
 from typing import Any
 
 import pytest
 
+from runtime.volumes.pool import damage, scrub
 from tests.support.simulated.apps import Sleeper
 from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.simulated.faults import Faults
@@ -42,17 +45,39 @@ class Replicated:
 
 
 def test_a_volume_with_a_long_interval_raises_no_alert_and_fails_over(simulate):
-    volume = Replicated(simulate(nodes=3, seed=1), "--copies", "2", "--sync-interval", "40s", "--max-loss", "80s")
+    volume = Replicated(simulate(nodes=3, seed=1), "--copies", "2", "--sync-interval", "20s", "--max-loss", "40s")
 
     def sample_lags(count: int) -> list[float]:
-        return [time.sleep(5) or volume.read()["copies"][1]["lag_s"] for _ in range(count)]
+        return [time.sleep(4) or volume.read()["copies"][1]["lag_s"] for _ in range(count)]
 
-    assert 34 < max(sample_lags(10)) < 42
+    assert 15 < max(sample_lags(6)) < 22
     assert not volume.list_alerts()
     volume.run("volume", "update", "data", "--sync-interval", "2s")
     assert max(sample_lags(2)) < 3
 
-    volume.run("volume", "update", "data", "--sync-interval", "40s")
-    assert any(sample_lags(1)[0] > 30 for _ in range(16))
+    volume.run("volume", "update", "data", "--sync-interval", "20s")
+    assert any(sample_lags(1)[0] > 15 for _ in range(10))
     Faults(volume.cluster).power_off(2)
-    assert 30 < wait_until(lambda: volume.read()["last_failover"], 60, "the failover", poll_s=2)["lag_s"] < 42
+    assert 15 < wait_until(lambda: volume.read()["last_failover"], 60, "the failover", poll_s=2)["lag_s"] < 22
+
+
+def test_the_damage_of_a_writer_is_an_alert_until_a_move_has_repaired_it(simulate, monkeypatch):
+    volume = Replicated(simulate(nodes=3, seed=1), "--copies", "2")
+    writer = volume.cluster.node(2)
+    (data,) = writer.data_dir.glob("pool/root/volumes/*/data")
+    (data / "photo").write_text("intact")
+    read_file = damage._read_file
+
+    def fail_in_volume(name, folder, buffer):
+        if os.path.samestat(os.fstat(folder), inode):
+            raise OSError(errno.EIO, "Input/output error")
+        return read_file(name, folder, buffer)
+
+    inode = data.stat()
+    monkeypatch.setattr(damage, "_read_file", fail_in_volume)
+    monkeypatch.setattr(scrub, "count_errors", lambda root: int(root.is_relative_to(writer.data_dir)))
+    (message,) = wait_until(volume.list_alerts, 30, "the alert", poll_s=2).values()
+    assert "has unreadable files: photo" in message
+    volume.run(*message.split("`")[1].split()[1:])
+    wait_until(lambda: not volume.list_alerts() and volume.is_ready(), 30, "the repair", poll_s=2)
+    assert volume.read()["writer"] != writer.name

@@ -34,7 +34,7 @@ from runtime.volumes.mirrors.handover import HandoverSteps
 from runtime.volumes.mirrors.images import PULL_IMAGES
 from runtime.volumes.mirrors.in_sync import InSyncDeps
 from runtime.volumes.mirrors.sender import Delivery
-from runtime.volumes.mirrors.services import LEASE, PROMISE, MirrorStatus
+from runtime.volumes.mirrors.services import LEASE, PROMISE, VERIFY_REPLICAS, MirrorStatus
 from runtime.volumes.mirrors.tickets import TicketServer
 from runtime.volumes.results import VolumeBusy, VolumeError, VolumeUnreachable
 from runtime.volumes.uses import VolumeUses
@@ -236,6 +236,7 @@ class Machine:
                 ),
             )
             member.serve(PULL_IMAGES, lambda _: self._network.delay())
+            member.serve(VERIFY_REPLICAS, _find_no_damage)
             member.serve(_RECEIVE, lambda request: self._receive(member, *request))
             nursery.start_soon(member.follow)
             nursery.start_soon(self._report_pool, member)
@@ -468,6 +469,10 @@ class Machine:
         self.disk |= {names[name]: held.data for name, held in rounds.items()}
         self.intact_since_s = trio.current_time() - request.intact_s
         return names
+
+
+async def _find_no_damage(volumes):
+    return []
 
 
 class Link:

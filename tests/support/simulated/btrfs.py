@@ -29,7 +29,7 @@ from msgspec.structs import replace
 
 from runtime.volumes import sync_base
 from runtime.volumes.mirrors import instants
-from runtime.volumes.pool import btrfs, quotas, support
+from runtime.volumes.pool import btrfs, damage, quotas, scrub, support
 from runtime.volumes.pool.btrfs import SubvolumeInfo
 
 
@@ -82,6 +82,9 @@ class SimulatedBtrfs:
         patch.setattr(btrfs, "has_nested", lambda path: any(self.find_subvolumes(path)))
         patch.setattr(btrfs, "sync", lambda path: self._sync())
         patch.setattr(btrfs, "count_allocated", lambda path: 0)
+        patch.setattr(scrub, "count_errors", lambda root: 0)
+        patch.setattr(scrub, "scrub", _scrub)
+        patch.setattr(damage, "_read_file", lambda name, folder, buffer: iter(()))
         patch.setattr(quotas, "set_limit", lambda path, limit: setattr(self._get(path), "limit_bytes", limit))
         patch.setattr(quotas, "read_usage", self._read_usage)
         patch.setattr(quotas, "maintain", lambda root, may_disable: None)
@@ -237,6 +240,11 @@ class _Program:
 
     def kill(self) -> None:
         self._scope.cancel()
+
+
+async def _scrub(root: Path) -> bool:
+    await trio.lowlevel.checkpoint()
+    return True
 
 
 def _read_tree(root: Path) -> list[_Entry]:

@@ -83,8 +83,8 @@ type VolumeCopy struct {
 	// Role: writer or copy.
 	Role string `json:"role"`
 	// State: the writer is writing, its data is missing, or without a leader it is unknown whether it is fenced. A copy
-	// is ready, late if its lag is above max_loss, syncing until it has all data of the current writer, or unknown if
-	// its node did not respond. Both are unreachable while their node is offline.
+	// is ready, late if its lag is above max_loss, damaged until it is rebuilt, syncing until it has all data of the
+	// current writer, or unknown if its node did not respond. Both are unreachable while their node is offline.
 	State string `json:"state"`
 	// LagS: how old the copy's data is at most; null for the writer, and if the node has not said so or cannot tell.
 	LagS *float64 `json:"lag_s"`

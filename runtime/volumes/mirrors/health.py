@@ -1,0 +1,294 @@
+"""Scrubs this node's pool, watches its error counters, and knows which of its volumes and replicas are damaged.
+
+New errors cause an inspection, which reads the files of all of them. Errors that no file explains concern the whole
+pool. The findings are stored in `<pool>/.health`, so a new daemon neither forgets nor repeats them.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+
+import msgspec
+import structlog
+import trio
+from msgspec import Struct
+
+from consensus import clock, durable
+from consensus.model.copy_record import is_pooled
+from consensus.model.setting import section_of
+from consensus.model.volume_group import DamagedVolume, PoolDamage, VolumeGroup
+from consensus.model.volume_settings import VolumeSettings
+from consensus.queries.copy_records import find_live_copy
+from consensus.queries.damage import explain_delayed_rebuild
+from consensus.queries.volume_groups import find_group
+from consensus.store.state import State
+from runtime.volumes.mirrors.store import MirrorStore
+from runtime.volumes.pool import damage, scrub
+from runtime.volumes.pool.damage import Damage
+from runtime.volumes.pool.pool import PoolUnavailable
+from runtime.volumes.results import VolumeError
+
+log = structlog.get_logger()
+
+POLL_S = 10.0
+FIRST_SCRUB_S = 900.0
+"""A scrub that is due waits so long after the daemon's start, when the apps need the disk."""
+VERIFY_S = 5.0
+"""How long a replica is read before a planned move. That covers most volumes, and hardly delays a drain."""
+_SCRUB_POLL_S = 60.0
+_SCRUB_RETRY_S = 3600.0
+_REST_FACTOR = 9
+"""An app that keeps reading a damaged file keeps causing errors. Inspections then take a tenth of the time."""
+_FIRST_RETRY_S, _MAX_RETRY_S = 60.0, 6 * 3600.0
+_MAX_PATH_LENGTH = 200
+
+
+class _Record(Struct, kw_only=True):
+    """What is known of the pool.
+
+    Attributes:
+        errors: the sum of the error counters after the last inspection.
+        is_unexplained: whether errors were counted since the last clean scrub, without a damaged file.
+        volumes: by name.
+    """
+
+    scrubbed_at_s: float = 0.0
+    errors: int = 0
+    is_unexplained: bool = False
+    volumes: dict[str, Damage] = {}
+
+
+class _Retry(Struct, frozen=True):
+    at_s: float
+    pause_s: float
+    problem: str
+
+
+class PoolHealth:
+    """`caught_up` returns once the replica has caught up. Before, it may lack volumes."""
+
+    def __init__(
+        self, node_id: str, state: Callable[[], State], store: MirrorStore, caught_up: Callable[[], Awaitable[None]]
+    ) -> None:
+        self._node_id = node_id
+        self._state = state
+        self._store = store
+        self._pool = store.pool
+        self._caught_up = caught_up
+        self._record = _Record()
+        self._stored: bytes | None = None
+        """The content of the file; None until it was read."""
+        self._has_scrub_errors = False
+        self._had_damage = False
+        """Whether damage was known since the counters were last read, which explains their errors."""
+        self._rebuilds: Counter[str] = Counter()
+        self._retries: dict[str, _Retry] = {}
+
+    def describe(self) -> PoolDamage | None:
+        """Return what the cluster should know; None while an earlier daemon's findings are unknown."""
+        if self._stored is None and self._pool.exists:
+            return None
+        volumes = {
+            name: DamagedVolume(
+                files=tuple(_format_path(each.path) for each in found.files),
+                count=found.count,
+                problem=self._retries[name].problem if name in self._retries else "",
+            )
+            for name, found in sorted(self._record.volumes.items())
+        }
+        return PoolDamage(volumes=volumes, errors_in=str(self._pool.root) if self._record.is_unexplained else "")
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        await self._pool.wait_until_used()
+        await self._caught_up()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._scrub_regularly)
+            while True:
+                began_s = trio.current_time()
+                try:
+                    await self.check()
+                except PoolUnavailable:
+                    pass  # The pool reports this.
+                except OSError as error:
+                    log.warning("pool_not_checked", reason=str(error))
+                await trio.sleep(max(POLL_S, _REST_FACTOR * (trio.current_time() - began_s)))
+
+    async def check(self) -> None:
+        """Inspect what may have been damaged or repaired since the last call. Raises OSError and PoolUnavailable."""
+        if not self._pool.exists:
+            return
+        await self._open()
+        record, run = self._record, self._store.run_blocking
+        errors = await run(scrub.count_errors, self._pool.root)
+        if errors < record.errors:
+            record.errors, record.is_unexplained = 0, False  # An admin has reset the counters.
+        if errors > record.errors or self._has_scrub_errors:
+            await self._inspect_pool()
+        for name, found in list(record.volumes.items()):
+            if not self._has_volume(name):
+                self._set(name, None)
+            elif (top := self._locate(name)) is not None and await run(damage.has_changed, top, found):
+                await self._inspect(name)
+        if await run(scrub.count_errors, self._pool.root) == record.errors:
+            self._had_damage = bool(record.volumes)
+        await self._save()
+
+    async def scrub(self) -> None:
+        """Scrub the pool. The next `check` finds the damaged files. Raises OSError and PoolUnavailable."""
+        await self._open()
+        is_intact = await scrub.scrub(self._pool.root)
+        log.info("pool_scrubbed", intact=is_intact)
+        self._record.scrubbed_at_s = clock.now_s()
+        # Some kernels do not count the errors of a scrub. And known damage may have been a passing fault of the disk.
+        self._has_scrub_errors |= not is_intact or bool(self._record.volumes)
+        self._record.is_unexplained &= not is_intact
+
+    async def verify_replicas(self, volumes: list[str]) -> list[str]:
+        """Handle VERIFY_REPLICAS."""
+        deadline_s = trio.current_time() + VERIFY_S
+        try:
+            await self._open()
+            for name in volumes:
+                self._retries.pop(name, None)
+                if name not in self._record.volumes:
+                    await self._inspect(name, deadline_s)
+        except (OSError, PoolUnavailable) as error:
+            raise VolumeError(f"on node {self._node_id}: {error}") from error
+        return [name for name in volumes if name in self._record.volumes]
+
+    def list_rebuilds(self, group: VolumeGroup) -> list[str]:
+        """Return the volumes of which this mirror wants a full copy now."""
+        return [
+            name
+            for name in group.volumes
+            if name in self._record.volumes
+            and (name not in self._retries or trio.current_time() >= self._retries[name].at_s)
+            and not explain_delayed_rebuild(self._state(), group, name, self._node_id)
+        ]
+
+    @contextmanager
+    def rebuilding(self, volumes: Iterable[str]) -> Iterator[None]:
+        """Note the outcome of a block that replaces replicas by verified ones. Increments continue between attempts."""
+        try:
+            yield
+        except BaseException as error:
+            for name in volumes:
+                pause_s = (
+                    min(2 * self._retries[name].pause_s, _MAX_RETRY_S) if name in self._retries else _FIRST_RETRY_S
+                )
+                problem = str(error) if isinstance(error, OSError) else "the transfer was interrupted"
+                self._retries[name] = _Retry(trio.current_time() + pause_s, pause_s, problem)
+                self._pool.note_change()
+            raise
+        for name in volumes:
+            log.info("replica_rebuilt", volume=name)
+            self._rebuilds[name] += 1
+            self._set(name, None)
+
+    async def find_damage(
+        self,
+        top: Path,
+        deadline_s: float = math.inf,
+        keep_alive: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint,
+    ) -> Damage | None:
+        """Read a subvolume until `deadline_s`, and call `keep_alive` about every second. Raises OSError."""
+        with self._store.pin([top]), closing(damage.Inspection(top)) as inspection:
+            while not await self._store.run_blocking(inspection.advance) and trio.current_time() < deadline_s:
+                await keep_alive()
+        found = inspection.result
+        self._had_damage |= found is not None
+        return found
+
+    async def _scrub_regularly(self) -> None:
+        began_s, retry_at_s = trio.current_time(), -math.inf
+        while True:
+            await trio.sleep(_SCRUB_POLL_S)
+            interval_s = section_of(self._state().settings, VolumeSettings).scrub_interval_s
+            if not interval_s or self._stored is None or not self._pool.is_open:
+                continue
+            # A time in the future is from a wrong clock, and must not stop the scrubs.
+            is_due = not 0 <= clock.now_s() - self._record.scrubbed_at_s < interval_s
+            if is_due and trio.current_time() >= max(began_s + min(FIRST_SCRUB_S, interval_s), retry_at_s):
+                try:
+                    await self.scrub()
+                except (OSError, PoolUnavailable) as error:
+                    log.warning("pool_not_scrubbed", reason=str(error))
+                    retry_at_s = trio.current_time() + _SCRUB_RETRY_S
+
+    async def _inspect_pool(self) -> None:
+        state, record = self._state(), self._record
+        names = {copy.volume for copy in state.live_copies.values() if copy.node_id == self._node_id}
+        for name in sorted(names.union(state.group_by_volume)):
+            await self._inspect(name)
+        if not self._had_damage:
+            log.warning("pool_has_errors")
+            record.is_unexplained = True
+        # The inspection has caused errors of its own.
+        record.errors = await self._store.run_blocking(scrub.count_errors, self._pool.root)
+        self._has_scrub_errors = False
+
+    async def _inspect(self, name: str, deadline_s: float = math.inf) -> None:
+        top, rebuilds = self._locate(name), self._rebuilds[name]
+        if top is not None:
+            found = await self.find_damage(top, deadline_s)
+            if rebuilds == self._rebuilds[name]:
+                self._set(name, found)
+
+    def _has_volume(self, name: str) -> bool:
+        """A former writer has no round at first, and yet its snapshots pass their damage on to the next one."""
+        group = find_group(self._state(), name)
+        return self._locate(name) is not None or (group is not None and self._node_id in group.mirror_ids)
+
+    def _locate(self, name: str) -> Path | None:
+        """Return this node's live data of a volume, or else its newest replica."""
+        state = self._state()
+        copy, group = find_live_copy(state, name, self._node_id), find_group(state, name)
+        if copy is not None and copy.status == "present" and is_pooled(copy.engine_name):
+            return self._pool.get_subvolume(copy.engine_name)
+        held = None if group is None else self._store.get_round(group.keys[name])
+        return None if group is None or held is None else self._store.get_folder(group.keys[name]) / held.snapshot
+
+    def _set(self, name: str, found: Damage | None) -> None:
+        before = self._record.volumes.pop(name, None)
+        if found is None:
+            self._retries.pop(name, None)
+        else:
+            self._record.volumes[name] = found
+            if before is None:
+                log.warning("volume_damaged", volume=name, files=found.count)
+        if found != before:
+            self._pool.note_change()
+
+    async def _open(self) -> None:
+        await self._store.open()
+        if self._stored is None:
+            record = await self._store.run_blocking(_read_record, self._pool.root / ".health")
+            if self._stored is None:
+                self._record, self._stored = record, msgspec.json.encode(record)
+                self._had_damage = bool(record.volumes)
+                self._pool.note_change()
+
+    async def _save(self) -> None:
+        if (content := msgspec.json.encode(self._record)) != self._stored:
+            self._pool.note_change()
+            await self._store.run_blocking(durable.write, self._pool.root / ".health", content)
+            self._stored = content
+
+
+def _read_record(path: Path) -> _Record:
+    """Without a readable record, all errors count as new, so the next inspection finds the damage again."""
+    try:
+        return msgspec.json.decode(path.read_bytes(), type=_Record)
+    except (OSError, msgspec.DecodeError):
+        return _Record()
+
+
+def _format_path(path: bytes) -> str:
+    text = path.decode(errors="backslashreplace")
+    text = "".join(each if each.isprintable() and each != "`" else f"\\u{ord(each):04x}" for each in text)
+    return text if len(text) <= _MAX_PATH_LENGTH else f"…{text[-_MAX_PATH_LENGTH:]}"

@@ -1,0 +1,139 @@
+"""Finds the files of a subvolume that the disk no longer has intact. The functions block.
+
+A scrub only counts errors, and names a few files in the kernel's log. So the files are read, with direct I/O: btrfs
+then verifies their checksums on the disk, and the apps keep their page cache. Links are never followed.
+"""
+
+from __future__ import annotations
+
+import errno
+import mmap
+import os
+import stat
+import time
+from collections.abc import Generator, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from msgspec import Struct
+
+MAX_LISTED = 10
+_CHUNK_BYTES = 1 << 20
+_STEP_S = 1.0
+_DAMAGED = (errno.EIO, errno.EUCLEAN)
+_CHANGED = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENXIO, errno.EWOULDBLOCK)
+"""An app has deleted or replaced the file, or holds a lease on it."""
+
+
+class DamagedFile(Struct, frozen=True):
+    """`path` is relative. `version` changes with the file, and is the same in snapshots and after their increments."""
+
+    path: bytes
+    version: tuple[int, int]
+
+
+class Damage(Struct, frozen=True):
+    """`files` has the first MAX_LISTED of `count` files."""
+
+    files: tuple[DamagedFile, ...]
+    count: int
+
+
+class Inspection:
+    """Reads the files below `top` in steps, so that its caller can stop it. It must be closed."""
+
+    def __init__(self, top: Path) -> None:
+        self._top = top
+        self._files: list[DamagedFile] = []
+        self._count = 0
+        self._steps = self._walk()
+
+    @property
+    def result(self) -> Damage | None:
+        """None if all files so far were intact."""
+        return Damage(tuple(self._files), self._count) if self._count else None
+
+    def advance(self) -> bool:
+        """Read for about a second, and return whether all files are done. Raises OSError."""
+        until_s = time.monotonic() + _STEP_S
+        return all(time.monotonic() < until_s for _ in self._steps)
+
+    def close(self) -> None:
+        self._steps.close()
+
+    def _walk(self) -> Generator[None, None, None]:
+        folders: list[tuple[int | None, bytes, list[bytes]]] = [(None, b"", [os.fsencode(self._top)])]
+        try:
+            with mmap.mmap(-1, _CHUNK_BYTES) as buffer:
+                while folders:
+                    yield
+                    parent, prefix, names = folders[-1]
+                    if not names:
+                        _close(folders.pop()[0])
+                        continue
+                    name = names.pop()
+                    path = b"." if parent is None else os.path.normpath(os.path.join(prefix, name))
+                    with self._note_damage(path):
+                        if stat.S_ISDIR(os.lstat(name, dir_fd=parent).st_mode):
+                            folder = os.open(name, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=parent)
+                            folders.append((folder, path, []))
+                            folders[-1][2].extend(sorted(map(os.fsencode, os.listdir(folder)), reverse=True))
+                        else:
+                            yield from _read_file(name, parent, buffer)
+        finally:
+            for descriptor, _, _ in folders:
+                _close(descriptor)
+
+    @contextmanager
+    def _note_damage(self, path: bytes) -> Iterator[None]:
+        try:
+            yield
+        except OSError as error:
+            if error.errno in _DAMAGED:
+                self._count += 1
+                if len(self._files) < MAX_LISTED:
+                    self._files.append(DamagedFile(path, _read_version(self._top, path)))
+            elif error.errno not in _CHANGED:
+                raise
+
+
+def has_changed(top: Path, damage: Damage) -> bool:
+    """Return whether a listed file was written, replaced or deleted, which may have repaired it."""
+    return any(_read_version(top, each.path) != each.version for each in damage.files)
+
+
+def _read_version(top: Path, path: bytes) -> tuple[int, int]:
+    try:
+        status = os.lstat(os.path.join(os.fsencode(top), path))
+    except OSError as error:
+        return 0, error.errno or 0
+    return status.st_ino, status.st_ctime_ns
+
+
+def _read_file(name: bytes, folder: int | None, buffer: mmap.mmap) -> Iterator[None]:
+    # Opening a device could have effects, and an app may replace the file at any time.
+    handle = os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=folder)
+    try:
+        if not stat.S_ISREG((status := os.fstat(handle)).st_mode):
+            return
+        descriptor = os.open(f"/proc/self/fd/{handle}", os.O_RDONLY | os.O_DIRECT | os.O_NONBLOCK | os.O_NOATIME)
+    finally:
+        os.close(handle)
+    try:
+        offset = 0
+        while offset < status.st_size:
+            yield
+            # This raises ENXIO if only a hole follows.
+            offset = os.lseek(descriptor, offset, os.SEEK_DATA)
+            # btrfs falls back to the page cache if a page of the buffer is not in memory.
+            buffer[:: mmap.PAGESIZE] = bytes(_CHUNK_BYTES // mmap.PAGESIZE)
+            if not (size := os.preadv(descriptor, [buffer], offset)):
+                return
+            offset += size
+    finally:
+        os.close(descriptor)
+
+
+def _close(descriptor: int | None) -> None:
+    if descriptor is not None:
+        os.close(descriptor)

@@ -1,0 +1,185 @@
+"""Real pools whose disks damage blocks."""
+
+from __future__ import annotations
+
+import errno
+import mmap
+import os
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+import trio
+
+from consensus import commands as c
+from consensus.model.volume_group import PoolDamage, StoragePoolReport
+from consensus.queries.damage import list_problems
+from runtime.volumes.mirrors import health
+from runtime.volumes.pool import btrfs, damage, scrub
+from tests.runtime.volumes.mirrors.machines import open_site, read_tree, until
+from tests.support.pools import damage_block
+
+SIZE = 64 << 10
+
+
+def write(path: Path) -> bytes:
+    """Write a file, and return bytes that no other one has."""
+    path.write_bytes(content := os.urandom(SIZE))
+    return content[8192:8256]
+
+
+async def report(machine) -> dict[str, str]:
+    """Let the machine check its pool and report it. Returns the messages of the cluster's alerts by id."""
+    await machine.mirrors.health.check()
+    pool = StoragePoolReport(node_id=machine.node_id, kind="file", damage=machine.mirrors.health.describe())
+    machine.site.world.feed.accepted(c.ReportPool(pool))
+    return {kind.id_of(subject): each.message for (kind, subject), each in list_problems(machine.site.world.state)}
+
+
+async def move(site, to) -> None:
+    site.world.feed.accepted(c.BeginHandover("data", to.node_id))
+    await until(lambda: site.end_tasks() or site.group.handover is None)
+
+
+async def test_a_scrub_finds_a_damaged_replica_which_stays_until_its_successor_is_verified(tmp_path, btrfs_pool):
+    async with open_site(tmp_path, btrfs_pool) as site:
+        a, b = await site.add("ab")
+        data, _ = await site.create(a, ["data", "uploads"])
+        mark = write(data / "photo")
+        site.arrange(a, b)
+        link = await a.get_link(b)
+        await link.deliver()
+        await b.mirrors.health.scrub()
+        assert not await report(b)
+
+        damage_block(b.host.pool, mark)
+        await b.mirrors.health.scrub()
+        assert "unreadable files: photo. It is being rebuilt" in (await report(b))["volume-damaged.data@b"]
+        await b.stop()
+        await b.start()
+        assert list(await report(b)) == ["volume-damaged.data@b"]
+        old, sync = b.find_copy(), b.mirrors.store.sync
+
+        async def sync_and_damage(not_before_s):
+            b.mirrors.store.sync = sync
+            synced_s = await sync(not_before_s)
+            damage_block(b.host.pool, mark)
+            return synced_s
+
+        b.mirrors.store.sync = sync_and_damage
+        link.hurry()
+        await until(lambda: "the new copy is damaged, too" in link.problem)
+        assert b.list_snapshots() == [old]
+        assert "Its rebuild failed" in (await report(b))["volume-damaged.data@b"]
+
+        write(data / "later")
+        assert not (await link.deliver()).is_full, "increments continue until the next attempt"
+        expected = read_tree(data)
+        assert await b.mirrors.health.verify_replicas(["data", "uploads"]) == ["data"]
+        await link.deliver()
+        await link.deliver()
+        assert not await report(b)
+        assert [read_tree(each) for each in b.list_snapshots()] == [expected]
+
+
+async def test_a_move_never_lands_on_unnoticed_damage(tmp_path, btrfs_pool):
+    async with open_site(tmp_path, btrfs_pool) as site:
+        a, b = await site.add("ab")
+        (data,) = await site.create(a)
+        mark, expected = write(data / "photo"), read_tree(data)
+        site.arrange(a, b)
+        await a.deliver(b)
+        damage_block(b.host.pool, mark)
+        await move(site, b)
+        assert site.group.writer == "b"
+        assert read_tree(await b.host.mount("data")) == expected
+        assert not await report(b)
+
+
+async def test_a_damaged_writer_stays_until_a_user_follows_the_alert(tmp_path, btrfs_pool):
+    async with open_site(tmp_path, btrfs_pool) as site:
+        a, b = await site.add("ab")
+        (data,) = await site.create(a)
+        photo = data / os.fsdecode(b"f\xf6to\n")
+        mark, expected = write(photo), read_tree(data)
+        site.arrange(a, b)
+        await a.deliver(b)
+        await until(lambda: site.group.mirrors[0].current)
+        damage_block(a.host.pool, mark)
+        with photo.open("rb") as file:
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+            with pytest.raises(OSError, match=os.strerror(errno.EIO)):
+                file.read()
+        message = (await report(a))["volume-damaged.data@a"]
+        assert "files: f\\xf6to\\u000a. Switch to the replica with `hivemind volume move data b -n default`" in message
+        await a.deliver(b)
+        assert (site.group.writer, read_tree(b.find_copy())) == ("a", expected)
+
+        await move(site, b)
+        assert read_tree(await b.host.mount("data")) == expected
+        await b.deliver(a)
+        assert not await report(a)
+        assert [read_tree(each) for each in a.list_snapshots()] == [expected]
+
+
+async def test_with_damage_on_both_nodes_nothing_is_replaced_until_the_writer_is_repaired(tmp_path, btrfs_pool):
+    async with open_site(tmp_path, btrfs_pool) as site:
+        a, b = await site.add("ab")
+        (data,) = await site.create(a)
+        marks = write(data / "one"), write(data / "two")
+        site.arrange(a, b)
+        await a.deliver(b)
+        for machine, mark in zip((a, b), marks, strict=True):
+            damage_block(machine.host.pool, mark)
+            await machine.mirrors.health.scrub()
+            alerts = await report(machine)
+        assert "files: one. Replace or delete these files" in alerts["volume-damaged.data@a"]
+        assert "files: two. It is not rebuilt yet" in alerts["volume-damaged.data@b"]
+        await move(site, b)
+        assert (site.group.writer, "on node b is damaged" in site.group.setback.problem) == ("a", True)
+
+        (data / "one").write_bytes((b.find_copy() / "one").read_bytes())
+        assert list(await report(a)) == ["volume-damaged.data@b"]
+        await a.deliver(b)
+        await a.deliver(b)
+        assert not await report(b)
+        assert read_tree(b.find_copy()) == read_tree(data)
+
+
+async def test_a_regular_scrub_reports_errors_outside_of_volumes_until_they_are_gone(tmp_path, btrfs_pool, monkeypatch):
+    monkeypatch.setattr(health, "POLL_S", 0.02)
+    monkeypatch.setattr(health, "FIRST_SCRUB_S", 0.0)
+    monkeypatch.setattr(health, "_SCRUB_POLL_S", 0.02)
+    async with open_site(tmp_path, btrfs_pool) as site:
+        (a,) = await site.add("a")
+        await site.create(a)
+        damage_block(a.host.pool, write(a.root / "other"))
+        site.nursery.start_soon(a.mirrors.health.run)
+        await until(lambda: a.mirrors.health.describe() not in (None, PoolDamage()))
+        assert f"`btrfs device stats -z {a.root}`" in (await report(a))["pool-damaged.a"]
+        assert scrub.count_errors(a.root)
+        await trio.run_process(["btrfs", "-q", "device", "stats", "-z", a.root], capture_stdout=True)
+        await until(lambda: a.mirrors.health.describe() == PoolDamage())
+
+
+async def test_an_inspection_reads_any_tree_and_follows_no_link(btrfs_pool):
+    pool = await btrfs_pool()
+    btrfs.create_subvolume(top := pool.root / "tmp" / "data")
+    marks = [write(pool.root / "tmp" / "outside"), *(write(top / f"file-{number:02}") for number in range(11))]
+    os.symlink("../outside", top / "link")
+    os.symlink("..", top / "up")
+    os.mkfifo(top / "pipe")
+    (top / "small").write_text("inline")
+    (deep := top / "a" / "b").mkdir(parents=True)
+    with (deep / "sparse").open("wb") as file:
+        file.seek(1 << 40)
+        file.write(content := os.urandom(mmap.PAGESIZE + 1))
+    damage_block(pool, *marks, content[:64])
+    with closing(damage.Inspection(top)) as inspection:
+        while not inspection.advance():
+            pass
+    found = inspection.result
+    assert (found.count, len(found.files), found.files[0].path) == (12, damage.MAX_LISTED, b"a/b/sparse")
+    assert not damage.has_changed(top, found)
+    (top / "file-00").unlink()
+    assert damage.has_changed(top, found)
