@@ -1,4 +1,4 @@
-"""Finds upgrades of the cluster. They are not replicated: only the node that is the source of one knows of it."""
+"""Finds upgrades of the cluster. Only the source of one knows its details, and old versions publish nothing."""
 
 from __future__ import annotations
 

@@ -14,4 +14,5 @@ request_context.py  what is stored about an idempotent request, and who may repl
 response_store.py  replicates the responses for retries
 request_socket.py  requests over one WebSocket
 sockets.py         the routes of WebSockets, and the checks before a WebSocket is accepted
+turns.py           lets requests that replace the data of a volume wait for other operations
 """

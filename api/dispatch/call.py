@@ -459,6 +459,11 @@ class Call:
             about = (subject.table, self.path[subject.variable])
         return etags.parse_if_match(if_match, *about)
 
+    @property
+    def is_batched(self) -> bool:
+        """Whether the request is an operation of an atomic batch, or a rehearsal."""
+        return self._propose is not None
+
     def begin_external_step(self, what: str) -> bool:
         """Check the request before a step outside the log, in a handler that then proposes its one command.
 

@@ -15,6 +15,7 @@ from consensus.model.app_spec import STACK_LABEL
 from consensus.model.clone import Clone
 from consensus.model.namespace import short
 from consensus.model.node import name_nodes
+from consensus.model.operation import Step
 from consensus.model.restore import Restore, RestoreSource, VolumeRestore
 from consensus.model.service import Service
 from consensus.model.stack_contents import StackContents
@@ -25,6 +26,7 @@ from consensus.queries import stack_backups
 from consensus.queries.clones import is_in_use
 from consensus.queries.copy_records import list_active_users
 from consensus.queries.isolation_needs import UNGUARDED_LABEL, accepts_unguarded
+from consensus.queries.operations import find_conflict
 from consensus.queries.volume_groups import is_in_pool
 from consensus.store.state import State
 
@@ -110,7 +112,8 @@ def _isolate_service(service: Service, target: str) -> Service:
 def _list_live_volumes(state: State, stack: str) -> list[Volume]:
     volumes = stack_backups.list_captured_volumes(state, stack)
     unreadable = (stack_backups.explain_unreadable(state, each) for each in volumes)
-    if obstacle := stack_backups.explain_delay(state, stack) or next(filter(None, unreadable), ""):
+    claim = find_conflict(state, Step.STACK_BACKUP, stack)
+    if obstacle := ("" if claim is None else claim.explain_refusal()) or next(filter(None, unreadable), ""):
         raise Conflict(f"stack {stack!r} has no backup, and cannot be copied now: {obstacle}")
     return volumes
 

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from typing import Annotated
 
+import trio
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from api.dispatch.call import Call, refuse_problems
 from api.dispatch.noun_routes import make_detail_route, make_list_route
+from api.dispatch.turns import taking_volume
 from api.http.errors import Conflict, InvalidRequest, NotFound
 from api.http.responses import Message, Response
 from api.http.times import parse_time
@@ -31,12 +33,15 @@ from consensus.model.health_check import HealthCheck
 from consensus.model.image import image_fields
 from consensus.model.mounts import VolumeMount
 from consensus.model.namespace import Name, in_command, short
+from consensus.model.operation import Activity, Step
 from consensus.model.volume import Volume
 from consensus.queries.copy_records import describe_absent, find_live_copy
-from consensus.queries.databases import apply_server_image, explain_upgrading, list_readable_archives
+from consensus.queries.databases import apply_server_image, list_readable_archives
 from consensus.queries.namespaces import WORKLOADS, map_namespaces
+from consensus.queries.operations import explain_upgrade_refusal
 from consensus.queries.resumption import explain_no_restart
 from consensus.queries.undo import describe_keeping
+from consensus.queries.waits import describe_awaited_by_upgrade
 from consensus.rights.access import Access, Need
 from consensus.store.names import find_or_make_key
 from runtime.databases.services import RANGES, RESTORE, Restored, RestoreRequest
@@ -44,6 +49,7 @@ from runtime.volumes.backups.names import parse_name
 
 _RESTORED_PATH = "/restored"
 _LONGEST_NAME = 63
+_SERVER_START_S = 300.0
 _INHERITED = (
     *("namespace", "resolve_image", "pull_policy", "entrypoint", "command", "args", "secrets", "configs"),
     *("user", "group_add", "fs_group", "read_only", "scratch", "shm_size", "ulimits", "stop_signal", "tolerations"),
@@ -219,8 +225,29 @@ async def restore_database(call: Call) -> Response:
     at_s = None if body.to == "latest" else _read_time(call, body.to)
     if body.replace and body.new_name is not None:
         raise InvalidRequest("new_name: expected none with replace: the database keeps its name")
-    if body.replace and (upgrading := explain_upgrading(call.state, database.app)):
+    if body.replace and (upgrading := explain_upgrade_refusal(call.state, database.app)):
         raise Conflict(upgrading)
+    if body.dry_run:
+        return await _restore_database(call, body, at_s)
+    node_id = _choose_reader(call, database, data, body.node)
+    title = f"the point-in-time restore of database {short(database.app)}"
+    async with taking_volume(
+        call, data.volume, node_id, title, step=Step.UNDO, activity=Activity.POINT_RESTORE, replaces=body.replace
+    ):
+        await _await_server(call, database.app)
+        return await _restore_database(call, body, at_s)
+
+
+async def _await_server(call: Call, app: str) -> None:
+    """After a restore of its stack, a database's volume is unknown until its server has started."""
+    replica = call.deps.replica
+    with trio.move_on_after(_SERVER_START_S):
+        while (row := replica.state.databases.get(app)) is not None and row.data is None:
+            await replica.wait_for_change(databases=replica.state.databases)
+
+
+async def _restore_database(call: Call, body: DatabaseRestoreBody, at_s: float | None) -> Response:
+    database, data = _find_database(call)
     spec, node_id = call.state.apps[database.app].spec, _choose_reader(call, database, data, body.node)
     if body.replace and (problem := explain_no_restart(call.state, data.volume, node_id)):
         raise Conflict(problem)
@@ -388,19 +415,23 @@ async def upgrade_database(call: Call) -> Response:
     pins = await image_pins.resolve(call, image_pins.list_unresolved_images(spec), spec.namespace)
     await call.propose(BeginMajorUpgrade(database.app, ServerImage(**image_fields(pins.pin_spec(spec))), body.check))
     begun = call.state.databases.get(database.app)
+    awaited = "" if begun is None else describe_awaited_by_upgrade(call.state, begun)
     answer = DatabaseUpgradeAnswer(
         name=short(database.app),
         namespace=database.namespace,
         id="" if begun is None or begun.upgrade is None else begun.upgrade.id,
         message="Check started" if body.check else "Upgrade started",
-        warnings=[*pins.warnings, *call.image_warnings],
+        warnings=[*pins.warnings, *call.image_warnings, *([f"it is waiting for {awaited}"] if awaited else [])],
     )
     return Response(answer, status=202)
 
 
 async def cancel_database_upgrade(call: Call) -> Response:
     """Cancel a major upgrade in progress. The app restarts with its previous data and image."""
-    database, _ = _find_database(call)
+    key = call.require_row(call.state.apps, "app_name", "app").name
+    known = call.state.databases.get(key)
+    # An upgrade may be waiting for the server to start on restored data.
+    database = known if known is not None and known.upgrade is not None else _find_database(call)[0]
     if database.upgrade is None or not database.upgrade.is_active:
         raise Conflict(f"database {short(database.app)!r} is not being upgraded")
     problem = "It was cancelled" if database.upgrade.start else "It was cancelled. The data is unchanged"

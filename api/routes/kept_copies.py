@@ -9,6 +9,7 @@ from msgspec import Meta, Struct
 
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_detail_route, make_list_route
+from api.dispatch.turns import taking_volume
 from api.http.byte_body import Archive
 from api.http.errors import Conflict
 from api.http.parameter import Parameter
@@ -24,6 +25,7 @@ from consensus.commands import DeleteKeptCopy, RestoreKeptCopy
 from consensus.model.copy_record import KeptCopy
 from consensus.model.namespace import Name, short
 from consensus.queries.copy_records import describe_reason, is_away
+from consensus.queries.restores import find_volume_key
 from consensus.rights.access import Access
 from consensus.store import lookups
 from runtime.volumes.browsing import split_path
@@ -165,7 +167,9 @@ async def restore(call: Call) -> Response:
     copy = _find(call)
     body = await call.decode_body(RestoreCopyBody) if await call.has_body() else RestoreCopyBody()
     name, before = body.volume or short(copy.volume), call.state.kept_copies
-    await call.propose(RestoreKeptCopy(copy.id, name))
+    volume = find_volume_key(call.state, copy.namespace, name)
+    async with taking_volume(call, volume, copy.node_id, f"the restore of kept copy {copy.id} to volume {name}"):
+        await call.propose(RestoreKeptCopy(copy.id, name))
     message = f"Volume {name} has the data of the copy, on node {copy.node_id}"
     for key in call.state.find(lookups.KEPT_COPIES_BY_VOLUME, (copy.namespace, name)):
         if key not in before:

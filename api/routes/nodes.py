@@ -19,7 +19,9 @@ from api.routes.lock_out import lock_out
 from api.views.node import SEE_CONTAINERS, NodeDetail, NodeItem, node_detail, node_item
 from consensus.commands import ChangeNodeLabels, LabelNode, RemoveNode, SetMaintenance
 from consensus.model.node import Node, Taint
+from consensus.model.operation import Step
 from consensus.queries.leaving import describe_left_behind
+from consensus.queries.operations import describe_wait, list_node_conflicts
 from consensus.rights.access import Access, Need
 
 Problems = Iterator[tuple[str, str]]
@@ -162,7 +164,11 @@ async def leave(call: Call) -> Response:
     node = find(call)
     await call.deps.upkeep.request_leave(node.id)
     call.note()
+    claims = list_node_conflicts(call.state, Step.LEAVE, node.id)
     warnings = describe_left_behind(call.state, node.id)
+    warnings += [
+        f"the node is {describe_wait(each)}" for each in claims if call.identity.reach(SEE_CONTAINERS).holds(each.stack)
+    ]
     return Response(Message(id=node.id, message="Node is draining and will leave the cluster", warnings=warnings))
 
 

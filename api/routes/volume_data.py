@@ -15,6 +15,7 @@ from msgspec import Struct, field
 
 from api.admission.data_placement import may_hold, require_place
 from api.dispatch.call import Call
+from api.dispatch.turns import taking_volume
 from api.http.byte_body import Archive
 from api.http.errors import Conflict, InvalidRequest
 from api.http.parameter import Kind, Parameter
@@ -31,6 +32,7 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.backup import BackupSchedule
 from consensus.model.namespace import Name, short
 from consensus.model.node import NodeStatus
+from consensus.model.operation import Activity
 from consensus.model.volume import BEFORE_UPDATE, Volume
 from consensus.queries.copy_records import (
     describe_absent,
@@ -172,6 +174,14 @@ def _refuse_users(call: Call, volume: Volume, node_id: str | None, *, other_way:
         raise Conflict(f"volume {name!r} is used by {containers}: scale its apps to 0 first{other_way}")
 
 
+def _refuse_changes(call: Call, volume: Volume, node_id: str) -> None:
+    """Raises Conflict if an operation that the request has waited for has moved the volume, or started its apps."""
+    present = call.state.volumes.get(volume.name)
+    if present is None or present.node_id != volume.node_id:
+        raise Conflict(f"volume {volume.name!r} was moved or deleted while the request waited: try again")
+    _refuse_users(call, present, node_id)
+
+
 @asynccontextmanager
 async def _arriving(call: Call, node_id: str, name: str) -> AsyncIterator[None]:
     try:
@@ -261,7 +271,9 @@ async def restore_stored(call: Call) -> Response:
         app = require_loader(call, schedule.spec, volume, node_id, backup)
         backup = backup or await choose_backup(call, schedule.spec, node_id)
         reach = await describe_reach(backup)
-        loaded = await restore_dump(call, schedule.spec, volume, app, backup, bool(body.require_undo))
+        title = f"the restore of dump {backup} to volume {short(volume.name)}"
+        async with taking_volume(call, volume.name, node_id, title, activity=Activity.DUMP_LOAD):
+            loaded = await restore_dump(call, schedule.spec, volume, app, backup, bool(body.require_undo))
         return _done(call, volume.name, node_id, loaded, _join(f"Dump {backup} restored", loaded.remark, reach))
     _refuse_users(call, volume, node_id)
     backup = backup or await choose_backup(call, schedule.spec, node_id)
@@ -289,8 +301,10 @@ async def _restored(
     remark: str = "",
 ) -> Response:
     """Fill a new copy, and make it the volume's. `cause` is that of `Undo`."""
-    note, before = describe_absent(call.state, volume), call.state.kept_copies
-    async with _arriving(call, node_id, volume.name):
+    title = f"{cause} for volume {short(volume.name)}"
+    async with taking_volume(call, volume.name, node_id, title), _arriving(call, node_id, volume.name):
+        _refuse_changes(call, volume, node_id)
+        note, before = describe_absent(call.state, volume), call.state.kept_copies
         try:
             done = await fill()
         except VolumeStorageFull as error:
@@ -434,7 +448,9 @@ async def move(call: Call) -> Response:
     if needs_handover(call.state, volume, node.id):
         return await _move_in_use(call, volume, node.id)
     _refuse_users(call, volume, node.id, other_way=suggest_pool(call.state, volume))
-    async with _arriving(call, node.id, volume.name):
+    title = f"the move of volume {short(volume.name)}"
+    async with taking_volume(call, volume.name, node.id, title), _arriving(call, node.id, volume.name):
+        _refuse_changes(call, volume, node.id)
         done = await call.deps.nodes.call(node.id, FETCH, FetchRequest(volume.name, source))
         await call.propose(BindVolume(volume.name, source, node.id, done.engine_name, moved=bool(done.engine_name)))
     return _done(call, volume.name, node.id, done, f"Volume moved from {source}")

@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from api.dispatch.call import Call
+from api.dispatch.turns import taking_volume
 from api.http.errors import Conflict, InvalidRequest
 from api.http.parameter import Parameter
 from api.http.responses import Message, Response
@@ -18,6 +19,7 @@ from consensus.commands import DeleteKeptCopy, UndoVolume
 from consensus.encoding.timestamp import format_utc
 from consensus.model.copy_record import KeptCopy
 from consensus.model.namespace import short
+from consensus.model.operation import Step
 from consensus.model.quantity import duration_text, size_text
 from consensus.model.volume import Volume
 from consensus.queries.copy_records import describe_absent, find_live_copy, is_away, list_active_users, records_copies
@@ -177,10 +179,13 @@ async def undo_volume(call: Call) -> Response:
     volume = find_local(call)
     body = await call.decode_body(UndoBody) if await call.has_body() else UndoBody()
     copy, apps = _require_undo(call, volume, body.kept_copy), _list_apps(call, volume)
-    if copy.is_partial:
-        await _revert_files(call, volume, copy)
-    else:
-        await call.propose(UndoVolume(volume.name, copy.id))
+    async with taking_volume(
+        call, volume.name, copy.node_id, f"the undo of volume {short(volume.name)}", step=Step.UNDO
+    ):
+        if copy.is_partial:
+            await _revert_files(call, volume, copy)
+        else:
+            await call.propose(UndoVolume(volume.name, copy.id))
     what = "the changed files" if copy.is_partial else "its data"
     message = f"Volume has {what} from before {copy.undo and copy.undo.cause}{apps and f', and {apps} restarts'}"
     return Response(Message(name=short(volume.name), message=f"{message}. A second undo takes this one back"))

@@ -15,6 +15,7 @@ from consensus.queries.copy_records import is_away
 from consensus.queries.databases import find_confirmer, find_present_data, find_stream, list_archives
 from consensus.queries.endings import is_stopped
 from consensus.queries.volume_groups import count_copies
+from consensus.queries.waits import describe_awaited_by_upgrade
 from consensus.store.state import State
 from runtime.databases.services import ArchiveStatus, ServerStatus
 
@@ -92,6 +93,7 @@ class DatabaseItem(Struct, frozen=True, kw_only=True):
 def make_database_item(state: State, database: Database, read_server: ReadServer) -> DatabaseItem:
     spec, data, present = state.apps[database.app].spec, database.data, find_present_data(state, database)
     tasks = (task for task in state.list_app_tasks(database.app) if task.wanted and not task.run)
+    awaited = describe_awaited_by_upgrade(state, database)
     host = next((task.node_id for task in tasks if task.status.state is TaskState.RUNNING), None)
     status = None if host is None or is_away(state, host) else read_server(host, database.app)
     protection, message = _judge(state, database, status)
@@ -111,7 +113,7 @@ def make_database_item(state: State, database: Database, read_server: ReadServer
             _make_archive(schedule, None if status is None else status.archives.get(schedule))
             for schedule in ([] if data is None else list_archives(state, data))
         ],
-        upgrade=None if database.upgrade is None else _make_upgrade(database.upgrade),
+        upgrade=None if database.upgrade is None else _make_upgrade(database.upgrade, awaited),
     )
 
 
@@ -153,12 +155,12 @@ def _make_archive(schedule: str, status: ArchiveStatus | None) -> WalArchiveView
     )
 
 
-def _make_upgrade(upgrade: MajorUpgrade) -> MajorUpgradeView:
+def _make_upgrade(upgrade: MajorUpgrade, awaited: str) -> MajorUpgradeView:
     return MajorUpgradeView(
         id=upgrade.id,
         image=upgrade.to.image,
         stage=upgrade.stage,
-        message=upgrade.message,
+        message=f"waiting for {awaited}" if awaited else upgrade.message,
         warnings=list(upgrade.warnings),
         started_at=format_utc(upgrade.started_at_s),
         finished_at=time_or_none(upgrade.ended_at_s),

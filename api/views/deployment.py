@@ -23,6 +23,7 @@ from consensus.model.wait import AwaitsApps, sentence
 from consensus.queries.data_uses import list_data_mounts
 from consensus.queries.domain_health import describe_trouble, list_blaming_troubles
 from consensus.queries.endings import list_awaited
+from consensus.queries.operations import describe_wait, find_rollout_conflict
 from consensus.queries.progress import Progress, describe_failures, describe_hindrance, list_new_tasks, measure_progress
 from consensus.queries.stop_order import may_run
 from consensus.store.state import State
@@ -265,6 +266,8 @@ def _describe_progress(state: State, app: App | None, deployment: Deployment, no
 
 def _describe_step(state: State, app: App, deployment: Deployment, seen: Progress) -> tuple[str, str | None]:
     strategy = deployment.strategy
+    if deployment.step == 0 and (claim := find_rollout_conflict(state, deployment)) is not None:
+        return describe_wait(claim), None
     if deployment.step == 0 or (deployment.promoted and deployment.run_of_hook("post") is not None):
         return deployment.message, None
     counts = f"{seen.counted} of {seen.wanted} new replicas ready"

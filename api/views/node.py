@@ -13,8 +13,10 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.devices import list_units
 from consensus.model.network import OverlayMode, OverlayStatus
 from consensus.model.node import Node, NodeStatus
+from consensus.model.operation import Step
 from consensus.queries.devices import map_device_holders
 from consensus.queries.drain import measure_drain_progress
+from consensus.queries.operations import RULES, describe_wait, list_node_conflicts
 from consensus.queries.volume_moves import list_mirrored
 from consensus.rights.access import Access, Need
 from consensus.rights.reach import Reach
@@ -194,6 +196,7 @@ class DrainRemaining(Struct, frozen=True):
         message: what it waits for.
         blocked: whether it will not move automatically.
         pinned: whether it is blocked by a volume on the node, so that waiting does not help.
+        operation: whether it is a migration, a restore or another operation that must end first.
     """
 
     id: str
@@ -202,14 +205,15 @@ class DrainRemaining(Struct, frozen=True):
     blocked: bool
     pinned: bool = False
     volume: str = ""
+    operation: bool = False
 
 
 class DrainView(Struct, frozen=True):
     """The progress of a drain: `done` of `total` containers are gone.
 
     Attributes:
-        copies: what becomes of the node's copies of other nodes' volumes. The drain is done although they are there,
-            but `leave` and the deletion of a cloud machine wait for them.
+        copies: what becomes of the node's copies of other nodes' volumes, and of its undo data. The drain is done
+            although they are there, but `leave` and the deletion of a cloud machine wait for them.
     """
 
     total: int
@@ -224,13 +228,26 @@ def drain_view(state: State, node: Node, reach: Reach) -> DrainView | None:
         return None
     remaining = [
         DrainRemaining(
-            one.task_id or one.volume or one.address, one.app, one.message, one.blocked, one.pinned, one.volume
+            one.task_id or one.volume or one.address or one.stack,
+            one.app,
+            one.message,
+            one.blocked,
+            one.pinned,
+            one.volume,
+            operation=bool(one.stack),
         )
         for one in progress.remaining
-        if reach.holds(find_namespace(state, "tasks" if one.task_id else "volumes", one.task_id or one.volume))
+        if reach.holds(
+            one.stack or find_namespace(state, "tasks" if one.task_id else "volumes", one.task_id or one.volume)
+        )
     ]
     copies = [
         hold.message for hold in list_mirrored(state, node.id) if reach.holds(state.volumes[hold.volume].namespace)
+    ]
+    copies += [
+        f"`hivemind leave` is {describe_wait(claim)}"
+        for claim in list_node_conflicts(state, Step.LEAVE, node.id)
+        if claim.activity not in RULES[Step.DRAIN].waits and reach.holds(claim.stack)
     ]
     return DrainView(progress.total, progress.total - len(progress.remaining), remaining, copies)
 

@@ -59,12 +59,14 @@ class OngoingMoveView(Struct, frozen=True, kw_only=True):
     Attributes:
         reason: such as `move` or `drain`; `pool` if the data goes into the storage pool of its own node.
         stage: `copying` while the apps run, then `stopping`.
+        message: the other operation that it waits for; empty if there is none.
     """
 
     to: str
     reason: str
     stage: str
     since: str
+    message: str = ""
 
 
 class FailedMoveView(Struct, frozen=True, kw_only=True):

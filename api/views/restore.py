@@ -9,6 +9,7 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.restore import Restore, RestoreKind, RestoreStatus, VolumeRestore, VolumeSource
 from consensus.queries import restores
 from consensus.queries.copy_records import is_away
+from consensus.queries.operations import describe_wait, find_restore_conflict
 from consensus.queries.restore_progress import observe_restore
 from consensus.queries.undo import get_undo_s
 from consensus.store.state import State
@@ -120,7 +121,11 @@ def _explain_wait(state: State, row: Restore) -> str:
     if not all(each.node_id for each in row.volumes):
         return "choosing nodes"
     names = [each.name for each in row.volumes if not each.is_fetched]
-    return f"fetching {_join(names)}" if names else "checking the specs"
+    return (
+        f"fetching {_join(names)}"
+        if names
+        else describe_wait(find_restore_conflict(state, row)) or "checking the specs"
+    )
 
 
 def _explain_result(state: State, row: Restore, *, can_undo: bool) -> str:
@@ -128,6 +133,8 @@ def _explain_result(state: State, row: Restore, *, can_undo: bool) -> str:
         return ""
     if row.lacks_data:
         return f"{row.message}; {restores.explain_restoring(state, row.stack)}"
+    if row.has_stopped and not row.is_swapped:
+        return f"{row.message}; the services were stopped and start again, with their data and specs unchanged"
     if not row.is_swapped:
         return f"{row.message}; nothing was changed"
     for later in restores.list_restores(state, row.stack):

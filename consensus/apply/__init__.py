@@ -38,6 +38,7 @@ namespace.py       keeps objects of different namespaces apart
 naming.py          turns the names in a command into keys of rows
 network_policy.py  network policies
 node.py            nodes; subnets.py: their part of the overlay's range
+operation.py       operations without another row, and the start of those that have waited
 origin.py          the conditions of a user's command, its idempotency key and its audit note
 ownership.py       the owners of objects, from their creation and when a user leaves
 destinations.py    who has changed where an owned object sends data
@@ -110,6 +111,7 @@ from consensus.apply import (
     network_policy,
     node,
     node_pool,
+    operation,
     pipeline,
     pipeline_run,
     preview,
@@ -342,6 +344,9 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.UpdateNodePool: node_pool.update,
     commands.DeleteNodePool: node_pool.delete,
     commands.ReportNodePool: node_pool.report,
+    commands.BeginOperation: operation.begin,
+    commands.EndOperation: operation.end,
+    commands.ResumeOperations: operation.resume,
     commands.AdvanceReboot: reboot.advance,
     commands.BeginReboot: reboot.begin,
     commands.CancelReboot: reboot.cancel,

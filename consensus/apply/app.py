@@ -34,9 +34,9 @@ from consensus.model.published_port import PublishedPort
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import AnyOutcome, Deployed, Done, Refusal, RefusalCode, Scaled, conflict, invalid, not_found
 from consensus.queries.confinement import confines
-from consensus.queries.databases import explain_upgrading
 from consensus.queries.endings import count_replicas_at_start, is_stopped, list_ended_replicas
 from consensus.queries.followed_apps import record_followed
+from consensus.queries.operations import explain_upgrade_refusal
 from consensus.queries.stop_order import has_dependents
 from consensus.store.anonymous_volumes import list_slots_with_data
 
@@ -223,7 +223,7 @@ def scale(draft: Draft, command: ScaleApp, *, by_leader: bool = False) -> AnyOut
     if refusal is not None:
         return refusal
     previous = app.spec.replicas
-    if command.replicas > previous and (upgrading := explain_upgrading(draft.state, app.name)):
+    if command.replicas > previous and (upgrading := explain_upgrade_refusal(draft.state, app.name)):
         return conflict(upgrading)
     if command.reason:
         noted = _by_autoscale(draft, app, command)

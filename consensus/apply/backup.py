@@ -25,7 +25,9 @@ from consensus.model.cluster import REHEARSAL
 from consensus.model.event import EventType
 from consensus.model.namespace import in_command, in_url
 from consensus.model.node import NodeStatus
+from consensus.model.operation import Step
 from consensus.outcomes import AnyOutcome, BackupStarted, Done, Refusal, conflict, invalid, not_found
+from consensus.queries.operations import describe_wait, find_volume_conflict
 from consensus.queries.owners import explain_stop
 from consensus.store.state import State
 
@@ -124,7 +126,7 @@ def trigger(draft: Draft, command: TriggerBackup) -> AnyOutcome:
     schedule = draft.state.backup_schedules.get(command.name)
     if schedule is None:
         return not_found("backup schedule", command.name)
-    return _begin(draft, schedule)
+    return _begin(draft, schedule, is_requested=True)
 
 
 def begin(draft: Draft, command: BeginBackup) -> AnyOutcome:
@@ -133,7 +135,7 @@ def begin(draft: Draft, command: BeginBackup) -> AnyOutcome:
     if schedule is None:
         return not_found("backup schedule", command.name)
     at_s = command.scheduled_at_s
-    if command.number != schedule.next_number or schedule.spec.suspended:
+    if command.number != schedule.next_number or (schedule.spec.suspended and not schedule.is_requested):
         return Done()
     if at_s is not None:
         if at_s <= schedule.scheduled_until_s:
@@ -146,13 +148,18 @@ def begin(draft: Draft, command: BeginBackup) -> AnyOutcome:
     return _begin(draft, schedule)
 
 
-def _begin(draft: Draft, schedule: BackupSchedule) -> AnyOutcome:
+def _begin(draft: Draft, schedule: BackupSchedule, *, is_requested: bool = False) -> AnyOutcome:
     stop = explain_stop(draft.state, "backup-schedule", schedule.name, draft.time_s)
     if reason := stop or obstacle(draft.state, schedule):
         return conflict(reason)
+    if (claim := find_volume_conflict(draft.state, Step.VOLUME_BACKUP, schedule.spec.volume)) is not None:
+        if not is_requested:
+            return conflict(describe_wait(claim))
+        draft.put(replace(schedule, is_requested=True))
+        return BackupStarted(number=schedule.next_number)
     node_id = draft.state.volumes[schedule.spec.volume].node_id or ""
     run = BackupRun(number=schedule.next_number, node_id=node_id, started_at_s=draft.time_s)
-    draft.put(replace(schedule, running=run, next_number=run.number + 1, run_now=False))
+    draft.put(replace(schedule, running=run, next_number=run.number + 1, run_now=False, is_requested=False))
     _emit(draft, EventType.BACKUP_STARTED, schedule, run)
     return BackupStarted(number=run.number)
 
@@ -189,6 +196,13 @@ def end(draft: Draft, command: EndBackup) -> AnyOutcome:
     else:
         alert.resolve_kind(draft, AlertKind.BACKUP_FAILED, schedule.name)
     return Done()
+
+
+def interrupt(draft: Draft, volume: str, reason: str) -> None:
+    """Fail the running backup of files that are about to be overwritten. The leader repeats it."""
+    for schedule in draft.state.list_backup_schedules(volume):
+        if schedule.running is not None and schedule.spec.dump is None:
+            end(draft, EndBackup(name=schedule.name, number=schedule.running.number, error=reason))
 
 
 def begin_verification(draft: Draft, command: BeginVerification) -> AnyOutcome:

@@ -11,7 +11,7 @@ from typing import Literal
 
 from msgspec.structs import replace
 
-from consensus.apply import alert
+from consensus.apply import alert, backup
 from consensus.apply.draft import Draft
 from consensus.commands import (
     DeleteKeptCopy,
@@ -22,7 +22,7 @@ from consensus.commands import (
     ReportCopies,
     ReportReversion,
 )
-from consensus.log.features import SAFE_RESTARTS
+from consensus.log.features import OPERATIONS, SAFE_RESTARTS
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.copy_record import (
     CopyName,
@@ -42,6 +42,7 @@ from consensus.model.copy_record import (
 )
 from consensus.model.event import EventType
 from consensus.model.namespace import short
+from consensus.model.operation import Step
 from consensus.model.volume import Volume
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
 from consensus.queries.copy_records import (
@@ -54,6 +55,7 @@ from consensus.queries.copy_records import (
     records_copies,
 )
 from consensus.queries.failover_losses import describe_losses, list_newer_copies, name_alert_subject
+from consensus.queries.operations import find_switch_conflict
 from consensus.queries.recovery import describe_missing
 from consensus.queries.undo import may_expire
 from consensus.queries.volume_groups import belongs_in_pool, can_have_pool
@@ -167,6 +169,10 @@ def renew(draft: Draft, command: RenewCopy) -> AnyOutcome:
     copy = find_live_copy(draft.state, command.volume, command.node_id)
     if copy is None or copy.engine_name != command.engine_name:
         return conflict(f"volume {command.volume!r} has got other data meanwhile")
+    if command.load is not None and (claim := find_switch_conflict(draft.state, Step.VOLUME_RESTORE, copy.volume)):
+        return conflict(claim.explain_refusal())
+    if command.load is not None and draft.state.feature_level >= OPERATIONS and not is_pooled(copy.engine_name):
+        backup.interrupt(draft, copy.volume, f"the restore of dump {command.load.backup} has interrupted it")
     draft.put(replace(copy, line=draft.mint(), load=command.load or copy.load))
     return Done()
 

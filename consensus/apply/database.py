@@ -28,6 +28,7 @@ from consensus.queries.databases import (
     may_commit_alone,
     may_confirm,
 )
+from consensus.queries.restores import is_swapping
 from consensus.queries.volume_groups import count_pool_hosts, make_database_policy
 
 
@@ -84,7 +85,10 @@ def forget_volume(draft: Draft, volume: str) -> None:
     for database in list_volume_databases(draft.state, volume):
         forget_app(draft, database.app)
         if draft.state.apps[database.app].spec.database is not None:
-            draft.put(Database(app=database.app, namespace=database.namespace))
+            # An upgrade that waits for a restore applies to the restored data.
+            is_queued = database.upgrade is not None and database.upgrade.waits == "check"
+            upgrade = database.upgrade if is_queued and is_swapping(draft.state, database.namespace) else None
+            draft.put(Database(app=database.app, namespace=database.namespace, upgrade=upgrade))
 
 
 def _resolve_alerts(draft: Draft, name: str) -> None:

@@ -26,19 +26,23 @@ from consensus.model.database import Database, FirstStart, MajorUpgrade, ServerI
 from consensus.model.deployment import DeploymentStatus
 from consensus.model.event import EventType
 from consensus.model.namespace import in_command, short
+from consensus.model.operation import Step
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, not_found
+from consensus.queries import released_conflicts
 from consensus.queries.copy_records import find_live_copy, is_away, list_kept_copies
 from consensus.queries.databases import (
     apply_server_image,
-    explain_upgrading,
     find_present_data,
     list_volume_databases,
     read_server_image,
 )
 from consensus.queries.followed_apps import has_followers
+from consensus.queries.operations import explain_upgrade_refusal, find_upgrade_conflict
 from consensus.queries.resumption import explain_no_restart
 from consensus.queries.undo import describe_keeping
 from consensus.queries.volume_groups import is_in_pool
+from consensus.queries.waits import describe_awaited_by_upgrade
+from consensus.store import lookups
 from consensus.store.state import State
 
 _REHEARSED_S = 3600.0
@@ -49,8 +53,10 @@ def restore(draft: Draft, command: RestoreDatabase) -> AnyOutcome:
     database = draft.state.databases.get(command.app)
     if database is None or database.data is None or database.data.volume != command.volume:
         return conflict(f"app {command.app!r} is no longer a database with that volume")
-    if upgrading := explain_upgrading(draft.state, command.app):
+    if upgrading := released_conflicts.explain_upgrading(draft.state, command.app):
         return conflict(upgrading)
+    if refusal := volume_data.refuse_switch(draft, Step.UNDO, command.volume):
+        return refusal
     order = Undo(cause=command.cause, index=draft.index)
     refusal = _switch_image(draft, database, command.image, command.cause)
     refusal = refusal or volume_data.replace_in_use(draft, command.volume, command.node_id, command.engine_name, order)
@@ -61,9 +67,11 @@ def restore(draft: Draft, command: RestoreDatabase) -> AnyOutcome:
 
 def undo(draft: Draft, command: UndoVolume) -> AnyOutcome:
     """Undo as for any volume, and give a database the image back that it had with that data."""
+    if refusal := volume_data.refuse_switch(draft, Step.UNDO, command.name):
+        return refusal
     databases = list_volume_databases(draft.state, command.name)
     for database in databases:
-        if upgrading := explain_upgrading(draft.state, database.app):
+        if upgrading := released_conflicts.explain_upgrading(draft.state, database.app):
             return conflict(upgrading)
         if refusal := _switch_image(draft, database, database.earlier_images.get(command.copy_id), "an undo"):
             return refusal
@@ -117,8 +125,11 @@ def begin_upgrade(draft: Draft, command: BeginMajorUpgrade) -> AnyOutcome:
     database = state.databases.get(command.app)
     if database is None or state.apps[command.app].spec.database is None:
         return not_found("database", command.app)
-    if upgrading := explain_upgrading(state, command.app):
+    if upgrading := explain_upgrade_refusal(state, command.app):
         return conflict(upgrading)
+    if database.upgrade is not None and database.upgrade.is_active:
+        cancel = f"hivemind database upgrade {in_command(command.app, database.namespace)} --cancel"
+        return conflict(f"an upgrade of database {name} is already waiting for its turn: `{cancel}` cancels it")
     if (data := find_present_data(state, database)) is None:
         return conflict(f"database {name!r} has not run with its present data yet: start it first")
     if not is_in_pool(state, data.volume):
@@ -132,12 +143,29 @@ def begin_upgrade(draft: Draft, command: BeginMajorUpgrade) -> AnyOutcome:
     if state.feature_level >= REHEARSED_UPGRADES:
         upgrade = replace(upgrade, revision=state.apps[command.app].revision)
         upgrade = replace(upgrade, is_rehearsed=_is_rehearsed(upgrade, database.upgrade))
+    if find_upgrade_conflict(draft.state, database, Step.UPGRADE) is not None:
+        upgrade = replace(upgrade, waits="check", is_rehearsed=False)
     draft.put(replace(database, upgrade=upgrade))
     return Done()
 
 
 def _explain_no_restart(state: State, volume: str) -> str:
     return explain_no_restart(state, volume, state.volumes[volume].node_id or "")
+
+
+def resume_upgrades(draft: Draft, stack: str) -> None:
+    """Continue the upgrades whose turn has come."""
+    for key in draft.state.find(lookups.ACTIVE_UPGRADES, stack):
+        database = draft.state.databases[key]
+        upgrade = database.upgrade
+        if upgrade is None or not upgrade.waits or describe_awaited_by_upgrade(draft.state, database):
+            continue
+        if upgrade.waits == "conversion":
+            _convert(draft, database, upgrade)
+        elif database.data is not None and is_in_pool(draft.state, database.data.volume):
+            draft.put(replace(database, upgrade=replace(upgrade, waits="", revision=draft.state.apps[key].revision)))
+        else:
+            _end_upgrade(draft, key, upgrade, "failed", "The volume is no longer in the storage pool")
 
 
 def _is_rehearsed(upgrade: MajorUpgrade, last: MajorUpgrade | None) -> bool:
@@ -159,17 +187,25 @@ def pass_check(draft: Draft, command: PassUpgradeCheck) -> AnyOutcome:
     if isinstance(found, Refusal):
         return found
     database, upgrade = found
-    if upgrade.stage != "checking":
+    if upgrade.stage != "checking" or upgrade.waits:
         return Done()
     upgrade = replace(upgrade, warnings=command.warnings)
     if upgrade.is_trial:
         return _end_upgrade(draft, database.app, upgrade, "checked", command.message)
-    if database.data is not None and (problem := _explain_no_restart(draft.state, database.data.volume)):
-        return _end_upgrade(draft, database.app, upgrade, "failed", problem)
-    was_running = draft.state.apps[database.app].spec.replicas > 0
-    draft.put(replace(database, upgrade=replace(upgrade, stage="converting", was_running=was_running)))
-    apps.stop(draft, StopApp(database.app))
+    if find_upgrade_conflict(draft.state, database, Step.UPGRADE_CONVERSION) is None:
+        _convert(draft, database, upgrade)
+    else:
+        draft.put(replace(database, upgrade=replace(upgrade, waits="conversion")))
     return Done()
+
+
+def _convert(draft: Draft, database: Database, upgrade: MajorUpgrade) -> None:
+    if database.data is not None and (problem := _explain_no_restart(draft.state, database.data.volume)):
+        _end_upgrade(draft, database.app, upgrade, "failed", problem)
+        return
+    was_running = draft.state.apps[database.app].spec.replicas > 0
+    draft.put(replace(database, upgrade=replace(upgrade, stage="converting", was_running=was_running, waits="")))
+    apps.stop(draft, StopApp(database.app))
 
 
 def abort_upgrade(draft: Draft, command: AbortMajorUpgrade) -> AnyOutcome:
@@ -251,7 +287,7 @@ def finish_upgrade(draft: Draft, command: FinishMajorUpgrade) -> AnyOutcome:
 
 
 def _end_upgrade(draft: Draft, app: str, upgrade: MajorUpgrade, stage: UpgradeStage, message: str) -> Done:
-    ended = replace(upgrade, stage=stage, message=message, ended_at_s=draft.time_s, start=None)
+    ended = replace(upgrade, stage=stage, message=message, ended_at_s=draft.time_s, start=None, waits="")
     draft.put(replace(draft.state.databases[app], upgrade=ended))
     if upgrade.stage == "converting" and upgrade.was_running:
         apps.start(draft, StartApp(app))

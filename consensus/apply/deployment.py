@@ -37,8 +37,9 @@ from consensus.model.mounts import VolumeMount
 from consensus.model.strategy import ABTesting, Canary, RollingUpdate
 from consensus.outcomes import AnyOutcome, Done, Recorded, Refusal, conflict, invalid, not_found
 from consensus.queries.confinement import confines
-from consensus.queries.databases import explain_forbidden_slots, explain_other_major, explain_upgrading
+from consensus.queries.databases import explain_forbidden_slots, explain_other_major
 from consensus.queries.migrations import find_lost_node
+from consensus.queries.operations import describe_wait, explain_upgrade_refusal, find_rollout_conflict
 from consensus.queries.restores import is_swapping
 from consensus.queries.writers import list_single_writer_volumes
 
@@ -174,7 +175,7 @@ def _unfit(draft: Draft, app: App, spec: AppSpec) -> Refusal | None:
 
 
 def _unfit_for_data(draft: Draft, spec: AppSpec) -> Refusal | None:
-    if upgrading := explain_upgrading(draft.state, spec.name):
+    if upgrading := explain_upgrade_refusal(draft.state, spec.name):
         return conflict(upgrading)
     if draft.state.feature_level >= OBSERVED_DATABASES and (slots := explain_forbidden_slots(draft.state, spec)):
         return conflict(f"command: {slots}")
@@ -233,6 +234,8 @@ def promote(draft: Draft, command: PromoteDeployment) -> AnyOutcome:
     if deployment.status not in (DeploymentStatus.IN_PROGRESS, DeploymentStatus.PAUSED):
         return conflict(f"deployment {deployment.id!r} is {deployment.status}: there is nothing to promote")
     if deployment.status is DeploymentStatus.IN_PROGRESS:
+        if deployment.step == 0 and (claim := find_rollout_conflict(draft.state, deployment)) is not None:
+            return conflict(f"deployment {deployment.id!r} is {describe_wait(claim)}: there is nothing to promote yet")
         if deployment.step == 0:
             return conflict(f"deployment {deployment.id!r} runs its pre hook: there is nothing to promote yet")
         if deployment.promoted:
@@ -361,6 +364,8 @@ def advance(draft: Draft, command: AdvanceDeployment) -> AnyOutcome:
             deployment = rollout.put_deployment(draft, begin_hook(draft, app, deployment, hook), message=message)
             rollout.emit(draft, EventType.DEPLOYMENT_STEP, deployment)
         case Move.START:
+            if (claim := find_rollout_conflict(draft.state, deployment)) is not None:
+                return conflict(describe_wait(claim))
             rollout.start(draft, app, deployment)
         case Move.PROMOTE:
             return _take_over(draft, app, deployment)

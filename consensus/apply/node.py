@@ -27,9 +27,11 @@ from consensus.model.alert import AlertKind
 from consensus.model.event import EventType
 from consensus.model.namespace import short
 from consensus.model.node import Node, NodeFacts, NodeStatus
+from consensus.model.operation import Step
 from consensus.model.task import Health
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
 from consensus.queries.leaving import explain_last
+from consensus.queries.operations import list_node_conflicts
 from consensus.queries.resumption import map_interrupted
 from consensus.queries.volume_moves import list_last_copies, list_written
 
@@ -202,6 +204,8 @@ def remove(draft: Draft, command: RemoveNode) -> AnyOutcome:
             )
         for hold in list_last_copies(draft.state, node.id):
             return conflict(f"node {node.id!r} is still needed: {hold.message}, or use force")
+        for claim in list_node_conflicts(draft.state, Step.LEAVE, node.id):
+            return conflict(f"node {node.id!r} is still needed for {claim.describe()}: wait for that, or use force")
     for task in tasks:
         release(draft, task)
     _change_status(draft, node, NodeStatus.LEFT, "removed")

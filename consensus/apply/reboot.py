@@ -18,9 +18,13 @@ from consensus.commands import (
 )
 from consensus.commands.reboot import RebootPosition
 from consensus.model.alert import Alert, AlertKind, Severity
+from consensus.model.operation import Step
 from consensus.model.reboot import RebootRun, RebootStatus, RebootStep
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
+from consensus.queries import released_conflicts
+from consensus.queries.claims import CLUSTER
 from consensus.queries.drain import count_available
+from consensus.queries.operations import describe_wait, explain_refusal, list_node_conflicts
 from consensus.queries.reboots import count_complete_copies, find_reboot, find_running_reboot
 
 _ALERT_ID = AlertKind.REBOOT_FAILED.id_of()
@@ -34,8 +38,9 @@ def begin(draft: Draft, command: BeginReboot) -> AnyOutcome:
     for node_id in node_ids:
         if node_id not in draft.state.nodes:
             return not_found("node", node_id)
-    if (running := find_running_reboot(draft.state)) is not None:
-        return conflict(f"the reboot of node {running.step.node_id} is under way")
+    reason = explain_refusal(draft.state, Step.CLUSTER_MAINTENANCE, CLUSTER)
+    if reason := reason or released_conflicts.explain_rebooting(draft.state):
+        return conflict(reason)
     forget(draft)
     run = RebootRun(
         id=draft.mint(),
@@ -86,6 +91,8 @@ def advance(draft: Draft, command: AdvanceReboot) -> AnyOutcome:
         case "draining":
             if not draft.state.nodes[step.node_id].draining:
                 return conflict(f"node {step.node_id!r} was activated meanwhile")
+            for claim in list_node_conflicts(draft.state, Step.DRAIN, step.node_id):
+                return conflict(describe_wait(claim))
             tasks = sorted(draft.state.list_unfinished_tasks(step.node_id), key=lambda task: task.id)
             remaining = {task.id: task.status.started_at_s for task in tasks if task.serving}
             step = replace(step, stage="rebooting", boot=command.boot, remaining=remaining)

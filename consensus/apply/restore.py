@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Any
 
 from msgspec.structs import replace
@@ -10,17 +11,18 @@ from consensus.apply import copy_record
 from consensus.apply import run as runs
 from consensus.apply.draft import Draft
 from consensus.commands import AdvanceRestore, BeginFetch, BeginRestore, PlaceRestore, ReleaseRestore, ReportFetch
-from consensus.log.features import STARTABLE_SUCCESSORS
+from consensus.log.features import OPERATIONS, STARTABLE_SUCCESSORS
 from consensus.model.namespace import short
+from consensus.model.operation import Activity, Step
 from consensus.model.restore import KEPT_RESTORES, Restore, RestoreStatus, VolumeRestore
 from consensus.model.run import JobRunStatus
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict
-from consensus.queries import restores
+from consensus.queries import released_conflicts, restores
 from consensus.queries.adoptions import explain_adopting
-from consensus.queries.databases import explain_upgrading
+from consensus.queries.claims import list_claims, make_restore_scope
 from consensus.queries.endings import list_indirect_dependencies
+from consensus.queries.operations import describe_wait, explain_refusal, find_restore_conflict
 from consensus.queries.stack_deploys import find_row
-from consensus.queries.undo import explain_loading
 from consensus.store import lookups
 from consensus.store.state import State
 from consensus.store.tables import find_namespace, list_keys
@@ -43,6 +45,9 @@ def begin(draft: Draft, command: BeginRestore) -> AnyOutcome:
         row = replace(row, volumes=tuple(existing))
     if row.kind != "cluster" and (obstacle := explain_obstacle(state, row)):
         return conflict(obstacle)
+    scope = replace(make_restore_scope(state, row), nodes=frozenset())
+    if reason := explain_refusal(state, Step.RESTORE, row.stack, scope):
+        return conflict(reason)
     if row.lacks_data:
         row = replace(row, spared=restores.list_spared(state, replace(row, contents=None)))
     if last is not None and last.lacks_data:
@@ -70,9 +75,9 @@ def explain_obstacle(state: State, row: Restore) -> str:
             continue
         if volume.type != "local" or volume.snapshot:
             return f"volume {each.name!r} is no longer a writable local volume: delete it first"
-        if loading := explain_loading(state, volume):
+        if loading := released_conflicts.explain_loading(state, volume):
             return f"{loading}: wait for its end"
-    upgrades = (explain_upgrading(state, app) for app in list_keys(state, "databases", row.stack))
+    upgrades = (released_conflicts.explain_upgrading(state, app) for app in list_keys(state, "databases", row.stack))
     return next(filter(None, upgrades), "")
 
 
@@ -128,6 +133,8 @@ def advance(draft: Draft, command: AdvanceRestore) -> AnyOutcome:
         return row
     match row.status, command.status:
         case RestoreStatus.FETCHING, RestoreStatus.STOPPING if all(each.is_fetched for each in row.volumes):
+            if (claim := find_restore_conflict(draft.state, row)) is not None:
+                return conflict(describe_wait(claim))
             _stop(draft, row)
         case RestoreStatus.FETCHING, RestoreStatus.FETCHING if draft.state.feature_level >= STARTABLE_SUCCESSORS:
             update(draft, row, obstacle=command.message, step_at_s=row.step_at_s if row.obstacle else draft.time_s)
@@ -146,10 +153,20 @@ def advance(draft: Draft, command: AdvanceRestore) -> AnyOutcome:
 
 def _stop(draft: Draft, row: Restore) -> None:
     """The leader removes the replicas. Specs stay as they are, so a restore that fails has nothing to put back."""
-    row = update(draft, row, status=RestoreStatus.STOPPING, obstacle="", spared=restores.list_spared(draft.state, row))
+    row = replace(row, spared=restores.list_spared(draft.state, row))
+    if draft.state.feature_level >= OPERATIONS:
+        row = replace(row, has_stopped=True, warnings=(*row.warnings, *_warn_of_interruptions(draft.state, row)))
+    row = update(draft, row, status=RestoreStatus.STOPPING, obstacle="")
     for run_id in sorted({task.run for task in restores.list_held_tasks(draft.state, row)}):
         if (run := draft.state.runs.get(run_id)) is not None and not run.status.finished:
             runs.finish(draft, run, JobRunStatus.STOPPED, "the stack is being restored")
+
+
+def _warn_of_interruptions(state: State, row: Restore) -> Iterator[str]:
+    """The recovery of lost data waits for no migration."""
+    for claim in list_claims(state, row.stack, [Activity.MIGRATION]):
+        if any(short(key) not in row.spared for key in claim.scope.apps):
+            yield f"{claim.title} was interrupted, so the data from before this restore may be partly migrated"
 
 
 def start_services(draft: Draft, row: Restore) -> None:

@@ -29,6 +29,7 @@ from consensus.model.strategy import ABTesting, BaseStrategy, BlueGreen, Canary,
 from consensus.queries.awaited_ports import moves_route
 from consensus.queries.endings import is_one_shot
 from consensus.queries.followed_apps import record_followed
+from consensus.queries.operations import find_rollout_conflict
 from consensus.queries.singletons import is_singleton
 from consensus.store.anonymous_volumes import list_inherited_mounts
 from consensus.store.state import State
@@ -181,6 +182,9 @@ def begin(draft: Draft, app: App, deployment: Deployment) -> Deployment:
         return put_deployment(draft, deployment, status=DeploymentStatus.PAUSED, message=message)
     if hooks is not None and hooks.pre is not None:
         return put_deployment(draft, begin_hook(draft, app, deployment, "pre"), message="the pre hook runs")
+    if find_rollout_conflict(draft.state, deployment) is not None:
+        # It stays before its first step, which the leader begins when its turn has come.
+        return deployment
     return start(draft, app, deployment)
 
 

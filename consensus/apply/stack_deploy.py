@@ -18,15 +18,16 @@ from consensus.model.app import App
 from consensus.model.app_spec import HOOK_LABEL, STACK_LABEL
 from consensus.model.mounts import DataMount
 from consensus.model.namespace import short
+from consensus.model.operation import Step
 from consensus.model.stack_checkpoint import ReplacedObjects, StackCheckpoint
 from consensus.model.stack_deploy import KEPT_DEPLOYS, ObjectChange, StackDeploy, StackDeployStatus, make_deploy_id
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict
-from consensus.queries import data_uses
+from consensus.queries import data_uses, released_conflicts
 from consensus.queries.adoptions import explain_adopting, is_abandoned
 from consensus.queries.deploy_points import find_point_holder, is_continuation, list_undone_deploys
 from consensus.queries.endings import is_stopped
-from consensus.queries.restores import explain_restoring
+from consensus.queries.operations import explain_refusal
 from consensus.queries.stack_deploys import find_newest_deploy, find_open_deploy, find_row, is_down, list_deploys
 from consensus.queries.stack_state import find_current_deploy
 from consensus.store import lookups
@@ -42,7 +43,8 @@ def begin(draft: Draft, command: BeginStackDeploy) -> AnyOutcome:
     expected = (1, 0) if previous is None else (previous.number + 1, previous.version)
     if (row.number, command.previous_version) != expected:
         return conflict(f"another deploy of stack {row.stack!r} has changed it meanwhile")
-    if reason := explain_restoring(draft.state, row.stack) or explain_adopting(draft.state, row.stack):
+    reason = explain_refusal(draft.state, Step.DEPLOY, row.stack) or explain_adopting(draft.state, row.stack)
+    if reason := released_conflicts.explain_restoring(draft.state, row.stack) or reason:
         return conflict(reason)
     if previous is not None and previous.adoption is not None and previous.adoption.stage is not AdoptionStage.SWITCHED:
         previous = replace(previous, adoption=None)

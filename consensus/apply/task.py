@@ -21,6 +21,7 @@ from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, not_found
 from consensus.queries.devices import map_device_holders
 from consensus.queries.expected_ports import collect_declared_ports
 from consensus.queries.lost_replicas import is_on_lost_node
+from consensus.queries.operations import find_task_conflict
 from consensus.queries.restores import is_task_held
 from consensus.queries.volume_groups import may_mount_on
 from consensus.queries.volume_moves import find_resuming_node
@@ -53,6 +54,8 @@ def place(draft: Draft, command: PlaceTasks) -> AnyOutcome:
             continue
         node = draft.state.nodes.get(placement.node_id)
         if node is not None and _takes(draft, node, task) and not is_task_held(draft.state, task):
+            if find_task_conflict(draft.state, task) is not None:
+                continue
             if not may_mount_on(draft.state, task, node.id) or not _hold_devices(draft, node, task):
                 continue
             status = replace(task.status, state=TaskState.ASSIGNED)

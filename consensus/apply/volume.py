@@ -9,11 +9,14 @@ from consensus.apply.draft import Draft
 from consensus.commands import CreateVolume, DeleteVolume, RemoveImageName, SealMountOptions, SetVolumePolicy
 from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import short
+from consensus.model.operation import Step
 from consensus.model.task import Task
 from consensus.model.volume import Volume
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
+from consensus.queries.claims import Scope
 from consensus.queries.copy_records import find_live_copy
+from consensus.queries.operations import explain_refusal
 from consensus.queries.replica_volumes import OWNER, explain_taken_volume
 from consensus.queries.volume_groups import make_default_policy
 
@@ -109,6 +112,9 @@ def delete(draft: Draft, command: DeleteVolume) -> AnyOutcome:
     if volume is None:
         return not_found("volume", command.name)
     refusal = None if command.force else used_by(volume.name, draft.state.list_volume_users(volume.name))
+    scope = Scope(volumes=frozenset([volume.name]))
+    if not command.force and (reason := explain_refusal(draft.state, Step.VOLUME_DELETE, volume.namespace, scope)):
+        return refusal or conflict(f"volume {short(volume.name)!r} is in use, because {reason}")
     if refusal is None:
         backup.forget_of(draft, volume.name)
         database.forget_volume(draft, volume.name)

@@ -15,8 +15,10 @@ from consensus.log.features import RESTORED_LINES
 from consensus.model.copy_record import KeptCopy, Undo, copy_id
 from consensus.model.event import EventType
 from consensus.model.namespace import in_command, short
+from consensus.model.operation import Step
 from consensus.model.volume import Volume
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
+from consensus.queries import released_conflicts
 from consensus.queries.copy_records import (
     find_live_copy,
     is_away,
@@ -27,12 +29,19 @@ from consensus.queries.copy_records import (
 )
 from consensus.queries.lost_replicas import list_succeeded
 from consensus.queries.namespaces import map_namespaces
+from consensus.queries.operations import find_switch_conflict
 from consensus.queries.replica_volumes import make_owner_labels
 from consensus.queries.resumption import explain_no_restart
-from consensus.queries.undo import can_undo, describe_partial, explain_loading
+from consensus.queries.undo import can_undo, describe_partial
 from consensus.queries.volume_groups import find_companions, list_with_data
 from consensus.store import lookups
 from consensus.store.names import find_or_make_key
+
+
+def refuse_switch(draft: Draft, step: Step, volume: str) -> Refusal | None:
+    """A refusal if another operation uses the volume. Requests wait for their turn first, with `BeginOperation`."""
+    claim = find_switch_conflict(draft.state, step, volume) if volume in draft.state.volumes else None
+    return None if claim is None else conflict(claim.explain_refusal())
 
 
 def bind(draft: Draft, command: BindVolume) -> AnyOutcome:
@@ -45,6 +54,7 @@ def bind(draft: Draft, command: BindVolume) -> AnyOutcome:
     if volume.node_id != command.expected:
         return conflict(f"volume {volume.name!r} is on node {volume.node_id} by now")
     refusal = used_by(volume.name, list_blocking_users(state, volume, command.node_id))
+    refusal = refusal or refuse_switch(draft, Step.VOLUME_RESTORE, volume.name)
     if refusal is not None:
         return refusal
     if command.engine_name and copy_id(command.engine_name) in state.discarded_copies:
@@ -81,6 +91,8 @@ def restore_kept(draft: Draft, command: RestoreKeptCopy) -> AnyOutcome:
     users = list_blocking_users(state, volume, copy.node_id)
     if users:
         return conflict(f"volume {name!r} is used by {', '.join(task.id for task in users[:5])}: stop its apps first")
+    if (refusal := refuse_switch(draft, Step.VOLUME_RESTORE, name)) is not None:
+        return refusal
     _put_back(draft, volume, copy, _make_lasting(draft, f"the restore of kept copy {copy.id}"))
     return Done()
 
@@ -94,7 +106,7 @@ def undo(draft: Draft, command: UndoVolume) -> AnyOutcome:
         return conflict(f"kept copy {command.copy_id} is gone, or has no earlier data of volume {short(volume.name)!r}")
     if copy.is_partial:
         return conflict(describe_partial(copy))
-    if loading := explain_loading(state, volume):
+    if loading := released_conflicts.explain_loading(state, volume):
         return conflict(f"{loading}: wait for its end")
     if problem := explain_no_restart(state, volume.name, copy.node_id):
         return conflict(problem)
@@ -137,7 +149,7 @@ def replace_in_use(draft: Draft, name: str, node_id: str, engine_name: str, orde
     state, volume = draft.state, draft.state.volumes[name]
     if is_away(state, node_id) or copy_id(engine_name) in state.discarded_copies:
         return conflict(f"node {node_id}, which has the new data of volume {short(name)!r}, is away or has deleted it")
-    if loading := explain_loading(state, volume):
+    if loading := released_conflicts.explain_loading(state, volume):
         return conflict(f"{loading}: wait for its end")
     if problem := explain_no_restart(state, name, node_id):
         return conflict(problem)

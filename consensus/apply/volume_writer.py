@@ -29,10 +29,11 @@ from consensus.model.event import EventType
 from consensus.model.namespace import short
 from consensus.model.volume_group import Failover, Handover, Mirror, Setback, VolumeGroup
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
+from consensus.queries import released_conflicts
 from consensus.queries.copy_records import find_live_copy, is_away, is_member, list_live_copies
 from consensus.queries.databases import list_confirmed_databases
 from consensus.queries.durable_responses import explain_missing_writes, list_confirming
-from consensus.queries.undo import explain_loading
+from consensus.queries.operations import describe_wait, find_move_conflict
 from consensus.queries.volume_groups import (
     can_have_pool,
     describe_initializing,
@@ -154,8 +155,10 @@ def stop_for_handover(draft: Draft, command: StopForHandover) -> AnyOutcome:
     if (initializing := find_initializing_user(draft.state, group)) is not None:
         return conflict(f"{describe_initializing(initializing)}, so the move waits for it")
     for name in group.volumes:
-        if loading := explain_loading(draft.state, draft.state.volumes[name]):
+        if loading := released_conflicts.explain_loading(draft.state, draft.state.volumes[name]):
             return conflict(f"{loading}, so the move waits for its end")
+    if (claim := find_move_conflict(draft.state, group)) is not None:
+        return conflict(f"the move is {describe_wait(claim)}")
     draft.put_volume_group(replace(group, handover=replace(handover, stage="stopping")))
     for each in users:
         task.retire(draft, each)

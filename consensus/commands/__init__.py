@@ -35,6 +35,7 @@ stack.py           the deploys of stacks, and their rollback targets
 adoption.py        the adoption of a compose project by a deploy
 preview.py         previews of pull requests
 priority.py        priority classes
+operation.py       operations without another row, and those that wait
 reboot.py          reboots of machines
 response.py        the stored responses of requests with an Idempotency-Key
 secret.py          secrets
@@ -205,6 +206,7 @@ from consensus.commands.node import (
     StartNode,
 )
 from consensus.commands.node_pool import CreateNodePool, DeleteNodePool, ReportNodePool, UpdateNodePool
+from consensus.commands.operation import BeginOperation, EndOperation, ResumeOperations
 from consensus.commands.overlay import EncryptOverlay, ExtendOverlay, ReportOverlay
 from consensus.commands.ownership import SetOwnership
 from consensus.commands.pipeline import (
@@ -503,6 +505,9 @@ AnyCommand = (
     | RaiseAlert
     | ResolveAlert
     | AcknowledgeAlert
+    | BeginOperation
+    | EndOperation
+    | ResumeOperations
     | AdvanceReboot
     | BeginReboot
     | CancelReboot

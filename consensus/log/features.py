@@ -118,6 +118,7 @@ from consensus.commands.node import (
     ReportPorts,
 )
 from consensus.commands.node_pool import ReportNodePool
+from consensus.commands.operation import BeginOperation, EndOperation, ResumeOperations
 from consensus.commands.overlay import EncryptOverlay, ExtendOverlay
 from consensus.commands.ownership import SetOwnership
 from consensus.commands.pipeline import (
@@ -258,7 +259,7 @@ from consensus.model.tenant import Tenant
 from consensus.model.user import ApiKey, User
 from consensus.model.volume import Volume
 from consensus.model.volume_group import Failover, PolicyRequest, StoragePoolReport, VolumeGroup, VolumePolicy
-from consensus.model.wait import AwaitsDevice, AwaitsMove
+from consensus.model.wait import AwaitsDevice, AwaitsMove, AwaitsOperation
 from consensus.store.tables import TABLES, find_command_table
 
 LEVEL = 7
@@ -397,6 +398,8 @@ OBSERVED_DATABASES = 6
 """From this level on, a database's confirmation ends with its replica, and a failover records that it was lossless."""
 DURABLE_RESPONSES = 6
 """From this level on, a route can delay its responses to writes until these are replicated."""
+OPERATIONS = 7
+"""From this level on, one table decides which long operations may overlap, and the others wait for their turn."""
 PARTIAL_UNDO = 7
 """Outside the pool, a deploy of a folder keeps only the files that it replaces."""
 STARTABLE_SUCCESSORS = 7
@@ -414,6 +417,7 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     EndBackup: 2,
     EncryptOverlay: 2,
     ReportPorts: 2,
+    AwaitsOperation: OPERATIONS,
     ReportPaths: 3,
     ReportFacts: 3,
     ReportConditions: 3,
@@ -491,6 +495,9 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     AdvancePreview: 4,
     StartApp: 4,
     DismissDeployment: 4,
+    BeginOperation: OPERATIONS,
+    EndOperation: OPERATIONS,
+    ResumeOperations: OPERATIONS,
     AdvanceReboot: 4,
     BeginReboot: 4,
     CancelReboot: 4,
@@ -826,6 +833,7 @@ ALERT_KINDS_SINCE: Mapping[str, int] = {
     AlertKind.OUT_OF_MEMORY: 6,
     AlertKind.RESTORE_TEST_FAILED: 6,
     AlertKind.TARGET_SHARED: 6,
+    AlertKind.OPERATION_WAITS: OPERATIONS,
 }
 """Kinds of alerts that were added after level 3. Below their level, only the id of an alert names its kind."""
 VALUES_SINCE: Mapping[tuple[type[Struct], str], Mapping[str, int]] = {

@@ -69,6 +69,7 @@ data_paths.py        where the images of database servers write their data
 node.py              nodes
 cloud_provider.py    cloud providers; cloud_machine.py: machines that the cluster creates there
 node_pool.py         node pools
+operation.py         the stages of long operations, and the rows of those that one daemon runs
 reboot.py            reboots of machines
 mount_passwords.py   the passwords in the mount options of volumes
 cluster.py           the cluster's identity and secrets; setting.py: its settings; join_token.py: tokens for new nodes

@@ -75,6 +75,7 @@ class AlertKind(enum.StrEnum):
     STACK_BACKUP_FAILED = "stack-backup-failed"
     OUT_OF_MEMORY = "out-of-memory"
     TARGET_SHARED = "target-shared"
+    OPERATION_WAITS = "operation-waits"
 
     def id_of(self, subject: str = "") -> str:
         """The id of the alert. It has no slash, so that it fits in a URL's path."""

@@ -61,6 +61,7 @@ TITLES: Mapping[AlertKind, str] = {
     AlertKind.UNRESOLVED_SECRET: "Unresolved secret reference in {resource}",
     AlertKind.DAEMON_RESTARTING: "Daemon of {subject} keeps restarting",
     AlertKind.OUT_OF_MEMORY: "Node {subject} ran out of memory",
+    AlertKind.OPERATION_WAITS: "An operation on {subject} is still waiting",
     AlertKind.TARGET_SHARED: "Another cluster is writing to the backups of {resource}",
 }
 """`subject` is that of the alert, and `resource` the name of its resource, without the kind."""

@@ -233,6 +233,7 @@ class BackupSchedule(Struct, frozen=True, kw_only=True, omit_defaults=True):
         skipped: the last due time at which no backup was made, and the reason.
         verifying, last_verification, verified_until_s: as `running`, `last` and `scheduled_until_s`, for verifications.
         run_now: whether the first backup is due as soon as the volume's apps serve.
+        is_requested: whether a user's backup waits for another operation; from level 7.
     """
 
     spec: BackupSpec
@@ -249,6 +250,7 @@ class BackupSchedule(Struct, frozen=True, kw_only=True, omit_defaults=True):
     last_verification: BackupResult | None = None
     verified_until_s: float = 0.0
     run_now: bool = False
+    is_requested: bool = False
 
     @property
     def name(self) -> str:

@@ -108,6 +108,7 @@ class MajorUpgrade(Struct, frozen=True, kw_only=True, omit_defaults=True):
         is_rehearsed: whether a trial with the same image and spec has just passed, so that the check loads no rows.
         revision: that of the app when the upgrade began.
         start: what the stage `starting` needs.
+        waits: which part waits for another operation, during the stage `checking`; from level 7.
     """
 
     id: str
@@ -122,6 +123,7 @@ class MajorUpgrade(Struct, frozen=True, kw_only=True, omit_defaults=True):
     is_rehearsed: bool = False
     revision: int = 0
     start: FirstStart | None = None
+    waits: Literal["", "check", "conversion"] = ""
 
     @property
     def is_active(self) -> bool:

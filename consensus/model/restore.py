@@ -108,6 +108,7 @@ class Restore(Struct, frozen=True, kw_only=True, omit_defaults=True):
         loaders: the apps that run while dumps are loaded.
         created: the apps and jobs that the swap has created. They are the `removes` of its undo.
         is_automatic: whether it is the undo of a restore whose dump did not load.
+        has_stopped: whether it has stopped the stack; from level 7.
         is_swapping: true only within the log entry of the swap.
         opens_early: whether the domains are open before the restore has ended.
         obstacle: why the restored services could not start, so that the stack keeps serving for now.
@@ -132,6 +133,7 @@ class Restore(Struct, frozen=True, kw_only=True, omit_defaults=True):
     created: tuple[str, ...] = ()
     removes: tuple[str, ...] = ()
     is_automatic: bool = False
+    has_stopped: bool = False
     is_swapping: bool = False
     opens_early: bool = False
     obstacle: str = ""

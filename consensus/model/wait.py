@@ -70,7 +70,13 @@ class AwaitsMove(Struct, frozen=True, tag="move"):
     volume: str
 
 
-Wait = AwaitsApps | AwaitsRoom | AwaitsWriter | AwaitsPort | AwaitsDevice | AwaitsMove
+class AwaitsOperation(Struct, frozen=True, tag="operation"):
+    """The task is a migration, and another operation is stopping its database or replacing its data."""
+
+    description: str
+
+
+Wait = AwaitsApps | AwaitsRoom | AwaitsWriter | AwaitsPort | AwaitsDevice | AwaitsMove | AwaitsOperation
 
 
 def sentence(wait: Wait, waiter: str = "") -> str:
@@ -88,6 +94,8 @@ def sentence(wait: Wait, waiter: str = "") -> str:
             return f"{_END}{task_id}, which has the device"
         case AwaitsMove(volume):
             return f"{_WAITS_FOR}the move of volume {volume}"
+        case AwaitsOperation(description):
+            return _WAITS_FOR + description
         case _:
             assert_never(wait)
 

@@ -150,15 +150,6 @@ def apply_server_image(spec: AppSpec, volume: str, image: ServerImage) -> AppSpe
     return replace(spec, **image_fields(image), volumes=mounts)
 
 
-def explain_upgrading(state: State, app: str) -> str:
-    """Return why the app must stay as it is for now; "" if no major upgrade of it goes on."""
-    database = state.databases.get(app)
-    if database is None or database.upgrade is None or not database.upgrade.is_active:
-        return ""
-    command = f"hivemind database upgrade {in_command(app, database.namespace)} --cancel"
-    return f"database {short(app)} is being upgraded to {database.upgrade.to.image}: wait for that, or run `{command}`"
-
-
 def explain_other_major(state: State, spec: AppSpec) -> str:
     """Return why the tag of the spec's image cannot open the app's data; "" if it may."""
     database = state.databases.get(spec.name)

@@ -16,6 +16,7 @@ from consensus.model.findings import MOST_RESTARTS
 from consensus.model.quantity import duration_s
 from consensus.model.strategy import BaseStrategy, RollingUpdate
 from consensus.model.task import Task, TaskState
+from consensus.model.wait import AwaitsOperation
 from consensus.queries.endings import list_awaited_apps, list_dependency_replicas, must_complete
 from consensus.queries.expected_ports import awaits_inferred_port
 from consensus.queries.migrations import find_lost_node
@@ -74,7 +75,14 @@ def awaits_work(state: State, app: App, awaited: Sequence[App]) -> bool:
     """Return whether a migration, a move into the pool, or the rollout of an `awaited` app suspends the deadline."""
     # A rollback can restore a dependency that closes a cycle, in which each app would wait for the others forever.
     awaits_rollout = all(each.name != app.name for each in awaited) and any(_rolls_out(state, each) for each in awaited)
-    return awaits_rollout or any(awaits_move(state, each) or _is_migrating(state, each) for each in (app, *awaited))
+    return awaits_rollout or any(
+        awaits_move(state, each) or _is_migrating(state, each) or _awaits_operation(state, each)
+        for each in (app, *awaited)
+    )
+
+
+def _awaits_operation(state: State, app: App) -> bool:
+    return any(task.wanted and isinstance(task.wait, AwaitsOperation) for task in state.list_app_tasks(app.name))
 
 
 def find_patience_s(state: State, app: App, strategy: BaseStrategy) -> float:

@@ -10,10 +10,13 @@ from consensus.model.address import FloatingAddress
 from consensus.model.alert import AlertKind
 from consensus.model.app import App
 from consensus.model.node import Node
+from consensus.model.operation import Activity, Step
 from consensus.model.task import Task, TaskState
 from consensus.queries import migrations
 from consensus.queries.addresses import list_departing
+from consensus.queries.claims import list_claims
 from consensus.queries.lost_replicas import omit_succeeded
+from consensus.queries.operations import describe_wait, is_migration_task, list_node_conflicts
 from consensus.queries.stranded import describe_stranded
 from consensus.queries.volume_groups import list_task_groups
 from consensus.queries.volume_moves import explain_initializing, explain_move, find_carrying_group, list_holds
@@ -26,7 +29,8 @@ class Remaining(Struct, frozen=True):
     action, and `pinned` that its data on the node is the cause, which no other node can remove.
 
     `volume` is the volume with copies whose move it waits for. One that no task on the node mounts has an entry of its
-    own, without task and app. So has a floating `address` that a provider still routes to the node.
+    own, without task and app. So has a floating `address` that a provider still routes to the node, and an
+    operation of `stack` that needs the node.
     """
 
     task_id: str
@@ -36,6 +40,7 @@ class Remaining(Struct, frozen=True):
     pinned: bool = False
     volume: str = ""
     address: str = ""
+    stack: str = ""
 
 
 class DrainProgress(Struct, frozen=True):
@@ -57,6 +62,12 @@ def measure_drain_progress(state: State, node: Node) -> DrainProgress | None:
         for hold in list_holds(state, node.id)
         if hold.volume not in mounted
     ]
+    named = {each.message for each in remaining}
+    for claim in list_node_conflicts(state, Step.DRAIN, node.id):
+        is_here = any(task.app == claim.id for task in tasks)
+        if not is_here and not any(claim.describe() in message for message in named):
+            volume = min(claim.scope.volumes, default="")
+            remaining.append(Remaining("", "", describe_wait(claim), volume=volume, stack=claim.stack))
     remaining += [_explain_address(state, row) for row in list_departing(state, node.id)]
     return DrainProgress(max(node.drained_tasks, len(remaining)), remaining)
 
@@ -119,6 +130,14 @@ def awaits_migration(state: State, app: App, task: Task) -> bool:
     return node is not None and node.draining and migrations.is_unfinished(state, app, task)
 
 
+def outlasts_drain(state: State, task: Task) -> bool:
+    """Return whether the task is the attempt of a hook or a stack's one-off job, which may migrate data."""
+    node = state.nodes.get(task.node_id or "")
+    if node is None or not node.draining or node.evacuated or task.status.state < TaskState.PREPARING:
+        return False
+    return bool(task.run) and is_migration_task(state, task)
+
+
 def _stays_for_data(state: State, app: App, task: Task) -> bool:
     """Return whether a drain leaves the task running if its successor finds no node."""
     if app.spec.is_global or app.spec.keep_lost or app.rollout or task.revision != app.revision:
@@ -139,8 +158,11 @@ def _explain_remaining(state: State, task: Task) -> Remaining:
         hold = explain_move(state, group)
         return Remaining(task.id, task.app, hold.message, hold.blocked, hold.pinned, hold.volume)
     app = state.apps.get(task.app)
-    if app is not None and awaits_migration(state, app, task):
-        return Remaining(task.id, task.app, "it is a migration, which runs to its end")
+    if (app is not None and awaits_migration(state, app, task)) or outlasts_drain(state, task):
+        stack = state.resolve_spec(task).namespace
+        claims = list_claims(state, stack, [Activity.MIGRATION])
+        advice = next((f" (`{each.cancel}` ends it)" for each in claims if each.id == task.app), "")
+        return Remaining(task.id, task.app, f"it is a migration, which runs to its end{advice}", stack=stack)
     if app is not None and app.rollout and state.nodes[str(task.node_id)].interrupted.get(app.name) == app.rollout:
         return Remaining(task.id, task.app, f"its deployment {app.rollout} finishes first")
     if state.is_initializing(task):

@@ -9,11 +9,13 @@ from consensus.model.app import App
 from consensus.model.backup_policy import OFF, PointResult, StackBackup
 from consensus.model.job import Job
 from consensus.model.namespace import short
+from consensus.model.operation import Step
 from consensus.model.schedule import next_due_s
 from consensus.model.volume import Volume
 from consensus.queries.copy_records import find_live_copy, is_away, list_live_copies
+from consensus.queries.operations import describe_wait, find_conflict
 from consensus.queries.restores import find_newest_restore, list_open_restores
-from consensus.queries.stack_deploys import find_newest_deploy, find_open_deploy
+from consensus.queries.stack_deploys import find_newest_deploy
 from consensus.queries.volume_groups import is_in_pool
 from consensus.store import lookups
 from consensus.store.state import State
@@ -138,17 +140,7 @@ def explain_suspension(state: State) -> str:
 
 def explain_delay(state: State, stack: str) -> str:
     """Return what a backup must wait for, because the stack's code and data may not match meanwhile; else ""."""
-    if (restore := find_newest_restore(state, stack)) and (restore.lacks_data or not restore.status.is_final):
-        return f"restore {restore.number} has not completed"
-    if (deploy := find_open_deploy(state, stack)) is not None:
-        return f"deploy {deploy.number} is in progress"
-    for key in list_keys(state, "databases", stack):
-        if (upgrade := state.databases[key].upgrade) is not None and upgrade.is_active:
-            return f"database {short(key)} is being upgraded"
-    for volume in list_captured_volumes(state, stack):
-        if (copy := find_live_copy(state, volume.name, volume.node_id)) is not None and copy.load is not None:
-            return f"a dump is being loaded into volume {short(volume.name)}"
-    return ""
+    return describe_wait(find_conflict(state, Step.STACK_BACKUP, stack))
 
 
 def list_points_in_use(state: State) -> set[str]:

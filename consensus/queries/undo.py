@@ -7,7 +7,7 @@ from collections import defaultdict
 
 from consensus.log.features import PARTIAL_UNDO, UNDO
 from consensus.model.copy_record import DumpLoad, KeptCopy
-from consensus.model.namespace import in_command, short
+from consensus.model.namespace import in_command
 from consensus.model.node import ConditionKind
 from consensus.model.quantity import duration_text
 from consensus.model.setting import section_of
@@ -118,11 +118,3 @@ def describe_partial(copy: KeptCopy) -> str:
         f" `hivemind volume undo {in_command(copy.volume, copy.namespace)} --kept-copy {copy.id}`, or download them"
         f" with `hivemind volume kept backup {copy.id} FILE -n {copy.namespace}`"
     )
-
-
-def explain_loading(state: State, volume: Volume) -> str:
-    """Return why the volume's data must stay where it is for now; "" if no dump is being loaded into it."""
-    load = find_load(state, volume)
-    if load is None or is_away(state, str(volume.node_id)):
-        return ""
-    return f"dump {load.backup} is being restored to volume {short(volume.name)!r}"

@@ -11,6 +11,7 @@ from consensus.model.node import NodeStatus
 from consensus.model.task import Task
 from consensus.model.volume_group import VolumeGroup
 from consensus.queries.copy_records import is_away
+from consensus.queries.operations import describe_wait, find_move_conflict
 from consensus.queries.resumption import find_interrupted_node
 from consensus.queries.volume_groups import (
     describe_initializing,
@@ -101,6 +102,8 @@ def explain_move(state: State, group: VolumeGroup) -> Hold:
         return Hold(name, message, blocked=True)
     if handover is not None and (task := find_initializing_user(state, group)) is not None:
         return Hold(name, f"the move of {volume} waits: {explain_initializing(state, task)}", blocked=task.failing)
+    if handover is not None and (claim := find_move_conflict(state, group)) is not None:
+        return Hold(name, f"the move of {volume} is {describe_wait(claim)}")
     if handover is not None and handover.reason == "pool":
         return Hold(name, f"{volume} moves into the storage pool first")
     if handover is not None and group.is_stopping:

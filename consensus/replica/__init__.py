@@ -12,6 +12,7 @@ restoring.py      turns the state of a backup into the first state of a new clus
 row_encoding.py   the bytes of a row, which stay the same when its struct gets more fields
 snapshot.py       the encoding of the whole state machine
 state_machine.py  the state machine, which applies the log's entries
+turns.py          records an operation of this daemon, and waits for its turn
 unanswered.py     the states around the commands whose responses are not stored yet
 watch.py          waits for changes of the replica, without polling
 """

@@ -12,12 +12,13 @@ from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
 from consensus.model.app import App
-from consensus.model.app_spec import STACK_LABEL, AppSpec
+from consensus.model.app_spec import HOOK_LABEL, STACK_LABEL, AppSpec
 from consensus.model.cluster_image import tagged
 from consensus.model.http_route import AUTO, wildcard_of
 from consensus.model.image import repository
 from consensus.model.image_pin import images_of
 from consensus.model.namespace import short, split
+from consensus.model.secret import RELEASE_PREFIX
 from consensus.model.versions import HELM_KIND, Versioned, find_object_key
 from consensus.model.volume import COMPOSE_NAME_LABEL
 from consensus.model.workload import WorkloadSpec
@@ -293,6 +294,33 @@ OPEN_ADOPTIONS_BY_NODE: Lookup[str] = _declare(
     "adopting node",
     lambda _, row: (row.adoption.node_id,) if row.adoption is not None and row.adoption.is_open else (),
 )
+OPERATIONS_BY_STACK: Lookup[str] = _declare("operations", "stack", lambda _, row: (row.stack,))
+ACTIVE_UPGRADES: Lookup[str] = _declare(
+    "databases", "upgrade", lambda _, row: (row.namespace,) if row.upgrade is not None and row.upgrade.is_active else ()
+)
+ACTIVE_ROLLOUTS: Lookup[str] = _declare(
+    "deployments", "active namespace", lambda _, row: (row.namespace,) if row.status.active else ()
+)
+MIGRATION_JOBS: Lookup[str] = _declare(
+    "jobs",
+    "migration",
+    lambda _, job: (
+        (job.spec.namespace,)
+        if not job.spec.schedule and (STACK_LABEL in job.spec.labels or HOOK_LABEL in job.spec.labels)
+        else ()
+    ),
+)
+"""The Helm hooks, and the jobs of stacks that have no schedule, by namespace."""
+MOVING_GROUPS: Lookup[str] = _declare(
+    "volume_groups", "moving namespace", lambda _, row: () if row.handover is None else (row.namespace,)
+)
+LOADING_COPIES: Lookup[str] = _declare("live_copies", "load", lambda _, row: () if row.load is None else (True,))
+HELM_CHANGES: Lookup[str] = _declare(
+    "secrets",
+    "Helm change",
+    lambda key, row: (row.namespace,) if row.labels.get("change") and short(key).startswith(RELEASE_PREFIX) else (),
+)
+"""The secrets of the releases that are being changed, or whose daemon has stopped during that, by namespace."""
 PIPELINES_BY_HOOK: Lookup[str] = _declare("pipelines", "hook", lambda _, row: filter(None, (row.hook,)))
 PIPELINES_BY_SECRET: Lookup[str] = _declare(
     "pipelines", "secret", lambda _, row: ((row.secret_namespace, short(name)) for name in row.spec.secrets.values())

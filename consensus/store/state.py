@@ -47,6 +47,7 @@ from consensus.model.namespace import qualified, short
 from consensus.model.network_policy import NetworkPolicy, Selector
 from consensus.model.node import ConditionKind, Node, RemovedNode
 from consensus.model.node_pool import NodePool, NodePoolReport
+from consensus.model.operation import Operation
 from consensus.model.origin import OnceRecord, StoredResponse
 from consensus.model.ownership import Ownership
 from consensus.model.pipeline import Pipeline
@@ -228,6 +229,7 @@ class State(Struct, frozen=True, kw_only=True):
     responses: Annotated[Map[str, StoredResponse], Table(key="key", level=6)] = Map()
     restores: Annotated[Map[str, Restore], Table(key="id", level=6)] = Map()
     stack_deploys: Annotated[Map[str, StackDeploy], Table(key="id", level=6)] = Map()
+    operations: Annotated[Map[str, Operation], Table(key="id", level=7)] = Map()
     observed_ports: Annotated[Map[str, ObservedPorts], Table(key="app", level=7)] = Map()
     stack_states: Annotated[Map[str, StackState], Table(key="stack", level=7)] = Map()
 

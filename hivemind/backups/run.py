@@ -25,6 +25,7 @@ from consensus.queries.stack_deploys import find_newest_deploy
 from consensus.queries.volume_groups import is_in_pool
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
+from consensus.store.tables import list_keys
 from hivemind.backups.consistency import StackCapture
 from hivemind.backups.presets import find_dump
 from hivemind.backups.retention import list_last_of_replaced
@@ -124,7 +125,7 @@ class StackRun:
         """Return the capture, and the volumes to dump at once."""
         stack = self._stack
         if delay := stack_backups.explain_delay(state, stack):
-            raise VolumeError(f"it cannot begin, because {delay}")
+            raise VolumeError(f"it cannot begin, because it is still {delay}")
         homes, dumps, row = {}, dict[str, Dump](), stack_backups.get_stack_backup(state, stack)
         for volume in stack_backups.list_captured_volumes(state, stack):
             if problem := stack_backups.explain_unreadable(state, volume):
@@ -141,8 +142,9 @@ class StackRun:
         """The specs and secrets of `before` must be those that the captured data belongs to."""
         state, stack = self._deps.fsm.state, self._stack
         if delay := stack_backups.explain_delay(state, stack):
-            raise VolumeBusy(delay)
+            raise VolumeBusy(f"it was interrupted, and is {delay}")
         is_deployed = find_newest_deploy(state, stack) != find_newest_deploy(before, stack)
+        is_deployed |= not _list_hooked(state, stack) <= _list_hooked(before, stack)
         is_removed = self._had_workloads and not stack_backups.list_workloads(state, stack)
         if is_deployed or is_removed or _map_copies(state, stack) != copies:
             raise VolumeBusy("the stack changed during the backup")
@@ -171,6 +173,12 @@ def _may_be_damaged(state: State, stack: str) -> bool:
 def _map_copies(state: State, stack: str) -> dict[str, object]:
     volumes = stack_backups.list_captured_volumes(state, stack)
     return {each.name: find_live_copy(state, each.name, each.node_id) for each in volumes}
+
+
+def _list_hooked(state: State, stack: str) -> set[str]:
+    """Return the rollouts whose hooks have run. One may begin and end during a backup."""
+    rows = (state.deployments[key] for key in list_keys(state, "deployments", stack))
+    return {each.id for each in rows if each.hook_runs}
 
 
 def _name_servers(contents: StackContents, entries: Iterable[VolumeEntry]) -> tuple[VolumeEntry, ...]:

@@ -31,8 +31,10 @@ from consensus.commands import (
 from consensus.model.cloud_machine import CloudMachine, MachinePhase, MachineStage
 from consensus.model.cloud_provider import CloudProvider
 from consensus.model.node import Node
+from consensus.model.operation import Step
 from consensus.queries import machine_progress
 from consensus.queries.drain import measure_drain_progress
+from consensus.queries.operations import describe_wait, list_node_conflicts
 from consensus.queries.volume_moves import list_mirrored
 from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
@@ -306,6 +308,9 @@ class CloudMachines:
         if not node.holds_tasks:
             _refuse_loss(data_on(state, node.id))
             return False
+        for claim in list_node_conflicts(state, Step.LEAVE, node.id):
+            await self._note(row, describe_wait(claim))
+            return True
         for hold in list_mirrored(state, node.id):
             await self._note(row, hold.message)
             return True

@@ -13,8 +13,10 @@ import trio
 
 from consensus.commands import RemoveNode, SetMaintenance
 from consensus.log.features import FIELDS_SINCE
+from consensus.model.operation import Step
 from consensus.queries.addresses import list_departing
 from consensus.queries.leaving import explain_last
+from consensus.queries.operations import describe_wait, list_node_conflicts
 from consensus.queries.stop_order import compute_longest_stop_s
 from consensus.queries.volume_moves import Hold, list_holds, list_mirrored, list_written
 from consensus.raft import RaftError, RaftNode
@@ -128,7 +130,7 @@ class Leaving:
         return await self._until_volumes_moved()
 
     async def _until_volumes_moved(self) -> bool:
-        """Return True when no volume with copies needs this node, or False when it no longer drains."""
+        """Return True when no replicated volume or operation needs this node, or False when it no longer drains."""
         logged: list[str] = []
         while holds := self._list_holds():
             if not self._fsm.state.nodes[self._node_id].draining:
@@ -146,7 +148,8 @@ class Leaving:
             return []
         mirrored = list_mirrored(state, self._node_id)
         replaced = (hold for hold in mirrored if not hold.blocked or _has_free_host(state, hold.volume))
-        return [*list_holds(state, self._node_id), *replaced]
+        claims = list_node_conflicts(state, Step.LEAVE, self._node_id)
+        return [*list_holds(state, self._node_id), *replaced, *(Hold("", describe_wait(each)) for each in claims)]
 
     async def _until_agreed(self, command: SetMaintenance | RemoveNode) -> str:
         """Return the cluster's refusal; "" if there is none."""

@@ -209,6 +209,7 @@ class Parts:
             core.raft,
             core.nodes,
             config.data_dir,
+            proposer=core.proposer,
             read_barrier=cluster.view.read_barrier,
             get_public_key_pin=lambda: None if tls is None else tls.public_key_pin(),
         )

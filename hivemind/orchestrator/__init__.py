@@ -33,6 +33,7 @@ held_stops.py       keeps the replicas of stopped apps until their dependents ha
 rolling.py          replaces outdated replicas; successors.py: keeps those whose successor could not start
 jobs.py             starts scheduled runs, and prunes old ones
 runs.py             starts the attempts of a run, and ends it
+waits.py            starts the operations whose turn has come, and raises alerts for long waits
 backups.py          starts scheduled backups; verifications.py: schedules their verification
 rewinding.py        resets the schedules that ran ahead with a wrong clock
 undo_copies.py      expires the copies that were kept to undo a restore

@@ -1,7 +1,7 @@
 """Starts backups of volumes by schedule, repeats failed ones, and ends those whose node is lost.
 
 If several instants of a schedule have passed without a leader, only one backup is made. A backup waits while another
-schedule backs up the same volume, or while the volume's node is away.
+schedule backs up the same volume, while the volume's node is away, or as the table of conflicts says.
 """
 
 from __future__ import annotations
@@ -10,8 +10,10 @@ from consensus.apply.backup import obstacle
 from consensus.commands import BeginBackup, EndBackup
 from consensus.model.backup import BackupRun, BackupSchedule
 from consensus.model.node import NodeStatus
+from consensus.model.operation import Step
 from consensus.model.schedule import last_due_s, next_due_s
 from consensus.queries.copy_records import find_live_copy
+from consensus.queries.operations import find_volume_conflict
 from consensus.queries.owners import explain_stop
 from consensus.queries.stack_deploys import find_open_deploy
 from consensus.queries.volume_groups import awaits_pool_move
@@ -36,6 +38,8 @@ def due_s(schedule: BackupSchedule) -> float:
     """When the schedule next needs a command, in Unix seconds; infinity for never."""
     if schedule.running is not None:
         return compute_deadline_s(schedule, schedule.running)
+    if schedule.is_requested:
+        return schedule.created_at_s
     if schedule.spec.suspended:
         return _NEVER
     if schedule.run_now:
@@ -105,7 +109,9 @@ def _begun(state: State, schedule: BackupSchedule, wall_s: float) -> BeginBackup
     instant_s = last_due_s(spec.schedule, spec.time_zone, schedule.scheduled_until_s, wall_s)
     if stop := explain_stop(state, "backup-schedule", schedule.name, wall_s):
         return None if instant_s is None else BeginBackup(schedule.name, schedule.next_number, instant_s, stop)
-    if schedule.run_now and instant_s is None and not _has_started(state, spec.volume):
+    if find_volume_conflict(state, Step.VOLUME_BACKUP, spec.volume) is not None:
+        return None
+    if schedule.run_now and not schedule.is_requested and instant_s is None and not _has_started(state, spec.volume):
         return None
     reason = obstacle(state, schedule)
     if not reason:

@@ -21,7 +21,17 @@ from consensus.commands import Placement, PlaceTasks, RemoveTasks
 from consensus.log.features import FIELDS_SINCE
 from consensus.model.namespace import short
 from consensus.model.task import Task
-from consensus.model.wait import AwaitsDevice, AwaitsMove, AwaitsPort, AwaitsRoom, AwaitsWriter, Wait, sentence
+from consensus.model.wait import (
+    AwaitsDevice,
+    AwaitsMove,
+    AwaitsOperation,
+    AwaitsPort,
+    AwaitsRoom,
+    AwaitsWriter,
+    Wait,
+    sentence,
+)
+from consensus.queries.operations import find_task_conflict
 from consensus.queries.pool_moves import map_awaited_moves
 from consensus.queries.restores import is_task_held
 from consensus.queries.stranded import describe_stranded
@@ -43,7 +53,8 @@ def basis(state: State) -> tuple[Any, ...]:
     """The parts of the state that placement depends on. While they are the same objects, its decisions are the same."""
     anonymous = state.app_volumes, state.task_volumes
     data = state.volumes, state.backup_schedules, state.volume_groups, state.volume_policies, state.storage_pools
-    rules = state.restores, state.stack_deploys, state.settings, state.network_policies, state.tenants
+    operations = state.restores, state.stack_deploys, state.databases, state.operations
+    rules = *operations, state.settings, state.network_policies, state.tenants
     return (state.nodes, state.task_ids_by_node, state.unplaced_task_ids, state.live_copies, *data, *rules, *anonymous)
 
 
@@ -64,6 +75,10 @@ def plan(state: State, node_metrics: NodeMetrics, cache: ReservedCache | None = 
         held = [_waiting(task, AwaitsMove(short(moving[task.id]))) for task, _ in pending if task.id in moving]
         commands += _place_tasks(state, [decision for decision in held if _is_news(state, decision)])
         pending = [(task, wish) for task, wish in pending if task.id not in moving]
+    if claims := {task.id: claim for task, _ in pending if (claim := find_task_conflict(state, task))}:
+        held = [_waiting(state.tasks[key], AwaitsOperation(claim.describe())) for key, claim in claims.items()]
+        commands += _place_tasks(state, [decision for decision in held if _is_news(state, decision)])
+        pending = [(task, wish) for task, wish in pending if task.id not in claims]
     if not pending:
         return commands
     snapshot = take_snapshot(state, [wish for _, wish in pending], node_metrics, cache)

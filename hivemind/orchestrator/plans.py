@@ -59,6 +59,7 @@ from hivemind.orchestrator.scheduler.capacity import ReservedCache
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
 from hivemind.orchestrator.scheduler.preempt import list_spared
 from hivemind.orchestrator.verifications import VerificationWatch
+from hivemind.orchestrator.waits import WaitWatch
 from runtime.supervision.containment import contained, leave_out_failing
 
 INF = float("inf")
@@ -117,6 +118,7 @@ class Plans:
         self._backups_due = BackupWatch()
         self._verifications = VerificationWatch()
         self._rewinding = Rewinding()
+        self._waiting = WaitWatch()
         self._rollouts_due_at_s = INF
         self._pipelines_due_at_s = INF
         self._previews_due_at_s = INF
@@ -161,6 +163,7 @@ class Plans:
             self._rewind,
             self._jobs,
             self._runs,
+            self._waits,
             self._backups,
             self._undo_copies,
             self._pipelines,
@@ -179,6 +182,7 @@ class Plans:
         return min(
             self._agenda.next_s,
             self._backups_due.due_at_s,
+            self._waiting.due_at_s,
             self._verifications.due_at_s,
             self._rollouts_due_at_s,
             self._pipelines_due_at_s,
@@ -290,6 +294,9 @@ class Plans:
             self._agenda.note(name, due_s)
         owners = frozenset(name for name in changed if name in state.run_ids_by_owner)
         return _plan_each(RUNS, 0, "job", owners, lambda some: runs.plan(state, some, wall_s))
+
+    def _waits(self, state: State, now_s: float, wall_s: float) -> Job | None:
+        return _decided("waits", self._waiting.plan(state, wall_s))
 
     def _backups(self, state: State, now_s: float, wall_s: float) -> Job | None:
         return _decided("backups", [*self._backups_due.plan(state, wall_s), *self._verifications.plan(state, wall_s)])

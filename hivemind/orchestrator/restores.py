@@ -8,6 +8,7 @@ import math
 from consensus.commands import AdvanceRestore, PlaceRestore, ReleaseRestore
 from consensus.model.restore import Restore, RestoreStatus
 from consensus.queries.copy_records import is_away, is_member
+from consensus.queries.operations import find_restore_conflict
 from consensus.queries.restore_progress import observe_restore
 from consensus.queries.restores import list_running_tasks, map_missing_images
 from consensus.queries.stack_deploys import find_row
@@ -83,6 +84,9 @@ def _decide_fetching(state: State, row: Restore, now_s: float) -> Decision:
     # A cordon or a full disk may end before the download does.
     if is_placed and not (is_fetched or any(state.nodes[each.node_id].draining for each in row.volumes)):
         return Wait()
+    # No time limit applies to this wait, so an obstacle from before it is forgotten.
+    if is_fetched and find_restore_conflict(state, row) is not None:
+        return AdvanceRestore(row.id, row.version, RestoreStatus.FETCHING) if row.obstacle else Wait()
     try:
         found = forecast(state, row)
     except NoPlace as error:

@@ -22,6 +22,7 @@ from consensus.queries.domain_health import (
     map_running_deployments,
 )
 from consensus.queries.endings import describe_failed_dependency, find_failed_dependency
+from consensus.queries.operations import find_rollout_conflict
 from consensus.queries.progress import (
     Progress,
     describe_closed_route,
@@ -101,7 +102,10 @@ def _advance(state: State, deployment: Deployment, move: Move, message: str) -> 
 def _decide(state: State, app: App, deployment: Deployment, wall_s: float) -> Decision:
     match deployment.status:
         case DeploymentStatus.IN_PROGRESS if deployment.step == 0:
-            return after_hook(state, deployment, "pre", (Move.START, "")) or Wait()
+            move = after_hook(state, deployment, "pre", (Move.START, ""))
+            if move is None or (move[0] is Move.START and find_rollout_conflict(state, deployment) is not None):
+                return Wait()
+            return move
         case DeploymentStatus.IN_PROGRESS:
             return _decide_forward(state, app, deployment, wall_s)
         case DeploymentStatus.ROLLING_BACK:

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 
 from consensus.commands import AttemptRun, EndRun, RemoveTasks
 from consensus.model.run import JobRunStatus, Run
+from consensus.queries.drain import outlasts_drain
 from consensus.store.state import State
 
 Command = AttemptRun | EndRun | RemoveTasks
@@ -26,7 +27,9 @@ def _plan_run(state: State, run: Run, wall_s: float) -> list[Command]:
         return [EndRun(run.id, JobRunStatus.FAILED, f"it was not done within {run.policy.timeout_s:g} s")]
     active = [task for task in state.list_run_tasks(run) if not task.is_ended_attempt]
     # An attempt on a draining node is stopped. When it has ended, the next one starts on another node.
-    evicted = [task.id for task in active if task.wanted and state.is_outdated(task)]
+    evicted = [
+        task.id for task in active if task.wanted and state.is_outdated(task) and not outlasts_drain(state, task)
+    ]
     commands: list[Command] = [RemoveTasks(evicted)] if evicted else []
     slots = _slots_to_start(state, run, {task.slot for task in active})
     if slots and wall_s >= run.retry_at_s:

@@ -10,8 +10,10 @@ from consensus.commands import AdvanceReboot, DelayReboot, EndReboot
 from consensus.commands.reboot import RebootPosition
 from consensus.model.namespace import short
 from consensus.model.node import Node, NodeStatus
+from consensus.model.operation import Step
 from consensus.model.reboot import RebootRun, RebootStep
 from consensus.queries.drain import count_available, measure_drain_progress
+from consensus.queries.operations import describe_wait, is_migration_task, list_node_conflicts
 from consensus.queries.reboots import count_complete_copies
 from consensus.queries.volume_groups import find_group, merge_policies
 from consensus.store.state import State
@@ -66,8 +68,10 @@ def decide(state: State, run: RebootRun, seen: Observation) -> Decision:
         reasons = [problem]
     elif step.stage == "checking":
         reasons = [] if run.accept_gap else list_gaps(state, node.id, seen.voters, seen.up, seen.addresses)
+        # A drain would keep a restore from starting its services on the node.
+        reasons = [*map(describe_wait, list_node_conflicts(state, Step.DRAIN, node.id)), *reasons]
     else:
-        reasons = [*_list_remaining(state, run, node), *_list_duties(state, run, node, seen)]
+        reasons = [*_list_remaining(state, run, node, seen), *_list_duties(state, run, node, seen)]
     if reasons:
         return _wait(run, position, seen, _join(reasons))
     if step.stage == "checking":
@@ -135,7 +139,7 @@ def _explain_unready(node: Node, machine: MachineStatus) -> str:
     return ""
 
 
-def _list_remaining(state: State, run: RebootRun, node: Node) -> Iterator[str]:
+def _list_remaining(state: State, run: RebootRun, node: Node, seen: Observation) -> Iterator[str]:
     """Yield what the drain has yet to move."""
     progress = measure_drain_progress(state, node)
     remaining = [] if progress is None else progress.remaining
@@ -145,6 +149,8 @@ def _list_remaining(state: State, run: RebootRun, node: Node) -> Iterator[str]:
     blocked_apps = {app for app in blocked_apps if not any(task.wait for task in state.list_app_tasks(app))}
     for each in remaining:
         task = state.tasks.get(each.task_id)
+        if run.accept_gap and seen.is_overdue and task is not None and is_migration_task(state, task):
+            continue
         is_leaving = task is not None and (not task.wanted or bool(task.run))
         is_stuck = each.blocked if each.volume else each.pinned or each.app in blocked_apps
         # A user who accepts downtime does not accept half-initialized data.

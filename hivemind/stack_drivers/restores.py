@@ -19,6 +19,7 @@ from consensus.model.cluster_image import ImageVersion
 from consensus.model.recovery_point import RepositoryAccess
 from consensus.model.restore import Restore, RestoreStatus
 from consensus.outcomes import Refusal
+from consensus.queries.claims import CLAIM_TABLES
 from consensus.queries.restores import map_missing_images
 from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
@@ -42,7 +43,7 @@ log = structlog.get_logger()
 
 LoadImages = Callable[[RepositoryAccess | None, Sequence[ImageVersion]], Awaitable[None]]
 """Copies images from a repository to this node. Raises StoreError."""
-_INPUTS = ("restores", "apps", "tasks", "deployments", "nodes", "tenants", "storage_pools")
+_INPUTS = ("restores", "apps", "tasks", "deployments", "nodes", "tenants", "storage_pools", *CLAIM_TABLES)
 _THREAD_FROM_APPS = 20
 _PULL_AGAIN_S = 10.0
 T = TypeVar("T")

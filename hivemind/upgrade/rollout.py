@@ -13,6 +13,8 @@ from api.interfaces.upgrade import NodeUpgradeStatus, Upgrade, UpgradeStatus
 from consensus import clock
 from consensus.encoding.timestamp import format_utc
 from consensus.model.node import name_nodes
+from consensus.model.operation import Step
+from consensus.queries.operations import list_node_conflicts
 from hivemind.installation.services import BEGIN_SWAP, INSTALLATION, LONGEST_SWAP_S, Swap, SwapRequest, SwapState
 from hivemind.upgrade import plan
 from hivemind.upgrade.plan import Survey
@@ -125,15 +127,30 @@ class Rollout:
             survey = await self._survey()
             swaps = list(plan.list_open_swaps(survey))
             reasons = [*plan.list_absences(survey), *self._list_new_troubles(survey), *swaps]
-            if not reasons:
+            claims = [] if reasons else self._list_claims(survey)
+            if not reasons and not claims:
                 self._say("")
                 return survey
             if self._is_cancelled:
                 raise _Cancelled
+            if claims:
+                # These operations have their own time limits, and may take hours.
+                began_at_s, reasons = trio.current_time(), claims
             if trio.current_time() - began_at_s > SETTLE_S + (LONGEST_SWAP_S if swaps else 0.0):
                 raise _Stopped("; ".join(reasons))
             self._say(f"waiting: {'; '.join(reasons)}")
             await trio.sleep(_LOOK_S)
+
+    def _list_claims(self, survey: Survey) -> list[str]:
+        """Return the operations that a restart of the next node's daemon would interrupt."""
+        members = {node.id for node in survey.list_members()}
+        waiting = [each.node_id for each in self.upgrade.nodes if each.status is NodeUpgradeStatus.WAITING]
+        turns = [each for each in waiting if each in members]
+        return [
+            f"node {node_id} is needed for {claim.describe()}"
+            for node_id in (plan.order_turns(turns, survey)[:1] if turns else ())
+            for claim in list_node_conflicts(survey.state, Step.DAEMON_RESTART, node_id)
+        ]
 
     def _list_new_troubles(self, survey: Survey) -> list[str]:
         return [

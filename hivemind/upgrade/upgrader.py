@@ -26,9 +26,12 @@ from api.interfaces.upgrade import (
 )
 from consensus import clock
 from consensus.encoding.timestamp import format_utc
-from consensus.log.errors import Unavailable
+from consensus.log.errors import ConsensusError, Unavailable
+from consensus.model.operation import Activity, Step
 from consensus.raft import RaftNode
+from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
+from consensus.replica.turns import TurnRefused, make_operation, taking_turn
 from hivemind.upgrade import plan
 from hivemind.upgrade.commands import make_install_command
 from hivemind.upgrade.plan import Survey
@@ -56,10 +59,12 @@ class Upgrader:
         nodes: Nodes,
         data_dir: Path,
         *,
+        proposer: Proposer,
         read_barrier: Callable[[], Awaitable[None]],
         get_public_key_pin: Callable[[], str | None],
     ) -> None:
         self._fsm = fsm
+        self._proposer = proposer
         self._raft = raft
         self._nodes = nodes
         self._record = Record(data_dir)
@@ -74,9 +79,21 @@ class Upgrader:
 
     async def run(self) -> None:
         """Carry out the upgrades that are started, forever."""
-        async for rollout in self._begun:
-            with contained("upgrade"):
+        async with trio.open_nursery() as nursery:
+            async for rollout in self._begun:
+                with contained("upgrade"):
+                    await self._run_visibly(rollout, nursery)
+
+    async def _run_visibly(self, rollout: Rollout, nursery: trio.Nursery) -> None:
+        """Publish the upgrade in the state, so that the state machine refuses reboots meanwhile."""
+        title, own = "an upgrade of the cluster", self._nodes.node_id
+        row = make_operation(self._fsm.state, own, Step.CLUSTER_MAINTENANCE, Activity.CLUSTER_UPGRADE, title)
+        try:
+            async with taking_turn(self._fsm, self._proposer, row, nursery.start_soon):
                 await rollout.run()
+        except (TurnRefused, ConsensusError) as error:
+            rollout.upgrade = end_upgrade(rollout.upgrade, UpgradeStatus.FAILED, str(error))
+            await self._record.write(rollout.upgrade)
 
     @cached_property
     def _recorded(self) -> Upgrade | None:

@@ -180,7 +180,13 @@ class NodeDatabases:
         for database in state.databases.values():
             data, upgrade = database.data, database.upgrade
             copy = None if data is None else find_live_copy(state, data.volume, self._node_id)
-            if data is not None and copy is not None and upgrade is not None and upgrade.is_active:
+            if (
+                data is not None
+                and copy is not None
+                and upgrade is not None
+                and upgrade.is_active
+                and not upgrade.waits
+            ):
                 work = partial(self._when_current, partial(self._upgrader.run, database.app, data, upgrade))
                 wanted[upgrade.id, upgrade.stage, copy.engine_name] = f"upgrade of database {database.app}", work
             if (stream := find_stream(state, database)) is not None and stream.node_id == self._node_id:

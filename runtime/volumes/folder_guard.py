@@ -12,7 +12,7 @@ import trio
 
 from consensus.commands import RemoveTasks
 from consensus.model.namespace import short
-from consensus.queries.undo import can_keep_partial, describe_keeping, explain_loading, get_undo_s
+from consensus.queries.undo import can_keep_partial, describe_keeping, find_load, get_undo_s
 from runtime import labels
 from runtime.engine.base import ContainerState, Engine, VolumeState
 from runtime.volumes import folder_undo
@@ -156,8 +156,8 @@ class FolderGuard:
         task_id = labels.replica_of(container.labels.get(labels.TASK, ""))
         if (task := state.tasks.get(task_id)) is not None and task.run:
             raise VolumeBusy(f"volume {name!r} is used by run {task.run}: wait for its end")
-        if (row := self._provider.find(self._name)) is not None and (loading := explain_loading(state, row)):
-            raise VolumeBusy(f"{loading}: wait for its end")
+        if (row := self._provider.find(self._name)) is not None and (load := find_load(state, row)) is not None:
+            raise VolumeBusy(f"dump {load.backup} is being restored to volume {name!r}: wait for its end")
         return task_id
 
     def _compute_stop_s(self, task_id: str) -> float:

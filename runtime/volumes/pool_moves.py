@@ -21,6 +21,7 @@ from consensus.model.copy_record import copy_id, is_pooled, unique_name
 from consensus.model.namespace import short
 from consensus.model.volume_group import VolumeGroup
 from consensus.queries.copy_records import find_live_copy
+from consensus.queries.operations import find_move_conflict
 from consensus.queries.volume_groups import find_initializing_user, list_placed_users
 from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
@@ -207,8 +208,8 @@ class _Move:
             before_s = trio.current_time()
             await self._copy_once()
             durations_s.append(trio.current_time() - before_s)
-            if not is_worth_another_pass(durations_s) and self._awaits_initialization():
-                await self._wait_until(lambda: not self._awaits_initialization())
+            if not is_worth_another_pass(durations_s) and self._must_wait():
+                await self._wait_until(lambda: not self._must_wait())
                 # The passes so far lack what was written meanwhile.
                 began_s, durations_s = trio.current_time(), []
             elif not is_worth_another_pass(durations_s):
@@ -219,8 +220,9 @@ class _Move:
                 with trio.move_on_after(RETRY_S + 4 * durations_s[-1]):
                     await self._wait_until(lambda: self._read_group().is_stopping)
 
-    def _awaits_initialization(self) -> bool:
-        return find_initializing_user(self._provider.state(), self._read_group()) is not None
+    def _must_wait(self) -> bool:
+        state, group = self._provider.state(), self._read_group()
+        return bool(find_initializing_user(state, group) or find_move_conflict(state, group))
 
     async def _wait_until(self, is_reached: Callable[[], bool]) -> None:
         watch = self._parts.fsm.watch

@@ -110,6 +110,8 @@ def _list_news(drain: dict[str, Any]) -> Iterator[str]:
             yield f"blocked: {each['id']}: {each['message']}"
         elif each.get("volume"):
             yield each["message"]
+        elif each.get("operation"):
+            yield f"{each['id']}: {each['message']}"
 
 
 async def _wait(client: Client, node_id: str, timeout_s: float, show: Any) -> dict[str, Any] | None:

@@ -13,6 +13,7 @@ from consensus.commands import CancelHandover, FinishHandover, StopForHandover
 from consensus.log.features import VERIFIED_POOLS
 from consensus.model.namespace import short
 from consensus.model.volume_group import Handover, VolumeGroup
+from consensus.queries.operations import find_move_conflict
 from consensus.queries.volume_groups import find_initializing_user, is_damaged, list_placed_users
 from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
@@ -149,7 +150,7 @@ class HandoverSteps:
         state = self._fsm.state
         group = state.volume_groups.get(self._group.id, self._group)
         has_run = any(task.run for task in list_placed_users(state, group))
-        return has_run or find_initializing_user(state, group) is not None
+        return has_run or bool(find_initializing_user(state, group) or find_move_conflict(state, group))
 
     async def _pull_images(self) -> None:
         give_up_s = trio.current_time() + COPYING_PATIENCE_S

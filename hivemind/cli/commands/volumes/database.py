@@ -352,7 +352,7 @@ def undo(session: Session, name: str, yes: bool) -> None:
 
     async def send(client: AsyncRequests) -> Any:
         preview = await announce_loss(client, volume, "Revert to it?", yes=yes, by="undo")
-        return await client.post(f"/volumes/{path_part(volume)}/undo", {"kept_copy": preview.get("source")})
+        return await client.post_and_wait(f"/volumes/{path_part(volume)}/undo", {"kept_copy": preview.get("source")})
 
     before = _fetch_app(session, row["name"])
     _finish_replacement(session, before, session.ask(send))

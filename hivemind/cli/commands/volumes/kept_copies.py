@@ -76,7 +76,7 @@ def restore(session: Session, id: str, volume: str | None) -> None:
     """
 
     async def work(client: AsyncRequests) -> Any:
-        return await client.post(f"/kept-copies/{path_part(id)}/restore", {"volume": volume})
+        return await client.post_and_wait(f"/kept-copies/{path_part(id)}/restore", {"volume": volume})
 
     show(session.output, session.ask(work))
 

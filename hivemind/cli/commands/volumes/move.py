@@ -103,6 +103,8 @@ def _describe_move(volume: Row) -> str:
     if ongoing is None:
         return ""
     names, to = ", ".join((volume["name"], *replication["copied_with"])), ongoing["to"]
+    if ongoing.get("message"):
+        return f"{names}: {ongoing['message']}"
     if ongoing["stage"] == "stopping":
         return f"{names}: the apps stop, and the last changes go to {to}"
     is_complete = any(copy["node_id"] == to and copy["state"] in ("ready", "late") for copy in replication["copies"])

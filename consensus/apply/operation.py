@@ -1,0 +1,39 @@
+"""Operations that have no other row, and the start of those that have waited for their turn."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from consensus.apply import database_data
+from consensus.apply.draft import Draft
+from consensus.commands import BeginOperation, EndOperation, ResumeOperations
+from consensus.model.operation import Operation
+from consensus.outcomes import AnyOutcome, Done, conflict
+from consensus.queries.claims import is_alive, list_operations
+from consensus.queries.operations import explain_refusal, find_operation_conflict, make_operation_scope
+
+
+def begin(draft: Draft, command: BeginOperation) -> AnyOutcome:
+    state, row = draft.state, command.row
+    if row.id in state.operations:
+        return Done()
+    if reason := explain_refusal(state, row.step, row.stack, make_operation_scope(row)):
+        return conflict(reason)
+    draft.put(replace(row, since_s=draft.time_s, is_waiting=find_operation_conflict(state, row) is not None))
+    return Done()
+
+
+def end(draft: Draft, command: EndOperation) -> AnyOutcome:
+    if command.id in draft.state.operations:
+        draft.delete(Operation, command.id)
+    return Done()
+
+
+def resume(draft: Draft, command: ResumeOperations) -> AnyOutcome:
+    for row in list_operations(draft.state, command.stack):
+        if not is_alive(draft.state, row):
+            draft.delete(Operation, row.id)
+        elif row.is_waiting and find_operation_conflict(draft.state, row) is None:
+            draft.put(replace(row, is_waiting=False))
+    database_data.resume_upgrades(draft, command.stack)
+    return Done()

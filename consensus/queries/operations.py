@@ -1,0 +1,233 @@
+"""The table of conflicts between long operations, and the one check of it.
+
+The state machine checks each `Step` before it stops a task or switches a volume. Failover, fencing, cancellation,
+shutdown and the replacement of lost replicas are no steps, so they never wait. A step that waits claims nothing for its
+next stage, and no step waits for an activity that waits for its present one, so waits form no cycle.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+
+from msgspec import Struct
+
+from consensus.log.features import OPERATIONS
+from consensus.model.database import Database
+from consensus.model.deployment import Deployment
+from consensus.model.namespace import short
+from consensus.model.operation import Activity, Operation, Step
+from consensus.model.restore import Restore
+from consensus.model.task import Task
+from consensus.model.volume_group import VolumeGroup
+from consensus.queries import released_conflicts, restores
+from consensus.queries.claims import (
+    Claim,
+    Scope,
+    list_app_volumes,
+    list_claims,
+    list_migration_volumes,
+    list_node_stacks,
+    make_restore_scope,
+)
+from consensus.queries.copy_records import find_live_copy, is_away
+from consensus.queries.reboots import find_running_reboot
+from consensus.queries.stack_deploys import is_migration
+from consensus.queries.volume_groups import list_group_tasks, list_placed_users
+from consensus.store import lookups
+from consensus.store.state import State
+
+
+class Rule(Struct, frozen=True):
+    """A step waits for some activities in its scope, is refused during others, and runs during the rest."""
+
+    waits: tuple[Activity, ...] = ()
+    refused: tuple[Activity, ...] = ()
+
+
+_A = Activity
+_RESTORE = (_A.RESTORE_FETCH, _A.RESTORE_SWAP)
+_UPGRADE = (_A.UPGRADE_CHECK, _A.UPGRADE_CONVERSION)
+_ONE_VOLUME = (_A.VOLUME_RESTORE, _A.POINT_RESTORE, _A.DUMP_LOAD)
+_DATA_WORK = (*_RESTORE, *_ONE_VOLUME, *_UPGRADE)
+_PARTIAL_DATA = (_A.RESTORE_SWAP, _A.RESTORE_INCOMPLETE, _A.DUMP_LOAD, _A.UPGRADE_CONVERSION)
+
+RULES: Mapping[Step, Rule] = {
+    Step.STACK_BACKUP: Rule(
+        (_A.DEPLOY, _A.HELM_CHANGE, _A.MIGRATION, _A.RESTORE_FETCH, _A.RESTORE_START, _A.UPGRADE_CHECK, *_PARTIAL_DATA)
+    ),
+    Step.VOLUME_BACKUP: Rule((*_PARTIAL_DATA, _A.MOVE)),
+    Step.DEPLOY: Rule((_A.MIGRATION, _A.RESTORE_FETCH, _A.RESTORE_START), (_A.RESTORE_SWAP, _A.RESTORE_INCOMPLETE)),
+    Step.ROLLOUT: Rule((_A.MIGRATION, _A.DUMP_LOAD), _UPGRADE),
+    Step.MIGRATION: Rule((_A.RESTORE_SWAP, _A.POINT_RESTORE, _A.DUMP_LOAD, _A.UPGRADE_CONVERSION, _A.MOVE)),
+    Step.RESTORE: Rule((), (_A.DUMP_LOAD, *_UPGRADE)),
+    Step.RESTORE_STOP: Rule((_A.HELM_CHANGE, _A.MIGRATION, *_ONE_VOLUME, *_UPGRADE, _A.MOVE)),
+    Step.VOLUME_RESTORE: Rule(
+        (_A.MIGRATION, *_RESTORE, _A.POINT_RESTORE, *_UPGRADE, _A.MOVE), (_A.VOLUME_RESTORE, _A.DUMP_LOAD)
+    ),
+    Step.UNDO: Rule((_A.MIGRATION, *_RESTORE, _A.VOLUME_RESTORE, _A.POINT_RESTORE, _A.MOVE), (_A.DUMP_LOAD, *_UPGRADE)),
+    Step.UPGRADE: Rule((*_RESTORE, _A.RESTORE_START, *_ONE_VOLUME, _A.MOVE), _UPGRADE),
+    Step.UPGRADE_CONVERSION: Rule((_A.MIGRATION, _A.MOVE)),
+    Step.MOVE: Rule((_A.MIGRATION, *_DATA_WORK)),
+    Step.VOLUME_DELETE: Rule((), (_A.MIGRATION, *_DATA_WORK, _A.MOVE)),
+    Step.DRAIN: Rule((_A.MIGRATION, *_DATA_WORK)),
+    Step.LEAVE: Rule((_A.HELM_CHANGE, _A.MIGRATION, *_DATA_WORK, _A.RESTORE_UNDOABLE)),
+    Step.DAEMON_RESTART: Rule((_A.HELM_CHANGE, *_DATA_WORK)),
+    Step.CLUSTER_MAINTENANCE: Rule((), (_A.REBOOT, _A.CLUSTER_UPGRADE)),
+}
+"""The manual's table is generated from this one: `python -m scripts.conflicts`."""
+
+
+def list_conflicts(state: State, step: Step, stack: str, scope: Scope | None = None) -> Iterator[Claim]:
+    """Yield the claims that keep a step from running now. Without `scope`, it affects the whole namespace.
+
+    Below the feature level, only `released_conflicts.py` applies to commands. Backups and daemon restarts wait at any
+    level, because no command's result depends on that.
+    """
+    if state.feature_level < OPERATIONS and step not in (Step.STACK_BACKUP, Step.DAEMON_RESTART):
+        return
+    for claim in list_claims(state, stack, (*RULES[step].refused, *RULES[step].waits)):
+        if scope is None or scope.overlaps(claim.scope):
+            yield claim
+
+
+def find_conflict(state: State, step: Step, stack: str, scope: Scope | None = None) -> Claim | None:
+    return next(list_conflicts(state, step, stack, scope), None)
+
+
+def explain_refusal(state: State, step: Step, stack: str, scope: Scope | None = None) -> str:
+    """Return why a step is refused instead of queued; "" if it is not."""
+    claims = list_claims(state, stack, RULES[step].refused) if state.feature_level >= OPERATIONS else ()
+    return next((each.explain_refusal() for each in claims if scope is None or scope.overlaps(each.scope)), "")
+
+
+def describe_wait(claim: Claim | None) -> str:
+    return "" if claim is None else f"waiting for {claim.describe()}"
+
+
+def find_volume_conflict(state: State, step: Step, volume: str) -> Claim | None:
+    return find_conflict(state, step, state.volumes[volume].namespace, Scope(volumes=frozenset([volume])))
+
+
+def list_node_conflicts(state: State, step: Step, node_id: str) -> list[Claim]:
+    """Return the operations that need a node. They cannot go on while it is lost, so nothing waits for them then."""
+    if is_away(state, node_id):
+        return []
+    scope = Scope(nodes=frozenset([node_id]))
+    claims = (each for stack in list_node_stacks(state, node_id) for each in list_conflicts(state, step, stack, scope))
+    return [each for each in claims if not _is_overridden(state, each, node_id)]
+
+
+def _is_overridden(state: State, claim: Claim, node_id: str) -> bool:
+    """A reboot with `--accept-gap` interrupts migrations, so that one which hangs cannot prevent it."""
+    run = find_running_reboot(state)
+    return claim.activity is Activity.MIGRATION and run is not None and run.accept_gap and run.step.node_id == node_id
+
+
+def find_operation_conflict(state: State, row: Operation) -> Claim | None:
+    return find_conflict(state, row.step, row.stack, make_operation_scope(row))
+
+
+def make_operation_scope(row: Operation) -> Scope | None:
+    return Scope(volumes=frozenset(filter(None, [row.volume]))) if row.stack else None
+
+
+def find_switch_conflict(state: State, step: Step, volume: str) -> Claim | None:
+    """Return what keeps a volume from getting other data, unless an operation has already waited its turn for that."""
+    scope, stack = Scope(volumes=frozenset([volume])), state.volumes[volume].namespace
+    turns = (each for each in list_claims(state, stack, _ONE_VOLUME) if each.id in state.operations)
+    return None if any(scope.overlaps(each.scope) for each in turns) else find_conflict(state, step, stack, scope)
+
+
+def find_move_conflict(state: State, group: VolumeGroup) -> Claim | None:
+    """Return what keeps the move of a group from stopping its tasks."""
+    if group.is_stopping or _is_healing(state, group):
+        return None
+    claims = list_conflicts(state, Step.MOVE, group.namespace, Scope(volumes=frozenset(group.volumes)))
+    for claim in claims:
+        # The databases that load a restore's dumps do not start before their volumes are in the pool.
+        is_awaited = claim.activity is Activity.RESTORE_SWAP and state.restores[claim.id].is_swapped
+        if not (_is_overridden(state, claim, group.writer) or (is_awaited and not list_placed_users(state, group))):
+            return claim
+    return None
+
+
+def _is_healing(state: State, group: VolumeGroup) -> bool:
+    """Return whether the group's apps cannot run on its writer, or are about to lose it."""
+    writer = state.nodes.get(group.writer)
+    if writer is None or writer.evacuated or (group.handover is not None and group.handover.reason == "shutdown"):
+        return True
+    if group.promotion is None or group.promotion.node_id != writer.id or list_placed_users(state, group):
+        return False
+    return any(task.wanted and task.lacks_place and not task.run for task in list_group_tasks(state, group))
+
+
+def find_restore_conflict(state: State, row: Restore) -> Claim | None:
+    """Return what keeps a restore from stopping its stack."""
+    if row.kind == "cluster":
+        return None
+    scope = make_restore_scope(state, row)
+    claims = list(list_conflicts(state, Step.RESTORE_STOP, row.stack, scope))
+    spared = frozenset(restores.list_spared(state, row) if claims else ())
+    touched = Scope(volumes=scope.volumes, apps=frozenset(key for key in scope.apps if short(key) not in spared))
+    # A migration cannot finish without its data.
+    is_healing = row.lacks_data or any(_has_lost_data(state, key) for key in scope.volumes)
+    ignored: Collection[Activity] = (Activity.MIGRATION, Activity.HELM_CHANGE) if is_healing else ()
+    return next((each for each in claims if each.activity not in ignored and touched.overlaps(each.scope)), None)
+
+
+def _has_lost_data(state: State, key: str) -> bool:
+    if (volume := state.volumes.get(key)) is None or volume.node_id is None:
+        return False
+    copy = find_live_copy(state, key, volume.node_id)
+    return is_away(state, volume.node_id) or (copy is not None and copy.status == "missing")
+
+
+def find_rollout_conflict(state: State, rollout: Deployment) -> Claim | None:
+    """Return what keeps a rollout from replacing replicas.
+
+    A migration that was created with the rollout or after it may be waiting for the new replicas, so it does not count.
+    """
+    tasks = state.list_app_tasks(rollout.app)
+    if rollout.in_place or not any(task.node_id is not None and not task.status.state.terminal for task in tasks):
+        return None
+    volumes = list_app_volumes(state, rollout.app)
+    if not volumes and not is_migration(state, state.apps[rollout.app]):
+        return None
+    claims = list_conflicts(
+        state, Step.ROLLOUT, rollout.namespace, Scope(volumes=volumes, apps=frozenset([rollout.app]))
+    )
+    began_s = rollout.started_at_s or rollout.created_at_s
+    return next((each for each in claims if each.activity is not Activity.MIGRATION or each.since_s < began_s), None)
+
+
+def explain_upgrade_refusal(state: State, app: str) -> str:
+    """Return why an app must keep its spec and its replicas for now; "" if it need not."""
+    if app not in state.databases:
+        return ""
+    refusal = explain_refusal(state, Step.ROLLOUT, state.databases[app].namespace, Scope(apps=frozenset([app])))
+    return refusal or released_conflicts.explain_upgrading(state, app)
+
+
+def find_upgrade_conflict(state: State, database: Database, step: Step) -> Claim | None:
+    """Return what keeps a major upgrade from its check or its conversion."""
+    volumes = frozenset([] if database.data is None else [database.data.volume])
+    return find_conflict(state, step, database.namespace, Scope(volumes=volumes, apps=frozenset([database.app])))
+
+
+def is_migration_task(state: State, task: Task) -> bool:
+    """Return whether the task is a migration, a hook, or the attempt of a stack's job without a schedule."""
+    if not task.run:
+        return task.app in state.apps and is_migration(state, state.apps[task.app])
+    stack = state.specs[task.app, task.revision].namespace
+    return task.app in state.deployments or task.app in state.get_members(lookups.MIGRATION_JOBS, stack)
+
+
+def find_task_conflict(state: State, task: Task) -> Claim | None:
+    """Return what keeps a migration or a hook from getting a node; None for other tasks."""
+    stack = state.specs[task.app, task.revision].namespace
+    if not is_migration_task(state, task) or find_conflict(state, Step.MIGRATION, stack) is None:
+        return None
+    claims = list_conflicts(state, Step.MIGRATION, stack, Scope(volumes=list_migration_volumes(state, task)))
+    # A database that loads a restore's dump may depend on a one-shot, which the restore runs.
+    is_held = restores.is_task_held(state, task)
+    return next((each for each in claims if is_held or each.activity is not Activity.RESTORE_SWAP), None)
