@@ -27,9 +27,11 @@ from consensus.apply.stack_rollouts import Blockers, find_blockers
 from consensus.commands import AdvanceStackDeploy, AnyCommand
 from consensus.log.features import STACK_DEPLOYS
 from consensus.model.adoption import Adoption
+from consensus.model.operation import Activity, Step
 from consensus.model.stack_checkpoint import StackCheckpoint
 from consensus.model.stack_deploy import DeployMode, DeploySource, StackDeploy, StackDeployStatus
 from consensus.outcomes import refuse_level
+from consensus.queries.operations import list_conflicts
 from consensus.queries.stack_deploys import (
     find_checkpoint,
     find_newest_deploy,
@@ -116,8 +118,21 @@ def find_own_deploy(call: Call, stack: str, submission: Submission) -> Deployed 
 
 def must_queue(plan: Plan, submission: Submission) -> bool:
     """Return whether the deploy waits for earlier ones. A user's own rollout makes the cluster refuse it instead."""
+    if _can_queue(plan, submission) and _awaits_restore(plan):
+        return True
     blockers = _find_blockers(plan) if submission.atomic else Blockers()
     return bool(blockers) and not blockers.has_foreign
+
+
+def _can_queue(plan: Plan, submission: Submission) -> bool:
+    """The client of a staged deploy, and the hooks of a chart, expect its objects to exist when it is submitted."""
+    is_whole = submission.is_recorded and submission.stage is None and not submission.is_chart
+    return is_whole and plan.state.feature_level >= STACK_DEPLOYS
+
+
+def _awaits_restore(plan: Plan) -> bool:
+    claims = list_conflicts(plan.state, Step.DEPLOY, plan.stack)
+    return any(each.activity in (Activity.RESTORE_FETCH, Activity.RESTORE_START) for each in claims)
 
 
 def _find_blockers(plan: Plan) -> Blockers:
@@ -185,6 +200,8 @@ async def submit(call: Call, plan: Plan, submission: Submission, more: Mapping[s
         number = row.number
     done = await execute(call, now, more, records)
     removals = _warn_of_removals(plan) if is_recorded and submission.mode == "immediate" else []
+    if is_recorded and not is_queued and _awaits_restore(plan):
+        removals.append(f"this deploy cannot wait for the restore of stack {stack}, which may replace its result")
     return Deployed(
         objects=[*done.objects, *map(describe_object, pending if is_queued else ())],
         warnings=[*done.warnings, *removals],
@@ -228,7 +245,7 @@ def _is_changing(plan: Plan) -> bool:
 
 def _needs_row(plan: Plan, submission: Submission, more: Mapping[str, Operation]) -> bool:
     """Return whether a request gets a row. One that repeats the last deploy and does not wait needs none."""
-    if submission.mode == "atomic" or _is_changing(plan):
+    if submission.mode == "atomic" or _is_changing(plan) or must_queue(plan, submission):
         return True
     newest = find_newest_deploy(plan.state, plan.stack)
     is_settled = newest is None or newest.status is StackDeployStatus.SUCCEEDED or _is_only_observed(newest)

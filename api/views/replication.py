@@ -9,9 +9,10 @@ from msgspec import Struct
 from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import short
 from consensus.model.volume import Volume
-from consensus.model.volume_group import Handover, Setback, VolumeGroup, VolumePolicy
+from consensus.model.volume_group import Setback, VolumeGroup, VolumePolicy
 from consensus.queries.copy_records import is_away
 from consensus.queries.durable_responses import explain_missing_writes
+from consensus.queries.operations import describe_wait, find_move_conflict
 from consensus.queries.volume_groups import (
     explain_kept_apps,
     find_group,
@@ -175,7 +176,7 @@ def make_replication(
         fenced=group.fence == "armed",
         auto_failover=not obstacle,
         manual_because=obstacle,
-        move=_make_move(group.handover),
+        move=_make_move(state, group),
         failed_move=_make_failed_move(group.setback),
         pending_failover=_make_pending_failover(state, group),
         last_failover=_make_last_failover(group),
@@ -273,11 +274,11 @@ def _explain_unconfirmed(state: State, group: VolumeGroup, copies: list[VolumeCo
     )
 
 
-def _make_move(handover: Handover | None) -> OngoingMoveView | None:
-    if handover is None:
+def _make_move(state: State, group: VolumeGroup) -> OngoingMoveView | None:
+    if (handover := group.handover) is None:
         return None
-    since = format_utc(handover.since_s)
-    return OngoingMoveView(to=handover.to, reason=handover.reason, stage=handover.stage, since=since)
+    since, message = format_utc(handover.since_s), describe_wait(find_move_conflict(state, group))
+    return OngoingMoveView(to=handover.to, reason=handover.reason, stage=handover.stage, since=since, message=message)
 
 
 def _make_failed_move(setback: Setback | None) -> FailedMoveView | None:

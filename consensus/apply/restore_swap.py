@@ -39,7 +39,7 @@ def begin(draft: Draft, command: BeginSwap) -> AnyOutcome:
     draft.put(replace(row, is_swapping=True))
     # A rollout, or its automatic rollback, would run other code on the restored data.
     reason = f"superseded by restore {row.number}"
-    stack_deploy.supersede(draft, row.stack, reason)
+    stack_deploy.supersede(draft, row.stack, reason, row.number)
     for key in list_keys(draft.state, "apps", row.stack):
         if short(key) not in row.spared:
             rollout.abandon(draft, draft.state.apps[key], reason)

@@ -13,6 +13,7 @@ from consensus.apply.draft import Draft
 from consensus.apply.naming import as_written
 from consensus.apply.stack_rollouts import find_coming_spec, find_running_deployment
 from consensus.commands import AdvanceStackDeploy, BeginStackDeploy
+from consensus.log.features import OPERATIONS
 from consensus.model.adoption import Adoption, AdoptionStage
 from consensus.model.app import App
 from consensus.model.app_spec import HOOK_LABEL, STACK_LABEL
@@ -27,7 +28,8 @@ from consensus.queries import data_uses, released_conflicts
 from consensus.queries.adoptions import explain_adopting, is_abandoned
 from consensus.queries.deploy_points import find_point_holder, is_continuation, list_undone_deploys
 from consensus.queries.endings import is_stopped
-from consensus.queries.operations import explain_refusal
+from consensus.queries.operations import describe_wait, explain_refusal, find_conflict
+from consensus.queries.restores import find_open_restore, starts_from_restore
 from consensus.queries.stack_deploys import find_newest_deploy, find_open_deploy, find_row, is_down, list_deploys
 from consensus.queries.stack_state import find_current_deploy
 from consensus.store import lookups
@@ -61,6 +63,8 @@ def begin(draft: Draft, command: BeginStackDeploy) -> AnyOutcome:
     is_queued = row.status is StackDeployStatus.QUEUED
     if is_queued:
         _hold_new_versions(draft, row.stack)
+    if is_queued and draft.state.feature_level >= OPERATIONS and (restore := find_open_restore(draft.state, row.stack)):
+        row = replace(row, follows_restore=restore.number)
     row = replace(
         row,
         created_at_s=draft.time_s,
@@ -86,6 +90,11 @@ def advance(draft: Draft, command: AdvanceStackDeploy) -> AnyOutcome:
     row = draft.state.stack_deploys.get(make_deploy_id(command.stack, command.number))
     if row is None or row.version != command.version or row.status.is_final:
         return conflict(f"deploy {command.number} of stack {command.stack!r} has changed meanwhile")
+    is_start = row.status is StackDeployStatus.QUEUED and command.status is StackDeployStatus.APPLYING
+    if is_start and (claim := find_conflict(draft.before, Step.DEPLOY, row.stack)) is not None:
+        return conflict(describe_wait(claim))
+    if is_start and command.applied is not None and starts_from_restore(draft.state, row):
+        row = _rebase(draft, row, command.applied)
     is_rollback = command.status is StackDeployStatus.ROLLING_BACK
     reason = f"deploy {row.number} of the stack {'is rolled back' if is_rollback else 'supersedes it'}"
     for rollout_id in command.aborts:
@@ -107,9 +116,21 @@ def advance(draft: Draft, command: AdvanceStackDeploy) -> AnyOutcome:
     return Done()
 
 
-def supersede(draft: Draft, stack: str, message: str) -> None:
-    """End the stack's open deploy, if it has one, without a rollback."""
-    if (row := find_open_deploy(draft.state, stack)) is not None:
+def _rebase(draft: Draft, row: StackDeploy, changes: tuple[ObjectChange, ...]) -> StackDeploy:
+    """Return a queued deploy as a change of the restored stack, instead of the one that it was submitted for."""
+    down = (short(app.name) for app in _list_members(draft.before, "apps", row.stack) if is_down(draft.before, app))
+    row = replace(row, changes=changes, down=tuple(sorted(down)), continues=0, point=None)
+    if not deploy_point.needs_point(draft.state, row):
+        return row
+    return replace(
+        row, point=deploy_point.make_point(_capture(draft.before, row.stack, ReplacedObjects()), row.objects)
+    )
+
+
+def supersede(draft: Draft, stack: str, message: str, restore: int) -> None:
+    """End the stack's open deploy without a rollback, unless it waits for this restore."""
+    row = find_open_deploy(draft.state, stack)
+    if row is not None and not (row.status is StackDeployStatus.QUEUED and row.follows_restore == restore):
         update(draft, row, status=StackDeployStatus.FAILED, message=message)
 
 

@@ -5,18 +5,20 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from consensus.apply.rollout import is_only_watched, target_spec
 from consensus.model.app import App
-from consensus.model.app_spec import STACK_LABEL, AppSpec
+from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import Deployment, DeploymentStatus
-from consensus.model.namespace import short
+from consensus.model.operation import Activity, Step
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.model.strategy import ABTesting
-from consensus.queries.migrations import find_lost_node, list_running_migrations
+from consensus.queries.claims import list_claims
+from consensus.queries.migrations import find_lost_node
+from consensus.queries.operations import list_conflicts
 from consensus.queries.stack_deploys import find_checkpoint, find_row, list_deploys, list_replicas
 from consensus.store.state import State
-from consensus.store.tables import list_labelled
 
 
 class Blockers(Struct, frozen=True):
@@ -84,7 +86,9 @@ def find_step_blockers(state: State, row: StackDeploy) -> Blockers:
     else:
         coming = (each for each in row.changes if each.is_deferred or row.status is StackDeployStatus.QUEUED)
         names = [each.name for each in coming if each.kind == "app" and each.change in ("create", "update")]
-    return find_blockers(state, row.stack, set(names).difference(row.overridden))
+    blockers = find_blockers(state, row.stack, set(names).difference(row.overridden))
+    claims = list_conflicts(state, Step.DEPLOY, row.stack) if row.status is StackDeployStatus.QUEUED else ()
+    return replace(blockers, awaited=tuple(dict.fromkeys((*(each.describe() for each in claims), *blockers.awaited))))
 
 
 def _may_abort(state: State, app: App, rollout: Deployment) -> bool:
@@ -98,14 +102,5 @@ def _may_abort(state: State, app: App, rollout: Deployment) -> bool:
 
 
 def _list_migrations(state: State, stack: str) -> Iterator[str]:
-    """Yield the running migrations in words. Replacing their database would kill them, so any change waits."""
-    migrating = {task.app for task in list_running_migrations(state, stack)}
-    for app in list_labelled(state, "apps", stack, STACK_LABEL, stack):
-        name, rollout = short(app.name), state.find_deployment(app)
-        if rollout is not None and rollout.status is DeploymentStatus.IN_PROGRESS and rollout.step == 0:
-            yield f"the pre hook of {name} (`hivemind deployment rollback {rollout.id}` ends it)"
-        elif app.name in migrating:
-            yield f"the migration {name} (`hivemind stop {name} -n {stack}` ends it)"
-    for job in list_labelled(state, "jobs", stack, STACK_LABEL, stack):
-        if not job.spec.schedule and any(not run.status.finished for run in state.list_runs(job.name)):
-            yield f"the job {short(job.name)}"
+    """Yield the running migrations and hooks in words. Replacing their database would kill them, so any change waits."""
+    yield from (claim.describe() for claim in list_claims(state, stack, [Activity.MIGRATION]))

@@ -26,7 +26,7 @@ SourceKind = Literal["files", "git", "template", "upgrade", "rollback"]
 class StackDeployStatus(enum.StrEnum):
     """The stage of a deploy, or its result.
 
-    `queued`: it waits for a migration, for the rollouts of an earlier deploy, or for the data of an adopted project.
+    `queued`: it waits for a migration, a restore, the rollouts of an earlier deploy, or the data of an adopted project.
     `applying`: services are created and updated. `finishing`: old services are deleted, and their ports and domains
     move. `succeeded`: the migrations have exited with 0, and the services serve. `rolled_back`: the previous version
     serves. `failed`: there was nothing to roll back, or the rollback failed too.
@@ -145,6 +145,7 @@ class StackDeploy(Struct, frozen=True, kw_only=True, omit_defaults=True):
         rollback_changes: None until the rollback has been submitted.
         message: why the deploy failed.
         continues: the deploy that left the last working version, if the stack has had none since; else 0.
+        follows_restore: the restore that was open when the deploy was queued, and so does not supersede it; else 0.
         point: None if the deploy changes no code, or the stack has no pooled data.
         adoption: of the compose project that the deploy takes over. A failed one is kept until the next deploy.
     """
@@ -174,6 +175,7 @@ class StackDeploy(Struct, frozen=True, kw_only=True, omit_defaults=True):
     warnings: tuple[str, ...] = ()
     superseded_by: int = 0
     continues: int = 0
+    follows_restore: int = 0
     point: DeployPoint | None = None
     adoption: Adoption | None = None
 

@@ -10,8 +10,8 @@ from consensus.model.app_spec import HOOK_LABEL, RELEASE_LABEL, STACK_LABEL
 from consensus.model.cluster_image import ClusterImage, ImageVersion
 from consensus.model.namespace import short
 from consensus.model.recovery_point import RecoveryPoint
-from consensus.model.restore import Restore, RestoreSource, VolumeRestore
-from consensus.model.stack_deploy import DeployAuthor
+from consensus.model.restore import Restore, RestoreSource, VolumeRestore, make_restore_id
+from consensus.model.stack_deploy import DeployAuthor, StackDeploy
 from consensus.model.task import Task
 from consensus.model.volume import Volume
 from consensus.model.workload import WorkloadSpec
@@ -56,6 +56,12 @@ def explain_restoring(state: State, stack: str) -> str:
         f"stack {stack!r} stays stopped, because its data is incomplete: run `hivemind backup restore {stack}`, or"
         f" give up the restore with `hivemind backup undo {stack}`"
     )
+
+
+def starts_from_restore(state: State, deploy: StackDeploy) -> bool:
+    """Return whether a restore has replaced the stack while the deploy was waiting for it."""
+    row = state.restores.get(make_restore_id(deploy.stack, deploy.follows_restore))
+    return row is not None and row.swapped_at_s is not None and row.swapped_at_s >= deploy.created_at_s
 
 
 def is_held(state: State, spec: WorkloadSpec) -> bool:

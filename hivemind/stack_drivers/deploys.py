@@ -35,7 +35,18 @@ LONGEST_WAIT_S = 30.0
 """The wall clock may be changed during a wait."""
 THREAD_FROM_OBJECTS = 50
 """Observing more services takes longer than the event loop may be held."""
-_INPUTS = ("stack_deploys", "last_deploys", "apps", "tasks", "deployments", "jobs", "runs", "nodes", "tenants")
+_INPUTS = (
+    "stack_deploys",
+    "last_deploys",
+    "apps",
+    "tasks",
+    "deployments",
+    "jobs",
+    "runs",
+    "nodes",
+    "tenants",
+    "restores",
+)
 _STEPS = {
     Step.START: (deploy_steps.start, "its start"),
     Step.FINISH: (deploy_steps.finish, "its last stage"),

@@ -23,7 +23,8 @@ from api.deploy_engine.restoring import omit_objects, plan_objects
 from api.deploy_engine.stages import FirstStage, Plan, hold_back_traffic
 from api.deploy_engine.submission import split_stages
 from api.dispatch.call import Call, Services
-from api.formats.compose.rollbacks import prepare_rollback
+from api.formats.compose.rollbacks import add_deletions, prepare_rollback
+from api.formats.compose.stored_files import plan_earlier_files
 from api.http.errors import Conflict
 from api.http.query import Query
 from consensus.apply.naming import as_written
@@ -32,6 +33,7 @@ from consensus.commands import AdvanceStackDeploy, AnyCommand
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import ObjectChange, StackDeploy, StackDeployStatus
 from consensus.queries import data_uses
+from consensus.queries.restores import starts_from_restore
 from consensus.queries.stack_deploys import find_checkpoint, find_row, is_migration
 from consensus.rights.reach import EVERYWHERE
 from consensus.store.state import State
@@ -40,6 +42,9 @@ from consensus.store.state import State
 async def start(services: Services, row: StackDeploy) -> None:
     """Apply the first stage of a queued deploy."""
     call = _make_call(services, row, identify_author(services.deps.replica.state, row, services.deps.now_s()))
+    if starts_from_restore(call.state, row):
+        await _start_after_restore(call, row)
+        return
     plan = await trio.to_thread.run_sync(_plan_start, call.state, row, call.identity.reach(DISMISS).holds(row.stack))
     if row.adoption is None:
         now, first = await split_stages(call, plan)
@@ -47,6 +52,23 @@ async def start(services: Services, row: StackDeploy) -> None:
         first = hold_back_traffic(plan)
         now = await trio.to_thread.run_sync(plan.replan, first.wanted)
     await _commit(call, row, plan, now, first, StackDeployStatus.APPLYING)
+
+
+async def _start_after_restore(call: Call, row: StackDeploy) -> None:
+    """A restore has replaced all objects, secrets and files since the request, so all of them are deployed."""
+    state, stack = call.state, row.stack
+    objects = omit_objects(add_deletions(state, stack, row.objects), row.overridden)
+    apps = {name: spec and name_old_versions(state, spec) for name, spec in objects.apps.items()}
+    repeated = frozenset(each.name for each in row.changes if (each.kind, each.change) == ("job", "create"))
+    make_plan = partial(plan_objects, state, stack, replace(objects, apps=apps), pins=True, repeated=repeated)
+    plan = await trio.to_thread.run_sync(partial(make_plan, unsized=row.unsized))
+    now, first = await split_stages(call, plan)
+    record = partial(make_checkpoint, state, stack, now, first=first, is_of_run=bool(row.source.run_id), has_more=True)
+    checkpoint = await trio.to_thread.run_sync(record) if row.checkpoint else None
+    records: list[AnyCommand] = [*plan_checkpoint(state, stack, checkpoint and replace(checkpoint, id=row.checkpoint))]
+    applied = await trio.to_thread.run_sync(describe_changes, state, plan.changes, first.deferred if first else ())
+    files = await plan_earlier_files(call, stack, row.objects.files_version)
+    await execute(call, now, files, [*records, _advance(row, StackDeployStatus.APPLYING, applied)])
 
 
 async def finish(services: Services, row: StackDeploy) -> None:
