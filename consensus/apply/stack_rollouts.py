@@ -102,5 +102,5 @@ def _may_abort(state: State, app: App, rollout: Deployment) -> bool:
 
 
 def _list_migrations(state: State, stack: str) -> Iterator[str]:
-    """Yield the running migrations and hooks in words. Replacing their database would kill them, so any change waits."""
+    """Yield the running migrations and hooks in words. Replacing their database kills them, so any change waits."""
     yield from (claim.describe() for claim in list_claims(state, stack, [Activity.MIGRATION]))

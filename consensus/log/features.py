@@ -621,6 +621,8 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (Ownership, "chosen_by"): INPUT_AUTHORS,
     (StackDeploy, "adoption"): ADOPTIONS,
     (Restore, "obstacle"): STARTABLE_SUCCESSORS,
+    (StackDeploy, "follows_restore"): OPERATIONS,
+    (Restore, "has_stopped"): OPERATIONS,
     (CreateSecret, "author_rights"): INPUT_AUTHORS,
     (UpdateSecret, "author_rights"): INPUT_AUTHORS,
     (CreateConfigFile, "author_rights"): INPUT_AUTHORS,

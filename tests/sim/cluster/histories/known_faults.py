@@ -95,12 +95,6 @@ def _aborts_first_migration(record: Record, violation: Violation) -> bool:
     return is_new and bool(later)
 
 
-@_known("move-ignores-migration", ["migration-keeps-database"], "3 copies+; deploy; until migrating; drain data")
-def _moves_under_migration(record: Record, violation: Violation) -> bool:
-    """The move of a volume does not wait for a migration that uses its database."""
-    return bool(record.list_operations(Effect.MOVES, violation.since_s - _RECENT_S))
-
-
 @_known(
     "lost-replica-awaits-migration",
     ["site-recovers"],

@@ -17,6 +17,7 @@ REGRESSIONS = [
     "1 plain; cordon data; restore",
     "1 plain+; drain web; deploy",
     "3 plain+; deploy db; until migrating; drain data",
+    "3 copies+; deploy; until migrating; drain data",
 ]
 SEEDS = [9, 12]
 
