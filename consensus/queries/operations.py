@@ -58,7 +58,7 @@ RULES: Mapping[Step, Rule] = {
     Step.VOLUME_BACKUP: Rule((*_PARTIAL_DATA, _A.MOVE)),
     Step.DEPLOY: Rule((_A.MIGRATION, _A.RESTORE_FETCH, _A.RESTORE_START), (_A.RESTORE_SWAP, _A.RESTORE_INCOMPLETE)),
     Step.ROLLOUT: Rule((_A.MIGRATION, _A.DUMP_LOAD), _UPGRADE),
-    Step.MIGRATION: Rule((_A.RESTORE_SWAP, _A.POINT_RESTORE, _A.DUMP_LOAD, _A.UPGRADE_CONVERSION, _A.MOVE)),
+    Step.MIGRATION: Rule((_A.POINT_RESTORE, *_PARTIAL_DATA, _A.MOVE)),
     Step.RESTORE: Rule((), (_A.DUMP_LOAD, *_UPGRADE)),
     Step.RESTORE_STOP: Rule((_A.HELM_CHANGE, _A.MIGRATION, *_ONE_VOLUME, *_UPGRADE, _A.MOVE)),
     Step.VOLUME_RESTORE: Rule(
@@ -68,13 +68,13 @@ RULES: Mapping[Step, Rule] = {
     Step.UPGRADE: Rule((*_RESTORE, _A.RESTORE_START, *_ONE_VOLUME, _A.MOVE), _UPGRADE),
     Step.UPGRADE_CONVERSION: Rule((_A.MIGRATION, _A.MOVE)),
     Step.MOVE: Rule((_A.MIGRATION, *_DATA_WORK)),
-    Step.VOLUME_DELETE: Rule((), (_A.MIGRATION, *_DATA_WORK, _A.MOVE)),
+    Step.VOLUME_DELETE: Rule((), (*_DATA_WORK, _A.MOVE)),
     Step.DRAIN: Rule((_A.MIGRATION, *_DATA_WORK)),
     Step.LEAVE: Rule((_A.HELM_CHANGE, _A.MIGRATION, *_DATA_WORK, _A.RESTORE_UNDOABLE)),
     Step.DAEMON_RESTART: Rule((_A.HELM_CHANGE, *_DATA_WORK)),
     Step.CLUSTER_MAINTENANCE: Rule((), (_A.REBOOT, _A.CLUSTER_UPGRADE)),
 }
-"""The manual's table is generated from this one: `python -m scripts.conflicts`."""
+"""The manual's table is generated from this one: `python -m scripts.conflict_table`."""
 
 
 def list_conflicts(state: State, step: Step, stack: str, scope: Scope | None = None) -> Iterator[Claim]:
@@ -229,5 +229,5 @@ def find_task_conflict(state: State, task: Task) -> Claim | None:
         return None
     claims = list_conflicts(state, Step.MIGRATION, stack, Scope(volumes=list_migration_volumes(state, task)))
     # A database that loads a restore's dump may depend on a one-shot, which the restore runs.
-    is_held = restores.is_task_held(state, task)
-    return next((each for each in claims if is_held or each.activity is not Activity.RESTORE_SWAP), None)
+    own = () if restores.is_task_held(state, task) else (Activity.RESTORE_SWAP, Activity.RESTORE_INCOMPLETE)
+    return next((each for each in claims if each.activity not in own), None)
