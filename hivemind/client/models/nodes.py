@@ -122,12 +122,14 @@ class OngoingMove(Struct, frozen=True, kw_only=True):
     Attributes:
         reason: such as `move` or `drain`; `pool` if the data goes into the storage pool of its own node.
         stage: `copying` while the apps run, then `stopping`.
+        message: the other operation that it waits for; empty if there is none.
     """
 
     to: str
     reason: str
     stage: str
     since: datetime
+    message: str = ""
 
 
 class PendingFailover(Struct, frozen=True, kw_only=True):
@@ -377,6 +379,7 @@ class DrainRemaining(Struct, frozen=True, kw_only=True):
         message: what it waits for.
         blocked: whether it will not move automatically.
         pinned: whether it is blocked by a volume on the node, so that waiting does not help.
+        operation: whether it is a migration, a restore or another operation that must end first.
     """
 
     id: str
@@ -385,14 +388,15 @@ class DrainRemaining(Struct, frozen=True, kw_only=True):
     blocked: bool = False
     pinned: bool = False
     volume: str = ""
+    operation: bool = False
 
 
 class Drain(Struct, frozen=True, kw_only=True):
     """The progress of a drain: `done` of `total` containers are gone.
 
     Attributes:
-        copies: what becomes of the node's copies of other nodes' volumes. The drain is done although they are there,
-            but `leave` and the deletion of a cloud machine wait for them.
+        copies: what becomes of the node's copies of other nodes' volumes, and of its undo data. The drain is done
+            although they are there, but `leave` and the deletion of a cloud machine wait for them.
     """
 
     total: int

@@ -49,11 +49,12 @@ NO_STEP = {
     "its tasks or its deploy are checked when they start": (c.TriggerJob, c.TriggerPipeline),
     "it concerns no stack": (c.BeginSecondFactor, c.RenewCertificate),
 }
+OPEN_RESTORE = "restore, (fetching|stopping|loading|starting)"
 UNREACHABLE = {
     Step.VOLUME_BACKUP: "volume backup",
-    Step.RESTORE: "restore, (fetching|stopping|loading|starting)",
-    Step.RESTORE_STOP: "restore, (fetching|stopping|loading|starting)|dump, .*|upgrade.*",
-    Step.UPGRADE_CONVERSION: "restore, (fetching|stopping|loading|starting)|dump, .*|upgrade.*|(file|point-in-time) .*|move, stopping",
+    Step.RESTORE: OPEN_RESTORE,
+    Step.RESTORE_STOP: f"{OPEN_RESTORE}|dump, .*|upgrade.*",
+    Step.UPGRADE_CONVERSION: f"{OPEN_RESTORE}|dump, .*|upgrade.*|(file|point-in-time) .*|move, stopping",
     Step.MOVE: "move, stopping",
 }
 """The stages in which a step cannot be due: there is only one such operation, or neither begins during the other."""

@@ -139,8 +139,8 @@ type Drain struct {
 	Total     int              `json:"total"`
 	Done      int              `json:"done"`
 	Remaining []DrainRemaining `json:"remaining"`
-	// Copies: what becomes of the node's copies of other nodes' volumes. The drain is done although they are there, but
-	// leave and the deletion of a cloud machine wait for them.
+	// Copies: what becomes of the node's copies of other nodes' volumes, and of its undo data. The drain is done
+	// although they are there, but leave and the deletion of a cloud machine wait for them.
 	Copies []string `json:"copies"`
 }
 
@@ -159,6 +159,8 @@ type DrainRemaining struct {
 	Pinned bool `json:"pinned"`
 	// Volume: the volume with copies that it is, or whose move it waits for; else empty.
 	Volume string `json:"volume"`
+	// Operation: whether it is a migration, a restore or another operation that must end first.
+	Operation bool `json:"operation"`
 }
 
 // NodeLabelChange is a change of single labels and taints.

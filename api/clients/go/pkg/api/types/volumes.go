@@ -100,6 +100,8 @@ type OngoingMove struct {
 	// Stage: copying while the apps run, then stopping.
 	Stage string    `json:"stage"`
 	Since time.Time `json:"since"`
+	// Message: the other operation that it waits for; empty if there is none.
+	Message string `json:"message"`
 }
 
 // FailedMove is the last move of a volume, which was abandoned. To is empty if no node was found.
