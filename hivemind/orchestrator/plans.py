@@ -182,7 +182,6 @@ class Plans:
         return min(
             self._agenda.next_s,
             self._backups_due.due_at_s,
-            self._waiting.due_at_s,
             self._verifications.due_at_s,
             self._rollouts_due_at_s,
             self._pipelines_due_at_s,

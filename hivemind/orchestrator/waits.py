@@ -25,14 +25,9 @@ _MAX_NAMED = 3
 
 
 class WaitWatch:
-    """Remembers since when operations wait. A new leader counts anew, but keeps the alerts of waits that continue.
-
-    Attributes:
-        due_at_s: when to look again if the state does not change, in Unix seconds.
-    """
+    """Remembers since when operations wait. A new leader counts anew, but keeps the alerts of waits that continue."""
 
     def __init__(self) -> None:
-        self.due_at_s = math.inf
         self._reviewed_s = -math.inf
         self._since_s: dict[tuple[str, str], float] = {}
 
@@ -43,7 +38,6 @@ class WaitWatch:
         due = collect("stack", sorted(stacks), lambda stack: [ResumeOperations(stack)] * _has_turn(state, stack))
         pause_s = _ALERTED_REVIEW_S if state.list_alerts(_KIND) else REVIEW_S
         if 0 <= wall_s - self._reviewed_s < pause_s:
-            self.due_at_s = self._reviewed_s + pause_s
             return [*due]
         return [*due, *self._review(state, wall_s)]
 
@@ -61,7 +55,7 @@ class WaitWatch:
             if named := long or (waiters if _KIND.id_of(subject) in state.alerts else []):
                 message = "; ".join(each.describe() for each in named[:_MAX_NAMED])
                 problems[_KIND, subject] = Problem(Severity.WARNING, _name_resource(state, subject), message)
-        self._reviewed_s, self.due_at_s = wall_s, wall_s + REVIEW_S if found else math.inf
+        self._reviewed_s = wall_s
         return match_alerts(state, [_KIND], problems, wall_s)
 
 
