@@ -799,6 +799,7 @@ TYPES_SINCE: Mapping[tuple[type[Struct], str], tuple[type | UnionType, int]] = {
 ALERT_KINDS_SINCE: Mapping[str, int] = {
     AlertKind.DATA_LEFT_BEHIND: 4,
     AlertKind.PART_FAILED: 4,
+    AlertKind.NODE_PROBLEM: 7,
     AlertKind.ADDRESS_STUCK: 4,
     AlertKind.VOLUME_MISSING: 4,
     AlertKind.COPY_KEPT: 4,

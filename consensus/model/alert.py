@@ -39,6 +39,7 @@ class AlertKind(enum.StrEnum):
     DOMAINS_CLOSED = "domains-closed"
     CERTIFICATE_PROBLEM = "certificate-problem"
     PART_FAILED = "part-failed"
+    NODE_PROBLEM = "node-problem"
     DATA_LEFT_BEHIND = "data-left-behind"
     VOLUME_MISSING = "volume-missing"
     COPY_KEPT = "copy-kept"

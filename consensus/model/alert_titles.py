@@ -28,6 +28,7 @@ TITLES: Mapping[AlertKind, str] = {
     AlertKind.DOMAINS_CLOSED: "Node {subject} serves no domains",
     AlertKind.CERTIFICATE_PROBLEM: "Certificate {subject} needs attention",
     AlertKind.PART_FAILED: "A daemon component on {resource} is failing",
+    AlertKind.NODE_PROBLEM: "Node {resource} needs attention",
     AlertKind.DATA_LEFT_BEHIND: "App {subject} is running without its previous data",
     AlertKind.VOLUME_MISSING: "Data of volume {resource} is missing",
     AlertKind.COPY_KEPT: "A copy of a volume was kept",

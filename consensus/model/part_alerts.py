@@ -15,7 +15,13 @@ def name_subject(node_id: str, part: str) -> str:
     return f"{node_id}.{part}"
 
 
+def split_subject(subject: str) -> tuple[str, str]:
+    """Return the arguments of `name_subject`."""
+    node_id, _, part = subject.rpartition(".")
+    return node_id, part
+
+
 def list_failing_parts(alerts: Iterable[Alert]) -> list[tuple[str, str]]:
     """Return the (node id, part) of each alert about a part, sorted."""
     subjects = (subject for kind, subject in (alert.topic for alert in alerts) if kind is AlertKind.PART_FAILED)
-    return sorted((node_id, part) for node_id, _, part in (subject.rpartition(".") for subject in subjects))
+    return sorted(map(split_subject, subjects))

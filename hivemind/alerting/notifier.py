@@ -27,6 +27,7 @@ from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
 from runtime.backoff import Backoff
 from runtime.supervision.containment import explain
+from runtime.supervision.problems import end_problem, note_problem
 from runtime.supervision.workers import Workers
 
 log = structlog.get_logger()
@@ -138,6 +139,7 @@ class AlertNotifier:
             if refused:
                 log.warning("alerts_not_sent_to_all", receiver=receiver.name, reason=refused)
             self._problems.pop(receiver.name, None)
+            end_problem("alerts_not_sent", subject=receiver.name)
             self._sent += 1
             pauses.reset()
             repeat_at = trio.current_time() + self._pace.repeat_s
@@ -160,6 +162,7 @@ class AlertNotifier:
                 self._failed(receiver.name, problem)
             else:
                 self._problems.pop(receiver.name, None)
+                end_problem("alerts_not_sent", subject=receiver.name)
                 self._sent += 1
             # One lost request must not pass for the death of the cluster.
             await trio.sleep(min(interval_s, _BEAT_AGAIN_S) if problem else interval_s)
@@ -198,3 +201,4 @@ class AlertNotifier:
         if name not in self._problems:
             log.warning("alerts_not_sent", receiver=name, reason=reason)
         self._problems[name] = reason
+        note_problem("alerts_not_sent", reason, subject=name, again_s=self._pace.last_retry_s)

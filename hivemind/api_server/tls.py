@@ -20,6 +20,7 @@ from hivemind.lifecycle.errors import StartupError
 from hivemind.peer.ca import ClusterCA
 from hivemind.peer.identity import Identity
 from runtime.addresses.listeners import AddressChanges
+from runtime.supervision.problems import note_problem
 from runtime.supervision.supervisor import Part
 
 log = structlog.get_logger()
@@ -71,19 +72,22 @@ class TlsFiles:
     async def run(self) -> None:
         while True:
             await trio.sleep(LOOK_S)
-            await trio.to_thread.run_sync(self._reload_if_changed)
+            if problem := await trio.to_thread.run_sync(self._reload_if_changed):
+                note_problem("tls_reload_failed", problem, again_s=LOOK_S)
 
-    def _reload_if_changed(self) -> None:
+    def _reload_if_changed(self) -> str:
+        """Return why the changed files cannot be used; "" otherwise."""
         try:
             now = self._state()
             if now == self._seen:
-                return
+                return ""
             self._context = self._make()
         except (OSError, ValueError) as error:
             log.warning("tls_reload_failed", error=str(error))
-            return
+            return str(error)
         self._seen = now
         log.info("tls_reloaded", certificate=str(self._files.certificate))
+        return ""
 
     def _paths(self) -> list[Path]:
         return [self._files.certificate, self._files.key, *([self._client_ca] if self._client_ca else [])]

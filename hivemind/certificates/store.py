@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping
 from hashlib import sha256
 
@@ -16,6 +17,7 @@ from consensus.replica.state_machine import StateMachine
 from consensus.store.persistent_map import Map
 from consensus.store.state import State
 from hivemind.credentials.data_keys import DataKeys
+from runtime.supervision.problems import end_problem, note_problem
 
 log = structlog.get_logger()
 
@@ -64,8 +66,12 @@ class ServedCertificates:
                 bundles[key] = issued, opened(self._keys, state, issued)
             except CertificateUnavailable as error:
                 log.warning("certificate_unavailable", certificate=key, reason=str(error))
+                note_problem("certificate_unavailable", str(error), subject=key, again_s=math.inf)
                 bundles[key] = issued, None
             await trio.lowlevel.checkpoint()
+        for key, (_, bundle) in self._bundles.items():
+            if bundle is None and (key not in bundles or bundles[key][1] is not None):
+                end_problem("certificate_unavailable", subject=key)
         self._rows, self._bundles = state.certificates, bundles
         return {key: bundle for key, (_, bundle) in bundles.items() if bundle is not None}
 

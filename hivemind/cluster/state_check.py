@@ -26,6 +26,7 @@ from consensus.replica.state_machine import StateMachine
 from hivemind.peer.channel import PeerChannel
 from hivemind.peer.stream import PeerStream
 from runtime.peers.errors import PeerError, PeerRefusal
+from runtime.supervision.problems import note_problem
 
 log = structlog.get_logger()
 
@@ -206,6 +207,7 @@ class StateCheck:
                 else:
                     attempt += 1
                     log.error("state_not_replaced", attempt=attempt, reason="no other node could give its state")
+                    note_problem("state_not_replaced", "no other node could give its state")
                     await trio.sleep(_RETRY_S)
             self._replace = trio.Event()
 

@@ -18,6 +18,7 @@ from hivemind.peer.ca import CERTIFICATE_LIFETIME_S, ClusterCA, make_csr
 from hivemind.peer.channel import PeerChannel
 from hivemind.peer.identity import Identity
 from runtime.peers.errors import CertificateInvalid
+from runtime.supervision.problems import end_problem, note_problem
 
 log = structlog.get_logger()
 
@@ -66,7 +67,10 @@ class Renewal:
                     await self.renew(cluster)
                 except (CertificateInvalid, OSError) as error:
                     log.error("certificate_not_renewed", reason=str(error))
+                    note_problem("certificate_not_renewed", str(error), again_s=RETRY_S)
                     await trio.sleep(RETRY_S)
+                else:
+                    end_problem("certificate_not_renewed")
             await trio.sleep(CHECK_S)
 
     async def renew(self, cluster: Cluster) -> None:

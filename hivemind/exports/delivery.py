@@ -11,6 +11,7 @@ from msgspec import Struct
 
 from api.interfaces.exports import ExportName, ExportStatus
 from runtime.backoff import Backoff
+from runtime.supervision.problems import end_problem, note_problem
 
 log = structlog.get_logger()
 
@@ -97,6 +98,7 @@ class Delivery:
             if self.problem:
                 log.info("export_goes_on", export=self._name)
             self.problem = ""
+            end_problem("export_failed", subject=self._name)
             self.dropped += lost
             return
 
@@ -109,3 +111,4 @@ class Delivery:
         if not self.problem:
             log.warning("export_failed", export=self._name, reason=reason)
         self.problem = reason
+        note_problem("export_failed", reason, subject=self._name, again_s=LONGEST_PAUSE_S)

@@ -17,6 +17,7 @@ from consensus.replica.state_machine import StateMachine
 from hivemind.exports.following import follow_settings
 from runtime.registry.http import serve_connection
 from runtime.registry.messages import RegistryAnswer, RegistryRequest
+from runtime.supervision.problems import note_problem
 
 log = structlog.get_logger()
 
@@ -72,6 +73,7 @@ class MetricsPort:
                 if not self._problem:
                     log.warning("metrics_port_closed", port=settings.port, reason=reason)
                 self._problem = f"port {settings.port} cannot be opened: {reason}"
+                note_problem("metrics_port_closed", self._problem, again_s=RETRY_S)
                 await trio.sleep(RETRY_S)
                 continue
             self._open = settings

@@ -10,6 +10,7 @@ api_deps.py           the API's dependencies on them; node_metrics.py: their met
 stack_deploys.py      deploys stacks from git, in a child process
 daemon.py             starts and stops the parts in order
 failure_reporter.py   alerts about parts that fail
+problem_reporter.py   alerts about expected failures that last
 crashes.py            records the daemon's crashes, and alerts on a crash loop
 memory_watch.py       alerts about out-of-memory kills
 target_watch.py       alerts about backup targets that another cluster writes to

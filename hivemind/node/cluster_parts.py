@@ -30,10 +30,12 @@ from hivemind.node.core import NodeCore
 from hivemind.node.crashes import report_crashes
 from hivemind.node.failure_reporter import FailureReporter
 from hivemind.node.memory_watch import MemoryWatch
+from hivemind.node.problem_reporter import ProblemReporter
 from hivemind.observability import service_manager
 from membership import Membership, MemberState
 from runtime.node.oom_kills import OomKills
 from runtime.supervision.failures import Failures
+from runtime.supervision.problems import Problems
 from runtime.supervision.supervisor import Part
 
 
@@ -70,6 +72,8 @@ class ClusterParts:
         self.failure_reporter: FailureReporter = FailureReporter(
             node_id, fsm, core.proposer, self.failures, self.view.caught_up, safe_mode=config.safe_mode
         )
+        self.problems = Problems()
+        self._problem_reporter = ProblemReporter(node_id, fsm, core.proposer, self.problems, self.view.caught_up)
         self.members = GossipMembers(membership)
         self.leaving = Leaving(node_id, fsm, core.proposer, core.raft, membership, hand_over=hand_over)
         self.removal = Removal(fsm, self.view, self.leaving, channel.removal_notices)
@@ -124,6 +128,7 @@ class ClusterParts:
     def list_parts(self) -> list[Part]:
         return [
             Part("failure-reports", self.failure_reporter.run, optional=False),
+            Part("problem-reports", self._problem_reporter.run, optional=False),
             Part("state-check", self.state_check.run, optional=False),
             Part("leader-calls", self._leader_calls.run, optional=False),
             Part("members", self.members.run, optional=False),

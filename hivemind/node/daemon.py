@@ -29,6 +29,7 @@ from hivemind.observability import service_manager
 from hivemind.recovery.repairs import explain_way_out
 from runtime import labels
 from runtime.supervision.containment import contained, current_part
+from runtime.supervision.problems import current_problems
 from runtime.supervision.supervisor import Part, Supervisor
 from runtime.waiting import wait_first
 
@@ -62,6 +63,7 @@ class Daemon:
             parts = Parts(self.core, membership)
             # For work outside of the parts, such as answers to other nodes.
             current_part.set(parts.cluster.failures.open_part("daemon"))
+            current_problems.set(parts.cluster.problems)
             # All else that holds the event loop for long comes before this node takes part in gossip, too.
             heap.exclude_objects()
             CLOCK.start(self.core.identity.valid_from_s)

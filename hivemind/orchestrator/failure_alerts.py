@@ -15,10 +15,10 @@ from consensus.model.app import App
 from consensus.model.copy_record import live_id
 from consensus.model.namespace import in_command
 from consensus.model.node import ConditionKind, NodeStatus
-from consensus.model.part_alerts import list_failing_parts, name_subject
+from consensus.model.part_alerts import list_failing_parts, name_subject, split_subject
 from consensus.model.task import Health, Task, TaskState
 from consensus.queries.alerts import Problem, match_alert, match_alerts
-from consensus.queries.copy_records import is_away, list_full_volumes
+from consensus.queries.copy_records import is_away, is_member, list_full_volumes
 from consensus.queries.domain_health import describe_trouble, list_lasting_troubles, list_likely_causes
 from consensus.queries.drain import omit_waiting_successors
 from consensus.queries.volume_groups import list_unwatched_copies
@@ -84,6 +84,9 @@ def plan(
     for node_id, part in list_failing_parts(state.list_alerts(AlertKind.PART_FAILED)):
         if node_id not in state.nodes:
             commands.append(ResolveAlert(AlertKind.PART_FAILED.id_of(name_subject(node_id, part))))
+    for alert in state.list_alerts(AlertKind.NODE_PROBLEM):
+        if not is_member(state, split_subject(alert.topic[1])[0]):
+            commands.append(ResolveAlert(alert.id))
     # Likewise for its full volumes, which nobody measures while it is away.
     for volume, node_id in list_full_volumes(state):
         if is_away(state, node_id):

@@ -36,6 +36,7 @@ from hivemind.orchestrator.observer import Observer
 from hivemind.orchestrator.pinger import Pinger
 from hivemind.orchestrator.plans import Job, Plans, Stage
 from runtime.supervision.containment import contain, contained, note_failures
+from runtime.supervision.problems import note_problem
 from runtime.supervision.restarts import keep_running
 from runtime.supervision.workers import Workers
 
@@ -234,6 +235,7 @@ class Term:
                     await raft.transfer_leadership(node_id, timeout_s=HAND_OVER_TIMEOUT_S)
         except RaftError as error:
             log.warning("voter_change_failed", change=repr(change), reason=str(error))
+            note_problem("voter_change_failed", str(error))
             await trio.sleep(RECHECK_S)
         else:
             log.info("voter_changed", change=repr(change), voters=raft.voters)

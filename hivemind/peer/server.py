@@ -21,6 +21,7 @@ from hivemind.peer.tls import TlsFailed, TlsRefused, handshake, linger, tune
 from hivemind.peer.tls_stream import TlsStream
 from hivemind.peer.trust import Trust
 from runtime.peers.errors import CertificateInvalid, PeerRefusal
+from runtime.supervision.problems import note_problem
 
 log = structlog.get_logger()
 
@@ -55,6 +56,7 @@ class PeerServer:
                     stream = await listener.accept()
                 except OSError as error:
                     log.warning("peer_accept_failed", error=str(error))
+                    note_problem("peer_accept_failed", str(error))
                     await trio.sleep(self._config.accept_backoff_s)
                 else:
                     nursery.start_soon(self._admit, stream)

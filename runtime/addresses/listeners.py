@@ -15,9 +15,12 @@ import trio
 from consensus.replica.state_machine import StateMachine, Written
 from consensus.store.state import State
 from runtime.backoff import Backoff
+from runtime.supervision.problems import note_problem
 from runtime.supervision.workers import Workers
 
 log = structlog.get_logger()
+
+_MAX_PAUSE_S = 30.0
 
 
 def list_uncovered(state: State, listening: Collection[str]) -> tuple[str, ...]:
@@ -67,7 +70,7 @@ class AddressChanges:
 
 
 async def _keep_serving(address: str, serve: Callable[[str], Awaitable[None]]) -> None:
-    backoff, reason = Backoff(first_s=0.5, last_s=30.0), ""
+    backoff, reason = Backoff(first_s=0.5, last_s=_MAX_PAUSE_S), ""
     while True:
         try:
             await serve(address)
@@ -75,4 +78,5 @@ async def _keep_serving(address: str, serve: Callable[[str], Awaitable[None]]) -
             if reason != str(error):
                 reason = str(error)
                 log.warning("floating_port_not_open", address=address, reason=reason)
+            note_problem("floating_port_not_open", reason, subject=address, again_s=_MAX_PAUSE_S)
         await trio.sleep(backoff.next_s())

@@ -26,6 +26,7 @@ from runtime.engine.base import ContainerState, Engine
 from runtime.engine.errors import ContainerNotFound, ContainerNotRunning, EngineError, InvalidSpec
 from runtime.engine.process.command import user_ids
 from runtime.supervision.containment import contain
+from runtime.supervision.problems import note_problem
 
 log = structlog.get_logger()
 
@@ -228,6 +229,7 @@ class DataDelivery:
                 self._retry_at_s[task_id] = trio.current_time() + _RETRY_S
                 if is_new:
                     log.warning("data_not_renewed", task=task_id, reason=str(error))
+                note_problem("data_not_renewed", str(error), subject=spec.name, again_s=_RETRY_S)
                 continue
             container_id = _id(task_id, _name(settings))
             self._signals.update(((container_id, file.signal), None) for file in changed if file.signal)

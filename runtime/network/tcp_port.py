@@ -16,6 +16,7 @@ from runtime.network.dial import BROKEN, Dialer, DialFailed
 from runtime.network.pump import SocketBytes, pump
 from runtime.network.routes import Backend, Frontend, ServiceAddress
 from runtime.supervision.containment import contained
+from runtime.supervision.problems import note_problem
 
 log = structlog.get_logger()
 
@@ -100,6 +101,7 @@ class TcpPort:
                 except OSError as error:
                     self._slots.release_on_behalf_of(token)
                     log.warning("mesh_accept_failed", port=str(self._frontend), reason=str(error))
+                    note_problem("mesh_accept_failed", str(error), subject=str(self._frontend))
                     await trio.sleep(_ACCEPT_PAUSE_S)
                     continue
                 except BaseException:

@@ -17,6 +17,7 @@ from consensus.replica.state_machine import StateMachine
 from runtime import labels
 from runtime.engine.base import Engine
 from runtime.engine.errors import ContainerNotFound, EngineError
+from runtime.supervision.problems import note_problem
 
 log = structlog.get_logger()
 
@@ -79,4 +80,5 @@ class FormerNodes:
                 continue
             except EngineError as error:
                 log.warning("container_not_removed", container=engine_id, reason=str(error))
+                note_problem("container_not_removed", str(error), subject=engine_id[:12], again_s=RETRY_S)
                 await trio.sleep(RETRY_S)

@@ -15,6 +15,7 @@ from msgspec import Struct
 from runtime.peers.nodes import Service
 from runtime.proxy import holding
 from runtime.proxy.handled_request import HandledRequest, RequestQuery
+from runtime.supervision.problems import note_problem
 
 log = structlog.get_logger()
 
@@ -59,6 +60,7 @@ class AccessLog:
                 await trio.to_thread.run_sync(self.limit)
             except OSError as error:
                 log.warning("access_log_not_limited", reason=str(error))
+                note_problem("access_log_not_limited", str(error), again_s=_PERIOD_S)
             await trio.sleep(_PERIOD_S)
 
     def limit(self) -> None:

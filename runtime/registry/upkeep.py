@@ -19,6 +19,7 @@ from runtime.registry import collection
 from runtime.registry.blobs import SPARED_S, DiskTooFull
 from runtime.registry.collection import COPIES, KEPT_S, Copy
 from runtime.registry.content import Content
+from runtime.supervision.problems import note_problem
 
 log = structlog.get_logger()
 
@@ -138,6 +139,9 @@ class RegistryUpkeep:
                 refused.append(replace(copy, holders=holders))
         if refused:
             log.warning("images_not_copied", count=len(refused), reasons=reasons)
+            if reasons:
+                causes = "; ".join(f"node {node_id}: {reason}" for node_id, reason in sorted(reasons.items()))
+                note_problem("images_not_copied", causes, again_s=RETRY_COPY_S)
         return refused
 
     async def _report(self, holders: list[Holders]) -> None:

@@ -6,5 +6,6 @@ containment  pure: catches the error of one unit, and hands it to the part in wh
 restarts     restarts a part or a long-lived unit after an error
 workers      runs a task for each wanted key, such as each receiver of alerts
 failures     tracks current failures, for alerts, health and metrics
+problems     tracks expected failures that last, for alerts
 supervisor   starts the parts, each with its own record of failures
 """

@@ -25,6 +25,7 @@ from consensus.store.state import State
 from runtime import labels
 from runtime.engine.base import Engine, VolumeState
 from runtime.engine.errors import EngineError, VolumeInUse, VolumeNotFound
+from runtime.supervision.problems import note_problem
 from runtime.volumes.directories import remove_left_over
 from runtime.volumes.inventory import Findings, compare, is_former, report_of
 from runtime.volumes.pool.volumes import PoolFailed
@@ -185,6 +186,7 @@ class VolumeCleaner:
             if error.temporary and not isinstance(error, PoolFailed):
                 raise
             log.warning("volume_not_removed", volume=name, reason=str(error))
+            note_problem("volume_not_removed", str(error), subject=name)
             return False
         log.info("volume_removed", volume=name, engine_name=engine_name)
         return True

@@ -29,6 +29,7 @@ from consensus.store.state import State
 from runtime import labels
 from runtime.engine.base import Engine, VolumeState
 from runtime.engine.errors import ContainerNotFound, EngineError, InvalidSpec
+from runtime.supervision.problems import end_problem, note_problem
 from runtime.user_urls import UserUrls
 from runtime.volumes.directories import is_interrupted, undo_interrupted
 from runtime.volumes.folder_undo import is_unfinished, roll_back_unfinished
@@ -212,6 +213,9 @@ class VolumeProvider:
                     await self._require_pool().limit(found, volume.size_bytes)
                 except PoolFailed as error:
                     log.warning("volume_not_limited", volume=name, reason=str(error))
+                    note_problem("volume_not_limited", str(error), subject=name)
+                else:
+                    end_problem("volume_not_limited", subject=name)
 
     async def remove(self, engine_name: str) -> None:
         """Remove an engine's volume with its data. Raises VolumeInUse, and may raise VolumeNotFound."""

@@ -14,6 +14,7 @@ from runtime.network.dns.server import PORT, Resolver
 from runtime.network.dns.sockets import PendingQueries, ResolverSockets
 from runtime.network.dns.standby_keeper import Predecessor, StandbyKeeper
 from runtime.network.overlay.plan import OverlayPlan, gateway
+from runtime.supervision.problems import note_problem
 from runtime.supervision.restarts import keep_running
 from runtime.waiting import wait_first
 
@@ -136,3 +137,4 @@ class NameService:
         if problem != self.problem:
             log.warning("dns_not_serving", address=address, reason=reason)
         self.problem = problem
+        note_problem("dns_not_serving", problem, again_s=_RETRY_S)

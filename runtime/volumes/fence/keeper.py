@@ -23,6 +23,7 @@ from runtime import labels
 from runtime.engine.base import ContainerState, Engine
 from runtime.engine.errors import EngineError
 from runtime.network.overlay.attachment import NetworkNotReady
+from runtime.supervision.problems import note_problem
 from runtime.supervision.restarts import keep_running
 from runtime.tasks.fences import Fences
 from runtime.volumes.fence.grants import Grants
@@ -88,6 +89,7 @@ class FenceKeeper(Fences):
         self._caught_up = caught_up
         self._reset_clients = reset_clients
         self._obstacle = obstacle
+        self._should_fence = not obstacle
         self._check_at_s = float("inf") if obstacle else float("-inf")
         self._searches = 0 if obstacle else _SEARCHES
         self._networks = Networks(kernel)
@@ -214,6 +216,9 @@ class FenceKeeper(Fences):
             self._confirmed.clear()
             self._problems_since_s.clear()
             return False
+        for group in plan.groups:
+            if self._should_fence and group.fence == "wanted" and group.unfenced:
+                note_problem("fence_not_armed", group.unfenced, subject=group.volumes[0])
         summary = plan.fenced, plan.released, self._list_watched(plan)
         if summary != self._surveyed or self._searches or self._networks.failures or self._has_news(plan):
             self._surveyed = summary if await self._survey_and_report(plan) else None

@@ -26,6 +26,7 @@ from consensus.queries.copy_records import find_live_copy
 from consensus.queries.damage import explain_delayed_rebuild
 from consensus.queries.volume_groups import find_group
 from consensus.store.state import State
+from runtime.supervision.problems import end_problem, note_problem
 from runtime.volumes.mirrors.store import MirrorStore
 from runtime.volumes.pool import damage, scrub
 from runtime.volumes.pool.damage import Damage
@@ -116,6 +117,7 @@ class PoolHealth:
                     pass  # The pool reports this.
                 except OSError as error:
                     log.warning("pool_not_checked", reason=str(error))
+                    note_problem("pool_not_checked", str(error), again_s=_REST_FACTOR * (trio.current_time() - began_s))
                 await trio.sleep(max(POLL_S, _REST_FACTOR * (trio.current_time() - began_s)))
 
     async def check(self) -> None:
@@ -219,6 +221,9 @@ class PoolHealth:
                 except (OSError, PoolUnavailable) as error:
                     log.warning("pool_not_scrubbed", reason=str(error))
                     retry_at_s = trio.current_time() + _SCRUB_RETRY_S
+                    note_problem("pool_not_scrubbed", str(error), again_s=_SCRUB_RETRY_S)
+                else:
+                    end_problem("pool_not_scrubbed")
 
     async def _inspect_pool(self) -> None:
         state, record = self._state(), self._record

@@ -12,6 +12,7 @@ from consensus.queries.volume_groups import list_group_tasks
 from consensus.store.state import State
 from runtime.engine.errors import EngineError
 from runtime.peers.nodes import NOTHING, Service
+from runtime.supervision.problems import end_problem, note_problem
 from runtime.tasks.image_pulls import ImagePulls, ImageRequest, list_requests
 from runtime.volumes.gateway import VOLUME_ERRORS
 from runtime.volumes.results import VolumeError
@@ -57,6 +58,9 @@ class MirrorImages:
                     await self._pull(request)
                 except VolumeError as error:
                     log.warning("image_not_pulled_ahead", reason=str(error))
+                    note_problem("image_not_pulled_ahead", str(error), subject=request.image, again_s=_AGAIN_S)
+                else:
+                    end_problem("image_not_pulled_ahead", subject=request.image)
                 due_s[request] = trio.current_time() + _AGAIN_S
             await trio.sleep(_LOOK_S)
 

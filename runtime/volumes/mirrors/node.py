@@ -13,6 +13,7 @@ from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from runtime.engine.base import Engine
 from runtime.peers.nodes import Nodes
+from runtime.supervision.problems import note_problem
 from runtime.supervision.workers import Work, Workers
 from runtime.tasks.image_pulls import ImagePulls
 from runtime.volumes.cleaner import VolumeCleaner
@@ -171,6 +172,7 @@ class NodeMirrors:
                     return
             except (OSError, PoolUnavailable) as error:
                 log.warning("copies_not_cleaned", reason=str(error))
+                note_problem("copies_not_cleaned", str(error), again_s=_CLEAN_AGAIN_S)
             await trio.sleep(_CLEAN_AGAIN_S)
 
 

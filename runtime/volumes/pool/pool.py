@@ -23,6 +23,7 @@ from consensus.durable import sync_directory
 from runtime import trees
 from runtime.node import disks
 from runtime.node.disks import Disk
+from runtime.supervision.problems import note_problem
 from runtime.volumes.pool import balance, btrfs, image, place, quotas, support
 from runtime.volumes.pool.growth import SMALLEST_BYTES, Growth
 from runtime.volumes.pool.support import Support
@@ -192,6 +193,7 @@ class StoragePool:
                 if str(error) != last_error:
                     log.warning("pool_not_grown", reason=str(error))
                 last_error = str(error)
+                note_problem("pool_not_grown", last_error)
             await trio.sleep(CHECK_S / 10 if trio.current_time() < hurry_until_s else CHECK_S)
 
     async def _keep_balance(self) -> None:
@@ -217,6 +219,7 @@ class StoragePool:
                         await trio.to_thread.run_sync(maintain)
                 except OSError as error:
                     log.warning("pool_quotas_not_maintained", reason=str(error))
+                    note_problem("pool_quotas_not_maintained", str(error), again_s=_UPKEEP_S)
 
     async def _try_to_open(self) -> None:
         failure = support.examine(self.directory, self._docker_host).problem

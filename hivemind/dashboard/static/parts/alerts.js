@@ -43,6 +43,7 @@ export const REMEDIES = {
   "unresolved-secret": ["Change the password or key in the application, and then deploy the new value.", ""],
   "owner-lost": ["Check the object's settings, and adopt it.", "owners"],
   "pool-failed": ["Repair or replace the disk with the node's storage pool. Replicated volumes fail over to other nodes.", "volumes"],
+  "node-problem": ["Fix the cause that the alert names. It resolves a few minutes after the last failed attempt.", "nodes"],
   "pool-damaged": ["Check the disk with the node's storage pool, and drain the node if the disk is failing.", "nodes"],
   "volume-damaged": ["A damaged replica is rebuilt automatically. If the writer is damaged, move the volume to a replica, or restore a backup.", "volumes"],
   "failover-waits": ["Start the lost machine, or promote a copy on the volume's page, which shows what would be lost.", "volumes"],

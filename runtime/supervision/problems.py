@@ -1,0 +1,115 @@
+"""Expected failures that the daemon retries, and that need a person if they last.
+
+Code calls `note_problem` after each failed attempt, with the event that it logs. Once attempts have failed for
+LASTING_S, the node raises an alert. A problem ends when it is no longer noted, so a deleted object leaves none behind.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+from contextvars import ContextVar
+
+import trio
+from msgspec import Struct
+
+LASTING_S = 300.0
+"""Longer than restarts, elections and the delays of an overloaded machine."""
+_ATTEMPT_S = 120.0
+"""The time that an attempt may take, beside the pause before it."""
+
+_DISK = "check `dmesg` and the free space of the pool's disk"
+_FILES = "raise the daemon's limit of open files, or add memory"
+DESCRIPTIONS: Mapping[str, tuple[str, str]] = {
+    "access_log_not_limited": ("cannot truncate the proxy's access log", "check the disk"),
+    "alerts_not_sent": ("cannot notify an alert receiver", "check the receiver's address and secret"),
+    "certificate_not_renewed": ("cannot renew its node certificate", "check its data directory before that expires"),
+    "certificate_unavailable": ("cannot read a domain's certificate", "upload or request the certificate again"),
+    "container_not_removed": ("cannot remove a container of its former node", "remove it with `docker rm -f`"),
+    "copies_not_cleaned": ("cannot delete unused replicas", _DISK),
+    "data_not_renewed": ("cannot update a container's secrets or config files", "check them, and redeploy its app"),
+    "dns_not_serving": ("serves no DNS to its containers", "stop the program that uses the port"),
+    "engine_rules_not_put_back": ("cannot restore Docker's firewall rules", "restart Docker"),
+    "export_failed": ("cannot deliver an export", "check its target; see `hivemind observability status`"),
+    "fence_not_armed": (
+        "cannot fence a volume, so it has no automatic failover",
+        "fix the cause, or set `--failover manual`",
+    ),
+    "floating_port_not_open": ("cannot listen on a floating address", "stop the program that uses the port"),
+    "image_not_pulled_ahead": ("cannot pull an image that a failover would need", "check the registry and its login"),
+    "images_not_copied": ("cannot replicate built images to other nodes", "free disk space on those nodes"),
+    "mesh_accept_failed": ("cannot accept connections at a published port", _FILES),
+    "metrics_port_closed": ("cannot open the metrics port", "free the port, or change `metrics.port`"),
+    "peer_accept_failed": ("cannot accept connections from other nodes", _FILES),
+    "pool_not_checked": ("cannot check its storage pool for damage", _DISK),
+    "pool_not_grown": ("cannot grow its storage pool", _DISK),
+    "pool_not_scrubbed": ("cannot scrub its storage pool", "check btrfs-progs and `dmesg`"),
+    "pool_quotas_not_maintained": ("cannot maintain the size limits of its storage pool", _DISK),
+    "state_not_replaced": ("has a damaged cluster state that it cannot replace", "check its links to the other nodes"),
+    "tls_reload_failed": ("cannot load the API's new certificate, and serves the old one", "correct the files"),
+    "volume_not_limited": ("cannot enforce a volume's size limit", _DISK),
+    "volume_not_removed": ("cannot remove a deleted volume", "check the container engine and the disk"),
+    "voter_change_failed": ("cannot change the set of voters", "check the nodes in `hivemind cluster status`"),
+}
+"""By event, what the node fails to do, and the next step."""
+
+
+class _Entry(Struct):
+    since_s: float
+    reason: str = ""
+    lasting_at_s: float = math.inf
+    until_s: float = math.inf
+
+
+class Problems:
+    """The problems of one daemon. Times are by trio's clock."""
+
+    def __init__(self) -> None:
+        self._entries: dict[tuple[str, str], _Entry] = {}
+        self._has_entries = trio.Event()
+
+    def note(self, event: str, subject: str, reason: str, again_s: float) -> None:
+        now_s, entry = trio.current_time(), self._entries.get((event, subject))
+        if entry is None or entry.until_s <= now_s:
+            entry = self._entries[event, subject] = _Entry(now_s)
+        entry.reason, entry.until_s = reason, now_s + 2 * again_s + _ATTEMPT_S
+        if again_s == math.inf or now_s >= entry.since_s + LASTING_S:
+            entry.lasting_at_s = entry.since_s + LASTING_S
+        self._has_entries.set()
+
+    def end(self, event: str, subject: str) -> None:
+        self._entries.pop((event, subject), None)
+
+    def list_lasting(self) -> dict[str, list[str]]:
+        """Return the reasons by event, each with its subject."""
+        now_s, lasting = trio.current_time(), dict[str, list[str]]()
+        self._entries = {key: entry for key, entry in self._entries.items() if entry.until_s > now_s}
+        for (event, subject), entry in sorted(self._entries.items()):
+            if entry.lasting_at_s <= now_s:
+                lasting.setdefault(event, []).append(f"{subject}: {entry.reason}" if subject else entry.reason)
+        return lasting
+
+    async def wait_for_any(self) -> None:
+        """Return once there is a problem, which need not last yet."""
+        if not self._entries:
+            self._has_entries = trio.Event()
+            await self._has_entries.wait()
+
+
+current_problems: ContextVar[Problems | None] = ContextVar("current_problems", default=None)
+
+
+def note_problem(event: str, reason: str, *, subject: str = "", again_s: float = 0.0) -> None:
+    """Note a failed attempt, in the event loop. `reason` is shown to users and alert receivers.
+
+    Args:
+        again_s: the longest pause before the next attempt. With infinity, the problem stays until `end_problem`.
+    """
+    if (problems := current_problems.get()) is not None:
+        problems.note(event, subject, reason, again_s)
+
+
+def end_problem(event: str, *, subject: str = "") -> None:
+    """Note a success, after which the next failure counts as the first one."""
+    if (problems := current_problems.get()) is not None:
+        problems.end(event, subject)
