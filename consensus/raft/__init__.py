@@ -16,6 +16,7 @@ Create a `RaftNode` with `RaftLinks`, which carry its messages, and a `StateMach
 - `corrections`: what differs from stock PySyncObj, one module per bug.
 - `library`, `library_types`, `codec`: PySyncObj's private interface, its types, and msgpack instead of pickle.
 - `messages`: the messages between nodes, and the check of what arrives. `transport`: PySyncObj's transport over links.
+- `relays`: routes through other voters in a partial partition.
 - `follower_progress`: what the leader knows of one follower. `voter_set`: who votes at each index of the log.
 
 **Files**

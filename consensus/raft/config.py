@@ -11,8 +11,8 @@ class RaftConfig(msgspec.Struct, frozen=True, kw_only=True):
     """Times in seconds, sizes in bytes."""
 
     election_timeout_min_s: float = 0.8
-    """A follower that hears no leader for this long may ask for votes. Several heartbeats, and more than a slow
-    fdatasync."""
+    """A follower that hears no leader for this long may ask for votes. Several heartbeats. `corrections.elections`
+    extends it for slow disks and networks."""
     election_timeout_max_s: float = 1.7
     """Upper end of the random election timeout. The spread avoids split votes."""
     heartbeat_s: float = 0.25

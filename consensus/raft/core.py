@@ -15,6 +15,7 @@ from .corrections.elections import Elections
 from .corrections.fan_out import FanOut
 from .corrections.log_matching import LogMatching
 from .corrections.membership import Membership
+from .corrections.relaying import Relaying
 from .corrections.transfer import Transfer
 from .library_types import FAIL_REASON, LEADER, Callback, Message, Node
 from .messages import is_well_formed
@@ -24,7 +25,7 @@ _log = structlog.get_logger()
 _INBOX_MAX = 10_000
 
 
-class Core(Elections, LogMatching, FanOut, Commitment, Transfer, Applying, Membership, Compaction):
+class Core(Elections, LogMatching, FanOut, Commitment, Transfer, Applying, Membership, Compaction, Relaying):
     """One node's consensus. Takes messages and commands, and produces messages and applied entries. Never blocks."""
 
     def __init__(
@@ -46,6 +47,12 @@ class Core(Elections, LogMatching, FanOut, Commitment, Transfer, Applying, Membe
             _log.warning("raft_message_dropped", node_id=self.node_id, peer=node_id)
             return
         self._inbox.append((node_id, body))
+
+    def link_down(self, node_id: str) -> None:
+        """Note that the link to a node has ended."""
+        self.transport.link_down(node_id)
+        if Node(node_id) == self._getLeader():
+            self.suspect_leader()
 
     def _onTick(self, timeToWait: float = 0.0) -> None:
         """Replace the library's tick: read messages, commit, send to followers, and apply entries for a slice of time.
@@ -91,13 +98,14 @@ class Core(Elections, LogMatching, FanOut, Commitment, Transfer, Applying, Membe
         return min(due_s, self.next_election_s())
 
     def _do_chores(self) -> None:
-        """Greet the leader and expire guests, every `look_around_s`.
+        """Find relays, greet the leader and expire guests, every `look_around_s`.
 
         These are not urgent, so they wait for a tick that runs anyway. They cause one only after twice that time.
         """
         now_s = self.clock()
         if now_s >= self._chores_s + self.settings.look_around_s:
             self._chores_s = now_s
+            self.find_relays()
             self._greet_leader()
             self.transport.expire_guests(now_s, self.settings.guest_expiry_s)
 
@@ -108,8 +116,8 @@ class Core(Elections, LogMatching, FanOut, Commitment, Transfer, Applying, Membe
         only where a correction calls `pass_to_library`.
         """
         kind = message["type"]
-        if kind != "learner":
-            # A learner needs a link only if this node leads: see `_on_learner`.
+        if kind not in ("learner", "relay_request"):
+            # A learner needs a link only if this node leads it, or can relay for it.
             self.transport.hear(node)
         match kind:
             # From the leader to a follower.
@@ -143,6 +151,15 @@ class Core(Elections, LogMatching, FanOut, Commitment, Transfer, Applying, Membe
             # To the sender of a message with an old term.
             case "stale":
                 self.on_stale(message)
+            # In a partial partition.
+            case "relay_request":
+                self.on_relay_request(node, message)
+            case "relay_offer":
+                self.on_relay_offer(node, message)
+            case "relay":
+                self.on_relay(node, message)
+            case "relayed":
+                self.on_relayed(message)
             case _:
                 raise AssertionError(f"no case handles messages of type {kind}")
 

@@ -46,10 +46,15 @@ class Durability:
         self._thread: FlushThread | None = None
         self.flushing = False
         """Whether a flush is under way."""
-        self._began_s = self._impatient_until_s = 0.0
+        self._began_s = self._impatient_until_s = self._last_flush_s = 0.0
         self._retry_soon: Callable[..., None] = lambda *arguments: None
         self._failed = trio.Event()
         self._failure: BaseException | None = None
+
+    @property
+    def flush_s(self) -> float:
+        """The duration of the last flush, or of the current one if that is longer."""
+        return max(self._last_flush_s, time.monotonic() - self._began_s if self.flushing else 0.0)
 
     def hold(self, promise: Callable[[], Any]) -> None:
         """Call `promise` when the journal's current content is durable: at once if it already is."""
@@ -105,7 +110,8 @@ class Durability:
 
     def _ended(self, flush: Flush, error: BaseException | None) -> None:
         if error is None:
-            self.latency.add(time.monotonic() - self._began_s)
+            self._last_flush_s = time.monotonic() - self._began_s
+            self.latency.add(self._last_flush_s)
             self.flushing = False
             self._journal.flushed(flush)
             self.full(False)

@@ -27,6 +27,8 @@ class FollowerProgress:
         """The newest exchange at the time of the last success. Later ones build on what the follower had then."""
         self.heard_s = now_s
         """When the follower answered last."""
+        self.unlinked: list[str] = []
+        """The voters to which the follower had no link then. Versions before 0.7.0 report none."""
         self.snapshot: SnapshotSending | None = None
 
     def close(self) -> None:

@@ -99,6 +99,8 @@ class Library(SyncObj, ABC):  # type: ignore[misc]
         self.committed_voters_index = 0
         self.wants_pump = False
         """A tick used up its slice of time: the next one should follow at once."""
+        self.pump_soon: Callable[[], None] = lambda: None
+        """Requests a tick."""
         others = [Node(voter) for voter in voters.latest if voter != node_id]
         super().__init__(Node(node_id), others, self._library_settings(), nodeClass=Node, transportClass=transport)
         # `RaftNode` loads the snapshot before it makes the core; the library's own dump file is never used.
@@ -161,6 +163,14 @@ class Library(SyncObj, ABC):  # type: ignore[misc]
     @abstractmethod
     def replicate(self) -> None:
         """See `corrections.replication`."""
+
+    @abstractmethod
+    def receive(self, node_id: str, body: Any) -> None:
+        """See `core`."""
+
+    @abstractmethod
+    def answers(self, node: Node) -> bool:
+        """See `corrections.commitment`."""
 
     @abstractmethod
     def most_advanced_voter(self) -> Node | None:

@@ -24,7 +24,13 @@ FIELDS: dict[str, dict[str, type]] = {
     "stale": {"term": int},
     "timeout_now": {"term": int},
     "learner": {"last_log_index": int},
+    "relay_request": {"targets": list},
+    "relay_offer": {"targets": list},
+    "relay": {"to": str, "body": dict},
+    "relayed": {"sender": str, "body": dict},
 }  # fmt: skip
+RELAYING = ("relay_request", "relay_offer", "relay", "relayed")
+"""These types are never relayed themselves."""
 _APPEND_FIELDS: dict[str, type] = {"prevLogIdx": int, "prevLogTerm": int, "entries": list}
 
 

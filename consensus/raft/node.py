@@ -75,6 +75,8 @@ class RaftNode(StateTransfer):
         self._hints: set[str] = set()
         self.image_failed: Callable[[str], None] = lambda reason: None
         """Called when the state machine finds its own state damaged while it makes a snapshot. Must not raise."""
+        self.may_relay: Callable[[], bool] = lambda: True
+        """Whether all nodes know the messages of `corrections.relaying`."""
         self._storage: Storage | None = None
         self._mark: CommitMark | None = None
         self._pump: Pump
@@ -184,6 +186,7 @@ class RaftNode(StateTransfer):
         )
         durability.full = core.set_storage_full
         core.image_failed = lambda reason: self.image_failed(reason)
+        core.may_relay = lambda: self.may_relay()
         return core
 
     def _observe(self) -> None:
@@ -242,7 +245,7 @@ class RaftNode(StateTransfer):
 
     def down(self, node_id: str) -> None:
         if self._core is not None:
-            self._core.transport.link_down(node_id)
+            self._core.link_down(node_id)
             self._core.pump_soon()
 
     # Waiting.
@@ -403,7 +406,8 @@ class RaftNode(StateTransfer):
     async def transfer_leadership(self, successor: str | None = None, *, timeout_s: float) -> None:
         """Transfer the leadership to the voter `successor`, by default to the one with the longest log.
 
-        Proposals wait until the transfer ends. Raises NotLeader or TransferFailed.
+        Proposals wait until the transfer ends. A slow disk extends the timeout, because the successor must first sync
+        the whole log. Raises NotLeader or TransferFailed.
         """
         core = self._leading()
         if successor is not None and successor not in core.voter_history.latest:
@@ -411,7 +415,7 @@ class RaftNode(StateTransfer):
         core.begin_transfer(successor)
         core.pump_soon()
         try:
-            with trio.move_on_after(timeout_s):
+            with trio.move_on_after(timeout_s + 2 * self.flush_s):
                 await self._confirmed.wait(lambda: not core._isLeader())
                 return
             raise TransferFailed(f"no voter took over within {timeout_s} s")

@@ -15,6 +15,7 @@ from .durability import Durability
 from .journal import Journal
 from .library_types import Message, Node
 from .links import RaftLinks
+from .relays import Relays
 
 _PROMISES = frozenset({"response_vote", "request_vote"})
 """Messages that wait until the sender's term and vote are durable."""
@@ -49,6 +50,7 @@ class LinkTransport(Transport):  # type: ignore[misc]
         self._learners: set[str] = set()
         self._up: set[str] = set()
         self._hints: set[str] = set()
+        self.relays = Relays()
 
     @property
     def ready(self) -> bool:
@@ -69,7 +71,7 @@ class LinkTransport(Transport):  # type: ignore[misc]
             del self._guests[node.id]
         else:
             self._links.connect(node.id)
-        if node.id in self._up:
+        if self._reaches(node.id):
             self._onNodeConnected(node)
 
     def dropNode(self, node: Node) -> None:
@@ -82,10 +84,18 @@ class LinkTransport(Transport):  # type: ignore[misc]
         """Send `message`, or hold it until what it promises is durable. False if it was dropped."""
         message["from_term"] = term = self._raft.raftCurrentTerm
         kind = message["type"]
+        if kind == "next_node_idx" and not self._voters <= self._up:
+            message["unlinked"] = sorted(self._voters - self._up)
         if kind in _PROMISES or (kind == "next_node_idx" and self._promises_new_entries(message)):
             self._raft.durability.hold(lambda: self._send_in_term(term, node, message))
             return True
-        return self._links.send(node.id, message)
+        return self._route(node.id, message)
+
+    def _route(self, node_id: str, message: Message) -> bool:
+        if (relay := self.relays.by_target.get(node_id)) is None:
+            return self._links.send(node_id, message)
+        envelope = {"type": "relay", "to": node_id, "body": message, "from_term": message["from_term"]}
+        return self._links.send(relay, envelope)
 
     def _promises_new_entries(self, message: Message) -> bool:
         # Answers to heartbeats verify only durable entries, so a follower can send them during an fdatasync.
@@ -93,7 +103,7 @@ class LinkTransport(Transport):  # type: ignore[misc]
 
     def _send_in_term(self, term: int, node: Node, message: Message) -> None:
         if self._raft.raftCurrentTerm == term:
-            self._links.send(node.id, message)
+            self._route(node.id, message)
 
     def destroy(self) -> None:
         """Close all links."""
@@ -116,7 +126,7 @@ class LinkTransport(Transport):  # type: ignore[misc]
             return
         self.hear(node)
         self._learners.add(node.id)
-        if node.id in self._up and node not in self._raft.readonlyNodes:
+        if self._reaches(node.id) and node not in self._raft.readonlyNodes:
             self._onReadonlyNodeConnected(node)
 
     def hint(self, voters: set[str]) -> None:
@@ -127,8 +137,8 @@ class LinkTransport(Transport):  # type: ignore[misc]
         self._hints |= voters - {self._raft.node_id}
 
     def reachable(self) -> set[str]:
-        """Nodes with a working link that may know the leader."""
-        return self._up & (self._voters | self._hints)
+        """Nodes with a working link or a route that may know the leader."""
+        return {node_id for node_id in self._voters | self._hints if self._reaches(node_id)}
 
     def expire_guests(self, now_s: float, silence_s: float) -> None:
         """Forget guests that have been silent for more than `silence_s`."""
@@ -149,10 +159,38 @@ class LinkTransport(Transport):  # type: ignore[misc]
         if Node(node_id) in self._raft.readonlyNodes:
             self._onReadonlyNodeDisconnected(Node(node_id))
 
+    # Routes through other voters.
+
+    def is_linked(self, node_id: str) -> bool:
+        return node_id in self._up
+
+    def list_linked_voters(self) -> list[str]:
+        return sorted(self._voters & self._up)
+
+    def list_unlinked(self) -> set[str]:
+        """Return the voters and learners to which this node has no link."""
+        return (self._voters | self._learners) - self._up
+
+    def add_route(self, node_id: str, relay: str) -> None:
+        if self.relays.accept(node_id, relay, self._raft.clock()):
+            self._report_connected(node_id)
+
+    def expire_routes(self) -> None:
+        for node_id in self.relays.expire(self._up, self._raft.clock()):
+            if node_id not in self._up:
+                self._onNodeDisconnected(Node(node_id))
+
+    def _reaches(self, node_id: str) -> bool:
+        return node_id in self._up or node_id in self.relays.by_target
+
     # Events of the links.
 
     def link_up(self, node_id: str) -> None:
         self._up.add(node_id)
+        self.expire_routes()
+        self._report_connected(node_id)
+
+    def _report_connected(self, node_id: str) -> None:
         if node_id in self._voters:
             self._onNodeConnected(Node(node_id))
         elif node_id in self._learners:
@@ -160,7 +198,9 @@ class LinkTransport(Transport):  # type: ignore[misc]
 
     def link_down(self, node_id: str) -> None:
         self._up.discard(node_id)
-        self._onNodeDisconnected(Node(node_id))
+        self.expire_routes()
+        if not self._reaches(node_id):
+            self._onNodeDisconnected(Node(node_id))
 
 
 def transport_over(links: RaftLinks) -> Callable[[Any, Node, set[Node]], LinkTransport]:

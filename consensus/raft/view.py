@@ -80,6 +80,31 @@ class NodeView:
             return float("inf")
         return 0.0 if self._core._isLeader() else self._core.contact_age_s
 
+    @property
+    def flush_s(self) -> float:
+        """How long this node's disk took for the last flush of the log, or has taken for the current one."""
+        return 0.0 if self._core is None else self._core.durability.flush_s
+
+    def find_relay(self, node_id: str) -> str | None:
+        """Return the voter through which this node reaches `node_id`; None if it has a link, or no route."""
+        return None if self._core is None else self._core.transport.relays.by_target.get(node_id)
+
+    def list_missing_voters(self) -> list[str]:
+        """Return the other voters to which this node has neither a link nor a route."""
+        core = self._core
+        if core is None:
+            return []
+        return sorted(set(core.voter_history.latest) - core.transport.reachable() - {self.node_id})
+
+    def list_broken_links(self) -> set[tuple[str, str]]:
+        """Return the pairs of responding nodes of which the first cannot connect to the second. Only at the leader."""
+        return set() if self._core is None else self._core.list_broken_links()
+
+    def responds(self, node_id: str) -> bool:
+        """Whether this node leads, and `node_id` responds to it, even if through a relay."""
+        core = self._core
+        return core is not None and core._isLeader() and (node_id == self.node_id or core.answers(Node(node_id)))
+
     def metrics(self) -> RaftMetrics | None:
         """The node's metrics; None while it does not run."""
         core = self._core

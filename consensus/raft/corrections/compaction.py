@@ -43,8 +43,6 @@ class Compaction(Library):
         """Starts a background task in the driver's nursery; None until the driver runs."""
         self.image_failed: Callable[[str], None] = lambda reason: None
         """Called when the state machine finds its own state damaged while it makes a snapshot."""
-        self.pump_soon: Callable[[], None] = lambda: None
-        """Asks the driver for a tick."""
         super().__init__(**parts)
 
     def compact_if_due(self) -> None:

@@ -2,6 +2,10 @@
 
 In stock PySyncObj a returning node drives the term up by eleven, a refused candidate gets no reply, and a repeated vote
 counts twice. The pre-vote follows Ongaro's dissertation, section 9.6, and etcd's raft.
+
+The timing adapts to disks and to the network. No timeout runs while this node syncs its term and vote, and the next one
+is extended by the time that this took, because the other voters need about as long. Timeouts also double with each
+term that ends without a leader. So elections are quick on fast disks, and end on any disk.
 """
 
 from __future__ import annotations
@@ -15,6 +19,11 @@ from ..library import Library
 from ..library_types import CANDIDATE, FOLLOWER, Message, Node
 
 _log = structlog.get_logger()
+_MAX_DOUBLINGS = 3
+_SYNC_ALLOWANCE = 1.5
+"""How many times the duration of its own sync a node waits for that of the others."""
+_MAX_ALLOWANCE_S = 10.0
+"""A disk that was full, or a process that was stopped, says nothing about the others."""
 
 
 class Elections(Library):
@@ -28,6 +37,13 @@ class Elections(Library):
         self._pre_votes: set[str] | None = None
         """The voters that would vote for this node; None while it does not ask."""
         self._votes: set[str] = set()
+        self._suspicion_s: float | None = None
+        """When to ask for votes because the link to the leader has ended; infinite once this node has asked."""
+        self._syncing: object | None = None
+        """Identifies the term and vote of an election, while they are being synced."""
+        self._undisturbed_until_s = 0.0
+        """Until when the current election needs no successor, because other voters may still be syncing."""
+        self._leaderless_terms = 0
         self.elections = 0
         super().__init__(**parts)
 
@@ -42,7 +58,7 @@ class Elections(Library):
             return
         if self._SyncObj__raftLeader is not None and self.contact_age_s > self.settings.leader_fallback_s:
             self._forget_leader()
-        if not self._may_lead() or self.storage_full:
+        if not self._may_campaign():
             return
         if self.is_quorum({self.node_id}):
             if self._SyncObj__raftState != CANDIDATE or self.clock() >= self._deadline_s:
@@ -51,10 +67,22 @@ class Elections(Library):
             self._set_deadline()
             self._forget_leader()
             self._ask_pre_votes()
+        elif self._suspicion_s is not None and self.clock() >= self._suspicion_s:
+            self._suspicion_s = math.inf
+            self._ask_pre_votes()
+
+    def suspect_leader(self) -> None:
+        """Ask for votes before the timeout, because the link to the leader has ended, as when its process is killed.
+
+        Voters that still have their link refuse. The others ask in turn, so that they do not split the vote.
+        """
+        leader = self._getLeader()
+        turn = sum(voter < self.node_id and voter != leader.id for voter in self.voter_history.latest)
+        self._suspicion_s = self.clock() + (turn + 0.25) * self.settings.heartbeat_s / 2
 
     def next_election_s(self) -> float:
         """The time at which `elect` must run next unless a leader is heard before; infinite if it need not run."""
-        campaign_s = self._deadline_s if self._may_lead() and not self.storage_full else math.inf
+        campaign_s = min(self._deadline_s, self._suspicion_s or math.inf) if self._may_campaign() else math.inf
         if self._SyncObj__raftLeader is None:
             return campaign_s
         return min(campaign_s, self._contact_s + self.settings.leader_fallback_s)
@@ -66,7 +94,7 @@ class Elections(Library):
         self._set_deadline()
         self._SyncObj__raftLeader = None
         self._SyncObj__setState(CANDIDATE)
-        self._SyncObj__setCurrentTerm(self.raftCurrentTerm + 1, self.node_id)
+        self._store_vote(self.raftCurrentTerm + 1, self.node_id)
         self._votes = set()
         term = self.raftCurrentTerm
         self._ask("request_vote", term, transfer=transfer)
@@ -82,7 +110,7 @@ class Elections(Library):
         if self._isLeader() or term > self.raftCurrentTerm:
             self._SyncObj__raftLeader = None
         if term > self.raftCurrentTerm:
-            self._SyncObj__setCurrentTerm(term, None)
+            self._store_vote(term, None)
         self._SyncObj__setState(FOLLOWER)
         self._set_deadline()
 
@@ -96,7 +124,9 @@ class Elections(Library):
         if message["term"] > self.raftCurrentTerm or self._isLeader():
             self.step_down(message["term"], "a newer leader exists")
         self._contact_s = now_s = self.clock()
-        self._pre_votes = None
+        self._pre_votes = self._suspicion_s = None
+        if self._leaderless_terms or self._undisturbed_until_s or self._syncing:
+            self._end_election()
         self._deadline_s = now_s + self._timeout_s
         return True
 
@@ -108,7 +138,10 @@ class Elections(Library):
     # Messages of elections.
 
     def on_pre_vote(self, node: Node, message: Message) -> None:
-        """Say whether this node would vote for `node`."""
+        """Say whether this node would vote for `node`. A refusal during an election would make `node` sync the new
+        term, and delay its vote, so there is no response then."""
+        if self._syncing is not None or self.clock() < self._undisturbed_until_s:
+            return
         term = message["term"]
         granted = term > self.raftCurrentTerm and not self._leader_is_fresh() and self._is_up_to_date(message)
         answer = {"type": "pre_vote_answer", "term": term, "granted": granted, "current": self.raftCurrentTerm}
@@ -138,7 +171,7 @@ class Elections(Library):
             return
         if self._is_up_to_date(message):
             if self._SyncObj__votedForNodeId is None:
-                self._SyncObj__setCurrentTerm(term, node.id)
+                self._store_vote(term, node.id)
             self._set_deadline()
             self.transport.send(node, {"type": "response_vote", "term": term})
 
@@ -151,6 +184,9 @@ class Elections(Library):
         if self._SyncObj__raftState == CANDIDATE and term == self.raftCurrentTerm:
             self._votes.add(voter)
             if self.is_quorum(self._votes):
+                # Late responses to pre-votes must not begin another term.
+                self._pre_votes = None
+                self._end_election()
                 self._SyncObj__onBecomeLeader()
 
     def on_stale(self, message: Message) -> None:
@@ -167,6 +203,30 @@ class Elections(Library):
         """For the library's own deadline, which this package does not read."""
         return self._timeout_s
 
+    def _store_vote(self, term: int, voted_for: str | None) -> None:
+        """Change the term or the vote, and suspend the election timeout until they are durable."""
+        self._leaderless_terms += term > self.raftCurrentTerm
+        self._SyncObj__setCurrentTerm(term, voted_for)
+        self._pre_votes = self._suspicion_s = None
+        self._syncing = token = object()
+        began_s = self.clock()
+
+        def resume() -> None:
+            if self._syncing is token:
+                self._syncing, now_s = None, self.clock()
+                self._undisturbed_until_s = now_s + min(_MAX_ALLOWANCE_S, _SYNC_ALLOWANCE * (now_s - began_s))
+                self._set_deadline()
+                self.pump_soon()
+
+        self.durability.hold(resume)
+
+    def _end_election(self) -> None:
+        self._syncing, self._undisturbed_until_s, self._leaderless_terms = None, 0.0, 0
+        self._set_deadline()
+
+    def _may_campaign(self) -> bool:
+        return self._syncing is None and not self.storage_full and self._may_lead()
+
     def _may_lead(self) -> bool:
         """Whether this node is a voter, or was one before an entry that may not be committed yet.
 
@@ -181,8 +241,10 @@ class Elections(Library):
     def _set_deadline(self) -> None:
         """Begin a new random election timeout. The many heartbeats keep the timeout and only move its deadline."""
         settings = self.settings
-        self._timeout_s = self.rng.uniform(settings.election_timeout_min_s, settings.election_timeout_max_s)
-        self._deadline_s = self.clock() + self._timeout_s
+        # One split vote is bad luck. More of them mean that the timeout is too short.
+        stretch = 2 ** min(_MAX_DOUBLINGS, max(0, self._leaderless_terms - 1))
+        self._timeout_s = stretch * self.rng.uniform(settings.election_timeout_min_s, settings.election_timeout_max_s)
+        self._deadline_s = max(self.clock(), self._undisturbed_until_s) + self._timeout_s
 
     def _forget_leader(self) -> None:
         if self._SyncObj__raftLeader is not None:
@@ -202,7 +264,9 @@ class Elections(Library):
     def _leader_is_fresh(self) -> bool:
         if self._isLeader():
             return True
-        return self._getLeader() is not None and self.contact_age_s < self.settings.election_timeout_min_s
+        if self._getLeader() is None or self._suspicion_s is not None:
+            return False
+        return self.contact_age_s < self.settings.election_timeout_min_s
 
     def _is_up_to_date(self, message: Message) -> bool:
         last = self.journal.last

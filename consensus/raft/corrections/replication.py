@@ -90,6 +90,8 @@ class Replication(Library):
             return None
         progress = self._progress_of(node)
         progress.heard_s = self.clock()
+        unlinked = message.get("unlinked")
+        progress.unlinked = [each for each in unlinked if isinstance(each, str)] if isinstance(unlinked, list) else []
         progress.answered = max(progress.answered, message["exchange"])
         if progress.in_flight is None or message["exchange"] >= progress.in_flight:
             # On a proven link, an exchange that a heartbeat has overtaken is not lost: it waits for the disk.

@@ -33,3 +33,19 @@ def test_the_checks_detect_two_votes_and_a_different_state():
     assert properties.applied("b", 2, b"x", 0) == digest
     with pytest.raises(Violation):
         properties.applied("c", 2, b"y", 0)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "options",
+    [
+        "--voters 3 --fsync 0 2 --samples 10",
+        "--voters 5 --samples 16",
+        pytest.param("--voters 3 --fsync 0.1 0.5 1 --samples 500", marks=pytest.mark.soak),
+        pytest.param("--voters 5 --samples 1000", marks=pytest.mark.soak),
+    ],
+)
+def test_writes_succeed_with_broken_links_and_slow_disks(options):
+    argv = [sys.executable, "-m", "tests.consensus.raft.simulation.degraded", *options.split()]
+    done = subprocess.run(argv, cwd=_ROOT, capture_output=True, text=True)
+    assert done.returncode == 0, done.stdout + done.stderr

@@ -34,9 +34,25 @@ TROUBLE_S, CALM_S = 25.0, 20.0
 
 class World:
     def __init__(self, seed: int) -> None:
-        self.rng = rng = random.Random(seed)
+        self.rng = random.Random(seed)
         self.seed = seed
         self.now_s = 0.0
+        self.events: list[tuple[float, int, Callable[[], object]]] = []
+        self.order = itertools.count()
+        self.cut: set[tuple[str, str]] = set()
+        self.properties = Properties()
+        self.acknowledged: dict[int, bytes] = {}
+        self.proposed = itertools.count()
+        self.calm = False
+        self.steps = 0
+        self.choose_settings()
+        self.nodes = {name: self.make_node(name) for name in self.names}
+        for node in self.nodes.values():
+            node.start()
+
+    def choose_settings(self) -> None:
+        rng = self.rng
+        self.names: tuple[str, ...] = NAMES
         self.loss = rng.choice([0.0, 0.02, 0.1, 0.25])
         self.delay_s = rng.choice([0.002, 0.02, 0.1])
         self.config = msgspec.structs.replace(
@@ -50,19 +66,9 @@ class World:
             apply_slice_s=1.0,
         )
         self.first_voters = NAMES[: rng.choice([1, 2, 3, 3, 5])]
-        self.events: list[tuple[float, int, Callable[[], object]]] = []
-        self.order = itertools.count()
-        self.cut: set[tuple[str, str]] = set()
-        self.properties = Properties()
-        self.acknowledged: dict[int, bytes] = {}
-        self.proposed = itertools.count()
-        self.calm = False
-        self.steps = 0
-        self.nodes: dict[str, SimulatedNode] = {}
-        for name in NAMES:
-            self.nodes[name] = SimulatedNode(self, name)
-        for node in self.nodes.values():
-            node.start()
+
+    def make_node(self, name: str) -> SimulatedNode:
+        return SimulatedNode(self, name)
 
     def after(self, delay_s: float, action: Callable[[], object]) -> None:
         heapq.heappush(self.events, (self.now_s + delay_s, next(self.order), action))

@@ -1,0 +1,80 @@
+"""In a partial partition, voters relay the messages of nodes that cannot connect to each other.
+
+Stock PySyncObj needs a link between the leader and each follower. `relays` explains how routes are found. Relayed
+messages may overtake direct ones, which Raft tolerates.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from ..library import Library
+from ..library_types import Message, Node
+from ..messages import RELAYING
+
+
+class Relaying(Library):
+    """Asks for relays, and serves as one."""
+
+    def __init__(self, **parts: Any) -> None:
+        self.may_relay: Callable[[], bool] = lambda: True
+        """Whether all nodes know these messages."""
+        super().__init__(**parts)
+
+    def find_relays(self) -> None:
+        """Ask for routes to the nodes that this one needs and has no link to."""
+        transport = self.transport
+        unlinked = transport.list_unlinked()
+        if not self.is_voter() and (leader := self._getLeader()) is not None:
+            # Hundreds of learners must not ask about a voter that is down.
+            unlinked &= {leader.id}
+        transport.expire_routes()
+        targets = transport.relays.choose_wanted(unlinked, self.clock())
+        if targets and self.may_relay():
+            for node_id in transport.list_linked_voters():
+                transport.send(Node(node_id), {"type": "relay_request", "targets": targets})
+
+    def on_relay_request(self, node: Node, message: Message) -> None:
+        """Offer to relay to the targets to which this node has a link."""
+        transport = self.transport
+        targets = [each for each in message["targets"] if isinstance(each, str) and each != self.node_id]
+        if node == self._getLeader():
+            # Only the leader has links to learners otherwise.
+            for target in targets:
+                transport.hear(Node(target))
+        if linked := [target for target in targets if transport.is_linked(target)]:
+            transport.hear(node)
+            transport.send(node, {"type": "relay_offer", "targets": linked})
+
+    def on_relay_offer(self, node: Node, message: Message) -> None:
+        unlinked = self.transport.list_unlinked()
+        for target in message["targets"]:
+            if isinstance(target, str) and target in unlinked:
+                self.transport.add_route(target, node.id)
+
+    def on_relay(self, node: Node, message: Message) -> None:
+        """Pass a message on, but only over a link: a route has one relay."""
+        if self.transport.is_linked(message["to"]):
+            self.transport.send(Node(message["to"]), {"type": "relayed", "sender": node.id, "body": message["body"]})
+
+    def on_relayed(self, message: Message) -> None:
+        if message["body"].get("type") not in RELAYING and message["sender"] != self.node_id:
+            self.receive(message["sender"], message["body"])
+
+    def list_broken_links(self) -> set[tuple[str, str]]:
+        """At the leader: return the pairs of responding nodes of which the first cannot connect to the second.
+
+        Each node has links to the voters, and the leader also to learners. Other pairs are not observed.
+        """
+        if not self._isLeader():
+            return set()
+        responding = {node.id for node in self.followers() if self.answers(node)}
+        broken = {(self.node_id, each) for each in responding if not self.transport.is_linked(each)}
+        for source in responding:
+            broken.update(
+                (source, target)
+                for target in self.progress[Node(source)].unlinked
+                if target in responding or target == self.node_id
+            )
+        return broken
