@@ -83,6 +83,14 @@ class ClusterView(Protocol):
 
     def members(self) -> Mapping[str, MemberView]: ...
 
+    def add_observations(self, state: State) -> State:
+        """Return `state` with what this node knows but cannot store, because the quorum is lost."""
+        ...
+
+    def explain_quorum_loss(self) -> str:
+        """Return which voters this node cannot reach and what to do; "" if it has a leader or reaches a majority."""
+        ...
+
     async def catch_up(self) -> None:
         """Return when this replica has applied all that the leader has committed.
 

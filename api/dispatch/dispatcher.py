@@ -32,7 +32,7 @@ from api.resources import etags
 from api.resources.names import Names
 from api.resources.route import Route
 from api.resources.subject import Subject
-from consensus.log.errors import Unavailable
+from consensus.log.errors import OutcomeUnknown, Unavailable
 from consensus.model.expansion import limit_request
 from consensus.model.namespace import NAME_PATTERN
 from consensus.rights.access import SEE_ENV, Access, Need
@@ -99,7 +99,7 @@ class Dispatcher(Struct, frozen=True):
         elif not route.probe:
             await self.services.catch_up.prepare_read()
         while True:
-            with suppress(_AccessChanged), self._mark_unconfirmed():
+            with suppress(_AccessChanged), self._mark_unconfirmed(), self._explain_quorum_loss():
                 return await self._dispatch_once(request, caller, route, path, free=free)
 
     @contextmanager
@@ -111,6 +111,16 @@ class Dispatcher(Struct, frozen=True):
             if not self.services.catch_up.is_stale:
                 raise
             raise NotFound(f"{error.message} (unconfirmed: this node's state may be stale)") from error
+
+    @contextmanager
+    def _explain_quorum_loss(self) -> Iterator[None]:
+        """Add the missing voters and the next step to an error that is due to the lack of a leader."""
+        try:
+            yield
+        except (Unavailable, OutcomeUnknown) as error:
+            if cause := self.services.deps.cluster.explain_quorum_loss():
+                error.args = (f"{error}; {cause}",)
+            raise
 
     async def _dispatch_once(
         self, request: Request, caller: Caller, route: Route[Call], path: Mapping[str, str], *, free: bool
@@ -230,7 +240,7 @@ class Dispatcher(Struct, frozen=True):
         """
         if not call.route.of_state:
             return await call.route.handler(call)
-        answers, state = self.services.answers, call.state
+        answers, state = self.services.answers, call.deps.cluster.add_observations(call.state)
         key = (call.target, call.reach, call.identity.reach(SEE_ENV), *call.path.values(), *call.query.values.items())
         known = answers.find(key, state)
         if known is None:

@@ -40,7 +40,7 @@ class ReadContext:
     """The State from which a whole response is made, and the client who reads it."""
 
     def __init__(self, deps: Deps, identity: Identity, state: State | None = None) -> None:
-        self.state: State = state or deps.replica.state
+        self.state: State = deps.cluster.add_observations(state or deps.replica.state)
         self.cluster: ClusterView = deps.cluster
         self.identity = identity
         self.now_s = deps.now_s()

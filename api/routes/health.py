@@ -143,6 +143,8 @@ class NodeHealthAnswer(Struct, frozen=True, kw_only=True):
 
 COUNTED = Need(Access.VIEW, "containers:read")
 """To have a container counted."""
+_DEGRADING = (AlertKind.POOL_FAILED, AlertKind.LINK_BROKEN, AlertKind.DISK_SLOW)
+"""Faults of the cluster itself, whose alerts need not be critical."""
 
 
 def _component(total: int, healthy: int, unhealthy: int, unchecked: int = 0) -> Component:
@@ -184,6 +186,7 @@ def _without_leader(known: Components, state: State, cluster: ClusterView) -> Co
 
 def health_answer(state: State, cluster: ClusterView, reach: Reach, known: HealthCounts) -> HealthAnswer:
     """`reach`: the namespaces whose containers, services and alerts count."""
+    state = cluster.add_observations(state)
     components, stale = _count_components(state, reach, known), cluster.leader_id is None
     if stale:
         components = _without_leader(components, state, cluster)
@@ -196,7 +199,7 @@ def health_answer(state: State, cluster: ClusterView, reach: Reach, known: Healt
     failing += [(cluster.node_id, part) for part in cluster.failing_parts]
     # Whatever the client may see: the status is that of the cluster.
     is_alarmed = state.get_members(lookups.ALERTS_BY_SEVERITY, Severity.CRITICAL)
-    is_whole = words == {"healthy"} and not (failing or is_alarmed or state.list_alerts(AlertKind.POOL_FAILED))
+    is_whole = words == {"healthy"} and not (failing or is_alarmed or any(map(state.list_alerts, _DEGRADING)))
     return HealthAnswer(
         status="unhealthy" if stale or cluster.unfit else "healthy" if is_whole else "degraded",
         components=components,

@@ -148,7 +148,9 @@ UNKNOWN = "unknown"
 def out_of_sight(state: State, task: Task) -> bool:
     """Whether the task's state is unknown because its node is lost, or its daemon or container engine is down."""
     node = state.nodes.get(task.node_id or "")
-    is_away = node is not None and node.status in (NodeStatus.LOST, NodeStatus.RESTARTING)
+    is_away = node is not None and (
+        node.status in (NodeStatus.LOST, NodeStatus.RESTARTING) or node.condition(ConditionKind.UNREACHABLE) is not None
+    )
     return (is_away or is_engine_down(state, task)) and not task.status.state.terminal
 
 

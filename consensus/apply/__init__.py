@@ -168,6 +168,7 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.ReportFacts: node.report_facts,
     commands.ReportConditions: node.report_conditions,
     commands.EvacuateNode: node.evacuate,
+    commands.MarkUnreachable: node.mark_unreachable,
     commands.ExtendOverlay: subnets.extend,
     commands.ReportOverlay: subnets.report,
     commands.DeployApp: app.deploy,

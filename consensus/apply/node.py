@@ -12,6 +12,7 @@ from consensus.commands import (
     ChangeNodeLabels,
     EvacuateNode,
     LabelNode,
+    MarkUnreachable,
     RemoveNode,
     ReportConditions,
     ReportDevices,
@@ -26,14 +27,16 @@ from consensus.commands import (
 from consensus.model.alert import AlertKind
 from consensus.model.event import EventType
 from consensus.model.namespace import short
-from consensus.model.node import Node, NodeFacts, NodeStatus
+from consensus.model.node import ConditionKind, Node, NodeCondition, NodeFacts, NodeStatus
 from consensus.model.operation import Step
-from consensus.model.task import Health
+from consensus.model.task import Health, Task, TaskState
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
 from consensus.queries.leaving import explain_last
 from consensus.queries.operations import list_node_conflicts
 from consensus.queries.resumption import map_interrupted
+from consensus.queries.stack_deploys import is_migration
 from consensus.queries.volume_moves import list_last_copies, list_written
+from consensus.store.state import State
 
 _GONE = (NodeStatus.LOST, NodeStatus.LEFT, NodeStatus.JOINING)
 _HEALTH_WORD = {
@@ -216,6 +219,7 @@ def remove(draft: Draft, command: RemoveNode) -> AnyOutcome:
     for kind in (AlertKind.CLOCK_WRONG, AlertKind.DISK_REVERTED, AlertKind.DAEMON_RESTARTING, AlertKind.OUT_OF_MEMORY):
         if kind.id_of(node.id) in draft.state.alerts:
             alert.resolve(draft, ResolveAlert(kind.id_of(node.id)))
+    alert.resolve_kind(draft, AlertKind.DISK_SLOW, node.id)
     subnets.settle(draft)
     return Done()
 
@@ -271,11 +275,42 @@ def report_conditions(draft: Draft, command: ReportConditions) -> AnyOutcome:
     conditions = tuple(
         replace(condition, since_s=since_s.get(condition.kind, draft.time_s)) for condition in command.conditions
     )
+    conditions += tuple(each for each in node.conditions if each.kind is ConditionKind.UNREACHABLE)
+    _set_conditions(draft, node, conditions)
+    return Done()
+
+
+def mark_unreachable(draft: Draft, command: MarkUnreachable) -> AnyOutcome:
+    node = draft.state.nodes.get(command.node_id)
+    if node is None:
+        return not_found("node", command.node_id)
+    conditions = tuple(each for each in node.conditions if each.kind is not ConditionKind.UNREACHABLE)
+    if not command.message:
+        _set_conditions(draft, node, conditions)
+        return Done()
+    condition = NodeCondition(kind=ConditionKind.UNREACHABLE, message=command.message, since_s=draft.time_s)
+    _set_conditions(draft, node, (*conditions, condition))
+    # They were assigned before the leader noticed the fault.
+    for task in sorted(draft.state.list_node_tasks(node.id), key=lambda task: task.id):
+        if task.wanted and task.status.state <= TaskState.ASSIGNED and _may_run_twice(draft.state, task):
+            release(draft, task)
+    return Done()
+
+
+def _may_run_twice(state: State, task: Task) -> bool:
+    """Return whether another node can take a task that its node may have started without reporting it."""
+    app = state.apps.get(task.app)
+    if app is None or task.run or app.spec.is_global or is_migration(state, app):
+        return False
+    spec = state.resolve_spec(task)
+    return not (spec.keep_lost or spec.all_volumes or spec.written_volumes)
+
+
+def _set_conditions(draft: Draft, node: Node, conditions: tuple[NodeCondition, ...]) -> None:
     changed = replace(node, conditions=conditions)
     changed = replace(changed, evacuated=node.evacuated and changed.obstacle is not None)
     draft.put_node(changed)
     _emit_health(draft, node, changed, "; ".join(condition.message for condition in conditions))
-    return Done()
 
 
 def evacuate(draft: Draft, command: EvacuateNode) -> AnyOutcome:

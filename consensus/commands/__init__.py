@@ -195,6 +195,7 @@ from consensus.commands.node import (
     ChangeNodeLabels,
     EvacuateNode,
     LabelNode,
+    MarkUnreachable,
     RemoveNode,
     ReportConditions,
     ReportDevices,
@@ -358,6 +359,7 @@ AnyCommand = (
     | ReportDevices
     | ReportConditions
     | EvacuateNode
+    | MarkUnreachable
     | ExtendOverlay
     | ReportOverlay
     | DeployApp

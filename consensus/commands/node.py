@@ -120,6 +120,13 @@ class ReportConditions(Command, frozen=True):
     conditions: tuple[NodeCondition, ...]
 
 
+class MarkUnreachable(Command, frozen=True):
+    """Sets the condition UNREACHABLE of a node, or with an empty `message` clears it."""
+
+    node_id: str
+    message: str
+
+
 class EvacuateNode(Command, frozen=True):
     """Moves tasks that can run elsewhere off a node that cannot start containers, until it can again."""
 

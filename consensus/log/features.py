@@ -110,6 +110,7 @@ from consensus.commands.join_token import UseJoinToken
 from consensus.commands.login_provider import RecordProviderLogin
 from consensus.commands.node import (
     EvacuateNode,
+    MarkUnreachable,
     RemoveNode,
     ReportConditions,
     ReportDevices,
@@ -400,6 +401,8 @@ DURABLE_RESPONSES = 6
 """From this level on, a route can delay its responses to writes until these are replicated."""
 OPERATIONS = 7
 """From this level on, one table decides which long operations may overlap, and the others wait for their turn."""
+PARTIAL_PARTITIONS = 7
+"""From this level on, voters relay around broken links; these, unreachable nodes and slow disks raise alerts."""
 PARTIAL_UNDO = 7
 """Outside the pool, a deploy of a folder keeps only the files that it replaces."""
 STARTABLE_SUCCESSORS = 7
@@ -422,6 +425,7 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     ReportFacts: 3,
     ReportConditions: 3,
     EvacuateNode: 3,
+    MarkUnreachable: PARTIAL_PARTITIONS,
     RotateMemberKey: 3,
     UseJoinToken: 3,
     CreateSecret: 3,
@@ -814,6 +818,10 @@ ALERT_KINDS_SINCE: Mapping[str, int] = {
     AlertKind.ADDRESS_CONTESTED: 4,
     AlertKind.COPY_MISSING: 4,
     AlertKind.FAILOVER_WAITS: 4,
+    AlertKind.QUORUM_LOST: PARTIAL_PARTITIONS,
+    AlertKind.NODE_UNREACHABLE: PARTIAL_PARTITIONS,
+    AlertKind.LINK_BROKEN: PARTIAL_PARTITIONS,
+    AlertKind.DISK_SLOW: PARTIAL_PARTITIONS,
     AlertKind.POOL_FAILED: WRITERS_STAY_UP,
     AlertKind.POOL_DAMAGED: VERIFIED_POOLS,
     AlertKind.VOLUME_DAMAGED: VERIFIED_POOLS,
@@ -846,7 +854,7 @@ VALUES_SINCE: Mapping[tuple[type[Struct], str], Mapping[str, int]] = {
     (FoundCopy, "reason"): {"newer": COMPARED_AGES},
     (Alert, "kind"): ALERT_KINDS_SINCE,
     (Silence, "kind"): ALERT_KINDS_SINCE,
-    (NodeCondition, "kind"): {"domains_closed": 3, "no_isolation": 4, "no_memory_limits": 4},
+    (NodeCondition, "kind"): {"domains_closed": 3, "no_isolation": 4, "no_memory_limits": 4, "unreachable": 7},
 }
 """Values of fields that older versions do not know."""
 ITEMS_SINCE: Mapping[tuple[type[Struct], str], tuple[Callable[[Any], bool], int]] = {

@@ -22,6 +22,10 @@ class AlertKind(enum.StrEnum):
     """
 
     MASS_NODE_LOSS = "mass-node-loss"
+    QUORUM_LOST = "quorum-lost"
+    NODE_UNREACHABLE = "node-unreachable"
+    LINK_BROKEN = "link-broken"
+    DISK_SLOW = "disk-slow"
     APP_FAILING = "app-failing"
     ROLLOUT_FAILED = "rollout-failed"
     NODE_LOST = "node-lost"

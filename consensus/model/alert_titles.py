@@ -9,6 +9,10 @@ from consensus.model.namespace import split
 
 TITLES: Mapping[AlertKind, str] = {
     AlertKind.MASS_NODE_LOSS: "Many nodes were lost at once",
+    AlertKind.QUORUM_LOST: "Node {resource} has no quorum",
+    AlertKind.NODE_UNREACHABLE: "Node {subject} is unreachable",
+    AlertKind.LINK_BROKEN: "Nodes cannot connect to each other",
+    AlertKind.DISK_SLOW: "Disk of {subject} is slow",
     AlertKind.APP_FAILING: "App {subject} is failing",
     AlertKind.ROLLOUT_FAILED: "Update of {subject} failed",
     AlertKind.NODE_LOST: "Node {subject} is lost",

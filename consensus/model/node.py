@@ -36,11 +36,13 @@ class ConditionKind(enum.StrEnum):
     DOMAINS_CLOSED = "domains_closed"
     NO_ISOLATION = "no_isolation"
     NO_MEMORY_LIMITS = "no_memory_limits"
+    UNREACHABLE = "unreachable"
+    """The node does not get the log. The leader sets this condition, and the node itself all others."""
 
     @property
     def stops_work(self) -> bool:
         """Whether the node cannot start containers."""
-        return self in (ConditionKind.ENGINE_UNAVAILABLE, ConditionKind.DISK_FULL)
+        return self in (ConditionKind.ENGINE_UNAVAILABLE, ConditionKind.DISK_FULL, ConditionKind.UNREACHABLE)
 
 
 class NodeCondition(Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -51,6 +51,13 @@ def notice_for(state: State, receiver: AlertReceiver, now_s: float) -> Notice:
     )
 
 
+def should_receive(state: State, receiver: AlertReceiver, alert: Alert, now_s: float) -> bool:
+    """Return whether the receiver gets an alert that is not in the state."""
+    is_silenced = any(one.hides(alert, now_s) for one in state.silences.values())
+    is_stopped = explain_stop(state, "alert-receiver", receiver.name, now_s)
+    return not (is_silenced or is_stopped) and _concerns(state, receiver, alert)
+
+
 def _in_order(alerts: Iterable[Alert]) -> list[Alert]:
     return sorted(alerts, key=lambda alert: (alert.created_at_s, alert.id))
 

@@ -25,6 +25,8 @@ from runtime.peers.errors import PeerError, PeerRefusal
 TRANSFER_SERVICE = "raft.transfer"
 _TRANSFER_TIMEOUT_S = 3.0
 _ELECTION_TIMEOUT_S = 3.0
+_ELECTION_FLUSHES = 6
+"""The successor syncs its vote, and a voter the term and then its vote. Each takes two syncs."""
 _CALL_TIMEOUT_S = _TRANSFER_TIMEOUT_S + _ELECTION_TIMEOUT_S + 1.0
 _CHUNK_BYTES = 64 * 1024
 
@@ -42,8 +44,9 @@ class Upkeep:
         leader_id = self._raft.leader_id
         if leader_id is None:
             raise Unavailable("the cluster has no leader now")
+        timeout_s = _CALL_TIMEOUT_S + 2 * _ELECTION_FLUSHES * self._raft.flush_s
         try:
-            leader = await self._channel.call(leader_id, TRANSFER_SERVICE, to, timeout_s=_CALL_TIMEOUT_S)
+            leader = await self._channel.call(leader_id, TRANSFER_SERVICE, to, timeout_s=timeout_s)
         except PeerRefusal as error:
             if error.code == "conflict":
                 raise LeadershipKept(error.message) from error
@@ -76,7 +79,7 @@ class Upkeep:
         except RaftError as error:
             raise PeerRefusal("unavailable", f"the leadership was not handed over: {error}") from error
         seen = self._raft.leadership
-        with trio.move_on_after(_ELECTION_TIMEOUT_S):
+        with trio.move_on_after(_ELECTION_TIMEOUT_S + _ELECTION_FLUSHES * self._raft.flush_s):
             while seen.leader_id is None:
                 seen = await self._raft.wait_leadership(seen)
             return seen.leader_id

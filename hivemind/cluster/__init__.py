@@ -7,10 +7,12 @@ lost_machines.py      which lost nodes are off, and which only lack their daemon
 broken_connections.py resets the connections to replicas that are off or fenced
 traffic_replica.py    the replica with this node's own observations, by which it directs traffic without a leader
 view.py               leader, voters and members, for the API
-forwarding.py         forwards proposals to the leader; leader_calls.py: cancels calls to a former leader
+forwarding.py         forwards proposals to the leader; leader_calls.py: relays and cancels such calls
 orchestrator_deps.py  Raft, gossip and containers, as the orchestrator needs them
 own_daemon.py         calls a daemon from its own machine, without a login
 clock_watch.py        compares this node's clock with the others
+link_watch.py         reports broken links and unreachable nodes, and moves the leadership around them
+quorum_watch.py       this node's alert about a lost quorum; slow_disk_watch.py: that about its slow disk
 reversion_watch.py    reports nodes whose log reverted to an earlier state
 state_check.py        compares the replicas of all nodes, and replaces one that differs
 """

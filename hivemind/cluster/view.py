@@ -14,7 +14,9 @@ from consensus.log.errors import Unavailable
 from consensus.model.cluster import Cluster
 from consensus.raft import RaftError, RaftNode
 from consensus.replica.state_machine import StateMachine
+from consensus.store.state import State
 from hivemind.cluster.leader_calls import LeaderCalls, LeaderReplaced
+from hivemind.cluster.quorum_watch import QuorumWatch
 from membership import Membership, MemberState
 from runtime.node.vitals import unpack
 from runtime.peers.errors import PeerError, PeerRefusal
@@ -76,6 +78,7 @@ class ClusterView:
         membership: Membership,
         fsm: StateMachine,
         calls: LeaderCalls,
+        quorum: QuorumWatch,
         *,
         unfit: Callable[[], str | None],
         failing_parts: Callable[[], list[str]],
@@ -86,6 +89,7 @@ class ClusterView:
         self._membership = membership
         self._fsm = fsm
         self._calls = calls
+        self._quorum = quorum
 
     @property
     def node_id(self) -> str:
@@ -125,6 +129,12 @@ class ClusterView:
 
     def members(self) -> Mapping[str, MemberView]:
         return _MemberViews(self._membership)
+
+    def add_observations(self, state: State) -> State:
+        return self._quorum.add_observations(state)
+
+    def explain_quorum_loss(self) -> str:
+        return self._quorum.explain()
 
     async def read_barrier(self) -> None:
         """The leader confirms its leadership by a round of heartbeats, then this replica catches up with it."""

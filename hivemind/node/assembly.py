@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import asynccontextmanager
 
 from api.auth.passwords import Argon2Hasher
+from consensus.log.features import PARTIAL_PARTITIONS
 from consensus.model.node import NodeFacts
 from consensus.raft import RaftConfig, RaftNode
 from consensus.replica.proposer import ClusterProposer
@@ -18,7 +19,7 @@ from hivemind.cluster.forwarding import Forwarding
 from hivemind.cluster.gossip_exchange import GossipExchange
 from hivemind.cluster.gossip_meta import GossipMeta, Intent
 from hivemind.cluster.known_peers import KnownPeer
-from hivemind.cluster.leader_calls import LeaderCalls
+from hivemind.cluster.leader_calls import RELAY_SERVICE, LeaderCalls
 from hivemind.config import DaemonConfig
 from hivemind.credentials.identity_keeper import IdentityKeeper
 from hivemind.lifecycle.listening import listening
@@ -58,7 +59,9 @@ def make_core(
         config=RaftConfig.local() if config.preset == "local" else RaftConfig(),
         rng=rng,
     )
+    raft.may_relay = lambda: fsm.state.feature_level >= PARTIAL_PARTITIONS
     leader_calls = LeaderCalls(raft, channel)
+    channel.serve(RELAY_SERVICE, leader_calls.serve_relay)
     to_leader = Forwarding(raft, leader_calls)
     channel.serve(forwarding.SERVICE, to_leader.serve)
     channel.serve(forwarding.BATCH_SERVICE, to_leader.serve_batch)

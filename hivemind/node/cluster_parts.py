@@ -5,18 +5,23 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 
+import trio
+
 from consensus.clock import CLOCK
 from consensus.commands import StartNode, TaskReport
 from consensus.log.features import FIELDS_SINCE
 from consensus.store.state import State
 from hivemind.api_server import upkeep
 from hivemind.api_server.upkeep import Upkeep
-from hivemind.cluster import orchestrator_deps, state_check, view
+from hivemind.cluster import link_watch, orchestrator_deps, state_check, view
 from hivemind.cluster.clock_watch import ClockWatch
 from hivemind.cluster.gossip_exchange import serve_exchanges
 from hivemind.cluster.known_peers import PeerKeeper
+from hivemind.cluster.link_watch import LinkWatch
 from hivemind.cluster.orchestrator_deps import GossipMembers, Ping
+from hivemind.cluster.quorum_watch import QuorumWatch
 from hivemind.cluster.reversion_watch import report_reversions
+from hivemind.cluster.slow_disk_watch import SlowDiskWatch, time_sync
 from hivemind.cluster.state_check import StateCheck
 from hivemind.cluster.view import ClusterView
 from hivemind.credentials import password_reset
@@ -60,11 +65,14 @@ class ClusterParts:
         self._leader_calls = core.leader_calls
         self.state_check = _state_check(core, membership)
         core.raft.image_failed = self.state_check.report_damage
+        self.members = GossipMembers(membership)
+        self.quorum = QuorumWatch(core.raft, fsm, self.members, restart_grace_s=config.restart_grace_s)
         self.view = ClusterView(
             core.raft,
             membership,
             fsm,
             core.leader_calls,
+            self.quorum,
             unfit=lambda: self.state_check.unfit,
             failing_parts=lambda: self.failure_reporter.list_parts(),
         )
@@ -74,7 +82,6 @@ class ClusterParts:
         )
         self.problems = Problems()
         self._problem_reporter = ProblemReporter(node_id, fsm, core.proposer, self.problems, self.view.caught_up)
-        self.members = GossipMembers(membership)
         self.leaving = Leaving(node_id, fsm, core.proposer, core.raft, membership, hand_over=hand_over)
         self.removal = Removal(fsm, self.view, self.leaving, channel.removal_notices)
         self.presence = Presence(
@@ -101,6 +108,14 @@ class ClusterParts:
         self._memory_watch = MemoryWatch(
             node_id, fsm, core.proposer, partial(OomKills, look_back=core.crashes.count > 0), self.view.caught_up
         )
+        self._link_watch = LinkWatch(core.raft, fsm, core.leader_proposer, channel, partial(_is_alive, membership))
+        self._slow_disk_watch = SlowDiskWatch(
+            node_id,
+            fsm,
+            core.proposer,
+            lambda: core.raft.flush_s,
+            partial(time_sync, config.data_dir, trio.CapacityLimiter(1)),
+        )
         self._serve(core, membership)
 
     def _serve(self, core: NodeCore, membership: Membership) -> None:
@@ -115,6 +130,7 @@ class ClusterParts:
         channel.serve(view.INDEX_SERVICE, self.view.serve_index)
         channel.serve(view.BARRIER_SERVICE, self.view.serve_barrier)
         channel.serve(orchestrator_deps.PING_SERVICE, self.ping.serve)
+        channel.serve(link_watch.PROBE_SERVICE, self._link_watch.serve_probe)
         channel.serve(leaving.SERVICE, self.leaving.serve)
         reset = password_reset.PasswordReset(
             fsm, core.proposer, hash_password=core.passwords.hash, catch_up=self.view.catch_up
@@ -133,10 +149,17 @@ class ClusterParts:
             Part("leader-calls", self._leader_calls.run, optional=False),
             Part("members", self.members.run, optional=False),
             Part("clocks", self.clocks.run, optional=False),
+            Part("quorum-watch", self.quorum.run, optional=False),
+            Part("link-watch", self._link_watch.run),
+            Part("slow-disk-watch", self._slow_disk_watch.run),
             Part("reversions", self._report_reversions),
             Part("crash-reports", self._report_crashes, optional=False),
             Part("memory-watch", self._memory_watch.run),
         ]
+
+
+def _is_alive(membership: Membership, node_id: str) -> bool:
+    return (member := membership.members.get(node_id)) is not None and member.state is MemberState.ALIVE
 
 
 def _list_peers(core: NodeCore) -> list[str]:

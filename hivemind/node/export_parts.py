@@ -6,7 +6,8 @@ from collections.abc import Awaitable, Callable, Collection
 from functools import partial
 
 from consensus import clock
-from hivemind.alerting.notifier import FAST, AlertNotifier
+from hivemind.alerting.notifier import FAST, AlertNotifier, Pace
+from hivemind.alerting.quorum_notifier import Quorum, QuorumNotifier
 from hivemind.alerting.senders import Senders
 from hivemind.cluster.orchestrator_deps import LeaderRaft
 from hivemind.exports.audit_export import AuditExport
@@ -56,6 +57,7 @@ class ExportParts:
         secrets: SecretReader,
         urls: UserUrls,
         caught_up: Callable[[], Awaitable[None]],
+        quorum: Quorum,
     ) -> None:
         self._caught_up = caught_up
         config, fsm = core.config, core.fsm
@@ -73,6 +75,8 @@ class ExportParts:
             now_s=clock.now_s,
         )
         senders = Senders(urls, secret=secrets.named, now_s=clock.now_s)
+        pace = FAST if config.preset == "local" else Pace()
+        self._quorum_alert = QuorumNotifier(fsm, quorum, senders, now_s=clock.now_s, pace=pace)
         self._alerts = AlertNotifier(
             fsm,
             core.leader_proposer,
@@ -80,7 +84,7 @@ class ExportParts:
             senders,
             rng=core.rng,
             now_s=clock.now_s,
-            pace=FAST if config.preset == "local" else None,
+            pace=pace,
             describe_crash_loop=core.crashes.describe_loop,
         )
         self.on_nodes = Exports(
@@ -95,6 +99,7 @@ class ExportParts:
         return [
             Part("metrics-port", self._metrics.run),
             Part("notifications", self._alerts.run, outbound=True),
+            Part("quorum-notifications", self._quorum_alert.run, outbound=True),
             Part("log-export", partial(self._export, self._logs.run), outbound=True),
             Part("trace-export", partial(self._export, self._tracing.export.run), outbound=True),
         ]

@@ -137,7 +137,9 @@ class Parts:
         )
 
         figures = make_metrics(core, membership, cluster, self.network, self.containers, self.images, self.proxy)
-        self.exports = ExportParts(core, tracing, figures.render, self.containers.local, secrets, urls, caught_up)
+        self.exports = ExportParts(
+            core, tracing, figures.render, self.containers.local, secrets, urls, caught_up, cluster.quorum
+        )
         figures.add("network", collect_address_metrics(self.addresses.holder.list_held))
         figures.add("health", of_exports(self.exports.on_nodes.here))
         deps = make_api_deps(

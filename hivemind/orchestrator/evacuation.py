@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from consensus.commands import EvacuateNode
-from consensus.model.node import Node
+from consensus.model.node import ConditionKind, Node
 from consensus.store.state import State
 from hivemind.orchestrator.config import OrchestratorConfig
 
@@ -24,7 +24,9 @@ def due_at_s(state: State, config: OrchestratorConfig) -> float:
 
 def _due(state: State) -> Iterator[Node]:
     for _, node in sorted(state.nodes.items()):
-        if node.holds_tasks and node.obstacle is not None and not node.evacuated:
+        # An unreachable node could not confirm that a replica has stopped, and its replicas may serve well.
+        is_due = node.holds_tasks and node.obstacle is not None and not node.evacuated
+        if is_due and node.condition(ConditionKind.UNREACHABLE) is None:
             yield node
 
 

@@ -31,6 +31,7 @@ _OF_APPS = (AlertKind.APP_FAILING, AlertKind.ROLLOUT_FAILED, AlertKind.DATA_LEFT
 _OF_CONDITIONS = {
     ConditionKind.ENGINE_UNAVAILABLE: AlertKind.ENGINE_UNAVAILABLE,
     ConditionKind.DISK_FULL: AlertKind.DISK_FULL,
+    ConditionKind.UNREACHABLE: AlertKind.NODE_UNREACHABLE,
     ConditionKind.PORT_CLOSED: AlertKind.PORT_CLOSED,
     ConditionKind.DOMAINS_CLOSED: AlertKind.DOMAINS_CLOSED,
     ConditionKind.NO_ISOLATION: AlertKind.NO_ISOLATION,

@@ -74,7 +74,9 @@ def condition_reporter(
         current = tuple(each for each in conditions.all() if levels.get(each.kind, 1) <= level)
         if level < FINDINGS:
             current = tuple(replace(each, domains={}) for each in current)
-        reported = tuple(replace(each, since_s=0.0) for each in node.conditions)
+        reported = tuple(
+            replace(each, since_s=0.0) for each in node.conditions if each.kind is not ConditionKind.UNREACHABLE
+        )
         return None if current == reported else ReportConditions(node_id, boot_id=boot_id, conditions=current)
 
     async def changed() -> None:

@@ -135,6 +135,12 @@ class FakeCluster:
     def members(self) -> Mapping[str, MemberView]:
         return {"node-1": MemberView(state="alive", vitals=VITALS, rtt_s=0.001, last_seen_s=NOW_S)}
 
+    def add_observations(self, state):
+        return state
+
+    def explain_quorum_loss(self) -> str:
+        return ""
+
     async def read_barrier(self) -> None:
         self.barriers += 1
         if self.leader_id is None:

@@ -12,7 +12,7 @@ from runtime.peers.errors import PeerRefusal
 @pytest.mark.parametrize("service", [name for name in vars(ClusterView) if name.startswith("serve_")])
 async def test_a_former_leader_refuses(service):
     raft = Mock(read_barrier=AsyncMock(side_effect=NotLeader("n2")), get_read_index=Mock(side_effect=NotLeader("n2")))
-    view = ClusterView(raft, Mock(), Mock(), Mock(), unfit=lambda: None, failing_parts=list)
+    view = ClusterView(raft, Mock(), Mock(), Mock(), Mock(), unfit=lambda: None, failing_parts=list)
     with pytest.raises(PeerRefusal, match="n2") as raised:
         await getattr(view, service)("n3", None)
     assert raised.value.code == "not_leader"

@@ -6,7 +6,7 @@ import re
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 from msgspec.structs import replace
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 _CONTAINER = re.compile(r".+[.-]\d+(\.[0-9a-f]{10})?")
 _MOST_ALERTS = 5
-_ROOT_CAUSES = ("node-lost", "engine-unavailable", "disk-full")
+_ROOT_CAUSES = ("node-lost", "node-unreachable", "link-broken", "engine-unavailable", "disk-full")
 
 
 @click.command()
@@ -41,7 +41,11 @@ def status(session: Session) -> None:
     if session.output != "table":
         show(session.output, health)
         return
-    counts = ", ".join(f"{number} {severity}" for severity, number in health["alerts"].items() if number)
+    has_alerts = session.credentials is not None and any(health["alerts"].values())
+    alerts = _fetch_alerts(session) if has_alerts else []
+    loss = next((alert for alert in alerts if alert["kind"] == "quorum-lost"), None)
+    stored = {**health["alerts"], "critical": health["alerts"]["critical"] - (loss is not None)}
+    counts = ", ".join(f"{number} {severity}" for severity, number in stored.items() if number > 0)
     if health["leader"] is None:
         counts = "unknown without a leader" + (f"; earlier: {counts}" if counts else "")
     show("table", {"status": health["status"], "leader": health["leader"], "alerts": counts or "none"})
@@ -55,23 +59,28 @@ def status(session: Session) -> None:
     if failing := health.get("failing_parts"):
         show("table", failing, {"NODE": "node_id", "FAILING PART": "part"})
     if health["leader"] is None:
-        print_remark("there is no leader: start the machines that are down, or see `hivemind help recovery`")
+        advice = loss["message"] if loss else "start the machines that are down, or see `hivemind help recovery`"
+        print_remark(escape_controls(f"there is no leader: {advice}"))
         print_remark("until then, apps on replicated volumes are fenced unless their node reaches all their copies")
     elif session.credentials is not None:
         print_backup_summary(session)
-        if any(health["alerts"].values()):
-            _print_alerts(session)
+        if alerts:
+            _print_alerts(alerts)
 
 
-def _print_alerts(session: Session) -> None:
+def _fetch_alerts(session: Session) -> list[dict[str, Any]]:
+    try:
+        return list(fetch_all_rows(session, "/alerts", "alerts"))
+    except ApiError as error:
+        # The health is public, and the alerts are not. A node without a leader may be unable to check the login.
+        if error.status not in (401, 403, 503):
+            raise
+        return []
+
+
+def _print_alerts(alerts: list[dict[str, Any]]) -> None:
     from hivemind.watching.diagnosis import describe_alert
 
-    try:
-        alerts = fetch_all_rows(session, "/alerts", "alerts")
-    except ApiError as error:
-        if error.status not in (401, 403):
-            raise
-        return  # The health is public, and the alerts are not.
     alerts = sorted(alerts, key=lambda alert: (alert["severity"] != "critical", alert["kind"] not in _ROOT_CAUSES))
     for alert in alerts[:_MOST_ALERTS]:
         # Earlier versions have no titles.

@@ -139,7 +139,9 @@ class DegradedWorld(World):
     def list_hubs(self) -> list[str]:
         """Return the running voters that have two-way links to a majority."""
         voters = {name for name in self.first_voters if self.nodes[name].up}
-        return [name for name in sorted(voters) if 2 * len(self.list_neighbours(name) & voters) > len(self.first_voters)]
+        return [
+            name for name in sorted(voters) if 2 * len(self.list_neighbours(name) & voters) > len(self.first_voters)
+        ]
 
     def run(self) -> None:
         must(self.write(1, RECOVERY_S), "no write succeeds before the faults")

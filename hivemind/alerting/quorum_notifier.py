@@ -1,0 +1,93 @@
+"""Sends the alert about a lost quorum, and its end, from a surviving node.
+
+Nothing can be recorded without a leader. So a daemon that restarts during the loss sends the alert again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Protocol
+
+import structlog
+import trio
+
+from consensus.encoding.digest import digest_row
+from consensus.model.alert import Alert
+from consensus.model.alert_receiver import AlertReceiver
+from consensus.replica.state_machine import StateMachine
+from hivemind.alerting.notice import Notice, should_receive
+from hivemind.alerting.notifier import Pace
+from hivemind.alerting.senders import Senders
+from hivemind.exports.delivery import TargetAway, TargetRefuses
+from runtime.backoff import Backoff
+from runtime.supervision.workers import Workers
+
+log = structlog.get_logger()
+
+
+class Quorum(Protocol):
+    """See `hivemind.cluster.quorum_watch.QuorumWatch`."""
+
+    def get_alert(self) -> Alert | None: ...
+
+    def should_notify(self) -> bool: ...
+
+    async def wait_polled(self) -> None: ...
+
+
+class QuorumNotifier:
+    """`now_s` returns Unix time."""
+
+    def __init__(
+        self, fsm: StateMachine, quorum: Quorum, senders: Senders, *, now_s: Callable[[], float], pace: Pace
+    ) -> None:
+        self._fsm = fsm
+        self._quorum = quorum
+        self._senders = senders
+        self._now_s = now_s
+        self._pace = pace
+
+    async def run(self) -> None:
+        """Serve each receiver in a task of its own, until cancelled."""
+        async with trio.open_nursery() as nursery:
+            workers = Workers(nursery)
+            while True:
+                receivers = self._fsm.state.alert_receivers
+                workers.update(
+                    {
+                        (name, digest_row(receiver)): (f"receiver {name}", partial(self._serve, receiver))
+                        for name, receiver in receivers.items()
+                        if receiver.heartbeat is None
+                    }
+                )
+                await self._fsm.wait_for_change(alert_receivers=receivers)
+
+    async def _serve(self, receiver: AlertReceiver) -> None:
+        pauses = Backoff(first_s=self._pace.retry_s, last_s=self._pace.last_retry_s)
+        sent: Alert | None = None
+        sent_s = 0.0
+        while True:
+            if (notice := self._find_due(receiver, sent, sent_s)) is None:
+                await self._quorum.wait_polled()
+                continue
+            try:
+                refused = await self._senders.send(receiver, notice)
+            except (TargetAway, TargetRefuses) as error:
+                log.warning("alerts_not_sent", receiver=receiver.name, reason=str(error))
+                await trio.sleep(max(error.retry_after_s if isinstance(error, TargetAway) else 0.0, pauses.next_s()))
+                continue
+            if refused:
+                log.warning("alerts_not_sent_to_all", receiver=receiver.name, reason=refused)
+            pauses.reset()
+            sent, sent_s = next(iter(notice.begun or notice.lasting), None), trio.current_time()
+
+    def _find_due(self, receiver: AlertReceiver, sent: Alert | None, sent_s: float) -> Notice | None:
+        if (alert := self._quorum.get_alert()) is None:
+            return None if sent is None else Notice([], [sent], [])
+        if not should_receive(self._fsm.state, receiver, alert, self._now_s()):
+            return None
+        if sent is None:
+            return Notice([alert], [], []) if self._quorum.should_notify() else None
+        repeats = receiver.alertmanager is not None and trio.current_time() >= sent_s + self._pace.repeat_s
+        return Notice([], [], [sent]) if repeats else None

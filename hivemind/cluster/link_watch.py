@@ -1,0 +1,177 @@
+"""At the leader: reports broken links and unreachable nodes, and moves the leadership to a voter that reaches everyone.
+
+Gossip probes indirectly and over UDP, so it holds a node alive that cannot get its assignments. The evidence here is
+the replication of the log. Durations count from the start of the term, so a new leader observes before it acts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Set
+from typing import Any, Generic, TypeVar
+
+import msgspec
+import structlog
+import trio
+
+from consensus import clock
+from consensus.commands import AnyCommand, MarkUnreachable
+from consensus.log.features import PARTIAL_PARTITIONS
+from consensus.model.alert import AlertKind, Severity
+from consensus.model.node import ConditionKind, Node, NodeStatus
+from consensus.queries.alerts import Problem, match_alert
+from consensus.raft import RaftError, RaftNode
+from consensus.replica.attempts import try_commands
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import StateMachine
+from consensus.store.state import State
+from hivemind.cluster.orchestrator_deps import PING_SERVICE, LeaderRaft
+from hivemind.orchestrator.leading import while_leading
+from hivemind.peer.channel import PeerChannel
+from runtime.peers.errors import PeerError, PeerRefusal
+
+log = structlog.get_logger()
+
+PROBE_SERVICE = "links.probe"
+POLL_S = 2.0
+LASTING_S = 10.0
+"""Longer than a link takes to reconnect, and than a node takes to find a relay."""
+_LASTING_WITHOUT_GOSSIP_S = 30.0
+"""A node that gossip does not hold alive is usually declared lost before."""
+_MOVE_PAUSE_S = 30.0
+_TRANSFER_TIMEOUT_S = 2.0
+_PING_TIMEOUT_S = 4.0
+_PROBE_TIMEOUT_S = 20.0
+_MAX_PINGS = 32
+_MAX_NAMED = 3
+
+K = TypeVar("K", bound=Hashable)
+Link = tuple[str, str]
+"""The node that connects, and the node that it connects to."""
+
+
+class _Ages(Generic[K]):
+    """How long each of a changing set of facts has been true."""
+
+    def __init__(self) -> None:
+        self._since_s: dict[K, float] = {}
+
+    def update(self, facts: Iterable[K], now_s: float) -> dict[K, float]:
+        self._since_s = {fact: self._since_s.get(fact, now_s) for fact in facts}
+        return {fact: now_s - since_s for fact, since_s in self._since_s.items()}
+
+
+class LinkWatch:
+    """`proposer` submits only while this node leads. `is_alive` returns gossip's verdict on a node."""
+
+    def __init__(
+        self,
+        raft: RaftNode,
+        fsm: StateMachine,
+        proposer: Proposer,
+        channel: PeerChannel,
+        is_alive: Callable[[str], bool],
+    ) -> None:
+        self._raft = raft
+        self._fsm = fsm
+        self._proposer = proposer
+        self._channel = channel
+        self._is_alive = is_alive
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        await while_leading(LeaderRaft(self._raft), self._lead)
+
+    async def _lead(self, _term: int) -> None:
+        raft, links, silences = self._raft, _Ages[Link](), _Ages[tuple[str, str]]()
+        began_s = next_move_s = trio.current_time()
+        while True:
+            await trio.sleep(POLL_S)
+            state, now_s = self._fsm.state, trio.current_time()
+            if state.feature_level < PARTIAL_PARTITIONS:
+                continue
+            broken = {link for link in raft.list_broken_links() if all(each in state.nodes for each in link)}
+            lasting = {link for link, age_s in links.update(broken, now_s).items() if age_s >= LASTING_S}
+            ready = (node for node in state.nodes.values() if node.status is NodeStatus.READY)
+            silent_s = silences.update(((each.id, each.boot_id) for each in ready if not raft.responds(each.id)), now_s)
+            commands: list[AnyCommand] = [*self._mark_nodes(state, silent_s)]
+            # The alert of the previous leader stays until this one has had time to confirm it.
+            if lasting or (not broken and now_s >= began_s + LASTING_S):
+                problem = describe_links(state, lasting) if lasting else None
+                commands += match_alert(state, AlertKind.LINK_BROKEN, "", problem, clock.now_s())
+            await try_commands(self._proposer, commands)
+            if now_s >= next_move_s and any(raft.node_id in link for link in lasting):
+                await self._move_leadership(broken)
+                next_move_s = trio.current_time() + _MOVE_PAUSE_S
+
+    def _mark_nodes(self, state: State, silent_s: Mapping[tuple[str, str], float]) -> Iterable[MarkUnreachable]:
+        for node in state.nodes.values():
+            if node.conditions and node.condition(ConditionKind.UNREACHABLE):
+                if self._raft.responds(node.id):
+                    yield MarkUnreachable(node.id, "")
+            elif (age_s := silent_s.get((node.id, node.boot_id), 0.0)) >= LASTING_S and (
+                self._is_alive(node.id) or age_s >= _LASTING_WITHOUT_GOSSIP_S
+            ):
+                yield MarkUnreachable(node.id, _describe_unreachable(node, self._raft.node_id))
+
+    async def _move_leadership(self, broken: Set[Link]) -> None:
+        """Only a voter that reaches everyone takes over. It has no reason to pass the leadership on."""
+        raft, nodes = self._raft, self._fsm.state.nodes
+        affected = {node_id for link in broken for node_id in link}
+        learners = [node_id for node_id in nodes if node_id not in raft.voters and raft.responds(node_id)]
+        for voter in raft.voters:
+            if voter in affected or voter not in nodes or not (nodes[voter].schedulable and raft.caught_up(voter)):
+                continue
+            try:
+                if learners and await self._channel.call(voter, PROBE_SERVICE, learners, timeout_s=_PROBE_TIMEOUT_S):
+                    continue
+                log.info("leadership_moving", to=voter, reason="it reaches all nodes")
+                await raft.transfer_leadership(voter, timeout_s=_TRANSFER_TIMEOUT_S)
+            except (PeerError, RaftError) as error:
+                log.warning("leadership_not_transferred", reason=str(error))
+            else:
+                return
+
+    async def serve_probe(self, peer: str, body: Any) -> list[str]:
+        """Return those of the given nodes that this one cannot call; registered as `PROBE_SERVICE`."""
+        try:
+            node_ids = msgspec.convert(body, list[str])
+        except msgspec.ValidationError as error:
+            raise PeerRefusal("invalid", f"expected a list of node IDs: {error}") from error
+        failed, slots = [], trio.Semaphore(_MAX_PINGS)
+
+        async def ping(node_id: str) -> None:
+            async with slots:
+                try:
+                    await self._channel.call(node_id, PING_SERVICE, None, timeout_s=_PING_TIMEOUT_S)
+                except PeerError:
+                    failed.append(node_id)
+
+        async with trio.open_nursery() as nursery:
+            for node_id in node_ids:
+                nursery.start_soon(ping, node_id)
+        return failed
+
+
+def describe_links(state: State, links: Collection[Link]) -> Problem:
+    """Return the one alert about all broken links."""
+    pairs = sorted(link for link in links if link[0] < link[1] or link[::-1] not in links)
+    texts = [
+        f"nodes {source} and {target} cannot connect to each other"
+        if (target, source) in links
+        else f"node {source} cannot connect to node {target}"
+        for source, target in pairs[:_MAX_NAMED]
+    ]
+    more = f", and {len(pairs) - _MAX_NAMED} more links are broken" if pairs[_MAX_NAMED:] else ""
+    ports = " or ".join(map(str, sorted({state.nodes[target].facts.peer_port for _, target in links})))
+    message = (
+        f"{', '.join(texts)}{more}. The cluster still accepts changes, but volume replication, logs and container"
+        f" traffic between them may fail. Check their routes, and that firewalls allow TCP port {ports}"
+    )
+    return Problem(Severity.WARNING, "cluster", message)
+
+
+def _describe_unreachable(node: Node, leader_id: str) -> str:
+    return (
+        f"it has no connection with the leader {leader_id}, directly or through another voter, so it gets no new"
+        f" containers; check its routes, and that firewalls allow TCP port {node.facts.peer_port} in both directions"
+    )

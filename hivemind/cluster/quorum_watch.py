@@ -1,0 +1,185 @@
+"""This node's own view of a lost quorum. Without a leader no alert can be stored, so each survivor derives it."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import structlog
+import trio
+from msgspec import Struct
+from msgspec.structs import replace
+
+from consensus import clock
+from consensus.apply.draft import Draft
+from consensus.log.entry import CommandId
+from consensus.log.features import PARTIAL_PARTITIONS
+from consensus.model.alert import Alert, AlertKind, Severity
+from consensus.model.node import ConditionKind, NodeCondition, NodeStatus
+from consensus.queries.reboots import find_running_reboot
+from consensus.raft import RaftNode
+from consensus.replica.state_machine import StateMachine
+from consensus.store.state import State
+from hivemind.cluster.slow_disk_watch import SLOW_S
+from hivemind.orchestrator.members import MemberSource, MemberState
+
+log = structlog.get_logger()
+
+SHOW_AFTER_S = 5.0
+"""How long a node is without a leader and without a majority of the voters before it shows the alert."""
+_ELECTION_S = 45.0
+"""The same while it reaches a majority. Elections on very slow disks take tens of seconds."""
+NOTIFY_AFTER_S = 20.0
+"""How long the alert lasts before it is sent, so that a daemon that crashes and restarts notifies nobody."""
+_POLL_S = 1.0
+
+
+class _Loss(Struct, frozen=True):
+    """`silent` are the nodes that gossip does not hold alive. `since_s` is on the loop's clock."""
+
+    alert: Alert
+    silent: frozenset[str]
+    since_s: float
+
+
+class QuorumWatch:
+    """`restart_grace_s`: how long a daemon that has announced its restart may be away."""
+
+    def __init__(self, raft: RaftNode, fsm: StateMachine, members: MemberSource, *, restart_grace_s: float) -> None:
+        self._raft = raft
+        self._fsm = fsm
+        self._members = members
+        self._restart_grace_s = restart_grace_s
+        self._loss: _Loss | None = None
+        self._polled = trio.Event()
+        self._observed: tuple[State, _Loss, State] | None = None
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        seen = self._raft.leadership
+        while True:
+            while seen.leader_id is not None:
+                seen = await self._raft.wait_leadership(seen)
+            began_s = trio.current_time()
+            try:
+                while seen.leader_id is None:
+                    self._publish(self._judge(trio.current_time() - began_s))
+                    with trio.move_on_after(_POLL_S):
+                        seen = await self._raft.wait_leadership(seen)
+            finally:
+                self._publish(None)
+
+    def explain(self) -> str:
+        """Return which voters are missing and what to do; "" if this node has a leader or reaches a majority."""
+        missing = self._raft.list_missing_voters()
+        if self._raft.leader_id is not None or not self._lacks_majority(missing):
+            return ""
+        return describe_missing(self._raft.node_id, missing, len(self._raft.voters))
+
+    def add_observations(self, state: State) -> State:
+        """Return `state` as users should see it: during a loss, with the alert, and the silent nodes as unreachable."""
+        if (loss := self._loss) is None:
+            return state
+        if self._observed is None or self._observed[0] is not state or self._observed[1] != loss:
+            self._observed = state, loss, _add_loss(state, loss, self._raft.node_id)
+        return self._observed[2]
+
+    def get_alert(self) -> Alert | None:
+        return None if self._loss is None else self._loss.alert
+
+    def should_notify(self) -> bool:
+        """Whether the loss has lasted, and this node is the one of the survivors that sends the alert."""
+        loss, nodes = self._loss, self._fsm.state.nodes
+        if loss is None or trio.current_time() < loss.since_s + NOTIFY_AFTER_S:
+            return False
+        able = (node.id for node in nodes.values() if node.facts.feature_level >= PARTIAL_PARTITIONS)
+        return self._raft.node_id == min((each for each in able if each not in loss.silent), default=None)
+
+    async def wait_polled(self) -> None:
+        """Return after the next poll during a loss, and at its end."""
+        await self._polled.wait()
+
+    def _publish(self, loss: _Loss | None) -> None:
+        if loss is None and self._loss is None:
+            return
+        if loss is None:
+            self._observed = None
+            log.info("quorum_loss_ended")
+        elif self._loss is None:
+            log.error("quorum_lost", reason=loss.alert.message)
+        self._loss = loss
+        self._polled.set()
+        self._polled = trio.Event()
+
+    def _judge(self, leaderless_s: float) -> _Loss | None:
+        raft, state, before = self._raft, self._fsm.state, self._loss
+        if raft.node_id not in state.nodes or (before is None and leaderless_s < SHOW_AFTER_S):
+            return None
+        missing = raft.list_missing_voters()
+        if self._lacks_majority(missing):
+            unplanned = [voter for voter in missing if leaderless_s >= self._find_planned_s(voter)]
+            if before is None and not self._lacks_majority(unplanned):
+                return None
+            message = describe_missing(raft.node_id, missing, len(raft.voters))
+        elif before is None and leaderless_s < _ELECTION_S:
+            return None
+        else:
+            message = self._describe_failed_elections()
+        kind = AlertKind.QUORUM_LOST
+        alert = Alert(
+            id=kind.id_of(),
+            severity=Severity.CRITICAL,
+            resource=f"node/{raft.node_id}",
+            message=message,
+            created_at_s=clock.now_s() if before is None else before.alert.created_at_s,
+            kind=kind,
+        )
+        alive = {name for name, view in self._members.views().items() if view.state is MemberState.ALIVE}
+        silent = frozenset(state.nodes.keys() - alive - {raft.node_id})
+        return _Loss(alert, silent, trio.current_time() if before is None else before.since_s)
+
+    def _lacks_majority(self, missing: Sequence[str]) -> bool:
+        return bool(missing) and 2 * len(missing) >= len(self._raft.voters)
+
+    def _find_planned_s(self, node_id: str) -> float:
+        """Return how long the node may be away, because its restart was announced; 0 if it was not."""
+        state = self._fsm.state
+        run = find_running_reboot(state)
+        if run is not None and (run.step.node_id, run.step.stage) == (node_id, "rebooting"):
+            return run.timeout_s
+        node, view = state.nodes.get(node_id), self._members.views().get(node_id)
+        # A sole voter may stop before the others have learned of its new status.
+        restarts = node is not None and node.status is NodeStatus.RESTARTING
+        is_lost = node is not None and node.status is NodeStatus.LOST
+        return self._restart_grace_s if restarts or (view is not None and view.restarting and not is_lost) else 0.0
+
+    def _describe_failed_elections(self) -> str:
+        is_slow = self._raft.flush_s >= SLOW_S
+        return (
+            f"node {self._raft.node_id} reaches a majority of the voters, but has no leader, so it cannot accept"
+            f" changes{', and its own disk is slow' * is_slow}. Check that the disks of {', '.join(self._raft.voters)}"
+            " are neither full nor slow, and that these nodes can connect to each other in both directions"
+        )
+
+
+def describe_missing(node_id: str, missing: Sequence[str], voters: int) -> str:
+    """Say which of the `voters` the node cannot reach, and what to do."""
+    names, is_one = ", ".join(missing), len(missing) == 1
+    who = f"the only voter, {names}" if voters == 1 else f"{len(missing)} of {voters} voters ({names})"
+    return (
+        f"node {node_id} cannot reach {who}, so there is no quorum. Start {'that machine' if is_one else 'them'} or"
+        f" repair the network. Only if {'it is' if is_one else 'they are'} permanently lost, use `hivemind admin"
+        " recover` as described in `hivemind help recovery`"
+    )
+
+
+def _add_loss(state: State, loss: _Loss, node_id: str) -> State:
+    """The silent nodes are not marked as lost, because nothing is rescheduled and no volume fails over."""
+    draft = Draft(state, index=0, time_s=loss.alert.created_at_s, command_id=CommandId("observed", 1))
+    draft.put(loss.alert)
+    condition = NodeCondition(
+        kind=ConditionKind.UNREACHABLE, message=f"node {node_id} cannot reach it", since_s=loss.alert.created_at_s
+    )
+    for node in filter(None, map(state.nodes.get, loss.silent)):
+        if node.holds_tasks:
+            draft.put_node(replace(node, conditions=(condition,)))
+    return draft.state

@@ -1,0 +1,112 @@
+"""Keeps an alert raised while the disk with this node's Raft log is slow.
+
+A slow flush of the log starts a series of probes, so an idle node writes nothing. The alert needs every probe of the
+series to be slow: a disk that is merely busy has fast moments.
+"""
+
+from __future__ import annotations
+
+import os
+import tempfile
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+
+import structlog
+import trio
+
+from consensus import clock
+from consensus.log.features import PARTIAL_PARTITIONS
+from consensus.model.alert import AlertKind, Severity
+from consensus.queries.alerts import Problem, match_alert
+from consensus.replica.attempts import try_commands
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import StateMachine
+
+log = structlog.get_logger()
+
+SLOW_S = 0.25
+"""Ten times the sync of a rotating disk. From here on, the syncs of an election take longer than its timeout."""
+LASTING_S = 30.0
+"""How long all probes must be slow to raise the alert, or fast to resolve it."""
+_POLL_S = 2.0
+_KIND = AlertKind.DISK_SLOW
+
+
+async def time_sync(folder: Path, threads: trio.CapacityLimiter) -> float:
+    """Return the seconds that a small write and its sync take in `folder`, but at most `LASTING_S`.
+
+    `threads` limits the probes that a hung disk holds.
+    """
+
+    def write() -> None:
+        with tempfile.TemporaryFile(dir=folder, buffering=0) as file:
+            file.write(b"probe")
+            os.fdatasync(file.fileno())
+
+    began_s = trio.current_time()
+    with trio.move_on_after(LASTING_S):
+        try:
+            await trio.to_thread.run_sync(write, abandon_on_cancel=True, limiter=threads)
+        except OSError as error:
+            # A full or failing disk has alerts of its own.
+            log.info("disk_not_probed", reason=str(error))
+    return trio.current_time() - began_s
+
+
+class SlowDiskWatch:
+    """`get_flush_s` returns the duration of the log's last flush, and `probe` that of a new sync."""
+
+    def __init__(
+        self,
+        node_id: str,
+        fsm: StateMachine,
+        proposer: Proposer,
+        get_flush_s: Callable[[], float],
+        probe: Callable[[], Awaitable[float]],
+    ) -> None:
+        self._node_id = node_id
+        self._fsm = fsm
+        self._proposer = proposer
+        self._get_flush_s = get_flush_s
+        self._probe = probe
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        judged_s = 0.0
+        while True:
+            await trio.sleep(_POLL_S)
+            state, flush_s = self._fsm.state, self._get_flush_s()
+            if state.feature_level < PARTIAL_PARTITIONS or self._node_id not in state.nodes:
+                continue
+            if _KIND.id_of(self._node_id) in state.alerts:
+                if await self._probe_series(slow=False) is not None:
+                    await self._report(None)
+            elif flush_s < SLOW_S:
+                judged_s = 0.0
+            elif flush_s != judged_s:
+                if (fastest_s := await self._probe_series(slow=True)) is None:
+                    judged_s = flush_s
+                else:
+                    await self._report(describe_disk(self._node_id, fastest_s))
+
+    async def _probe_series(self, *, slow: bool) -> float | None:
+        """Return the fastest probe if all were slow, or all fast, for `LASTING_S`; None after the first that is not."""
+        end_s, times_s = trio.current_time() + LASTING_S, []
+        while trio.current_time() < end_s:
+            times_s.append(await self._probe())
+            if (times_s[-1] >= SLOW_S) != slow:
+                return None
+            await trio.sleep(_POLL_S)
+        return min(times_s)
+
+    async def _report(self, problem: Problem | None) -> None:
+        await try_commands(self._proposer, match_alert(self._fsm.state, _KIND, self._node_id, problem, clock.now_s()))
+
+
+def describe_disk(node_id: str, sync_s: float) -> Problem:
+    message = (
+        f"the disk with the data directory of node {node_id} takes at least {sync_s:.1f} s for each fsync, which delays"
+        " changes, elections and failovers. Reduce the load on that disk, check it for errors and throttling, or"
+        " move the node to faster storage"
+    )
+    return Problem(Severity.WARNING, f"node/{node_id}", message)
