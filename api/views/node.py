@@ -123,11 +123,11 @@ class HostPortView(Struct, frozen=True):
 
 
 class ConditionView(Struct, frozen=True):
-    """A problem of a node that is reachable.
+    """A problem of a node that is not lost.
 
     Attributes:
-        type: ``engine_unavailable``, ``disk_full``, ``port_closed``, ``domains_closed``, ``no_isolation`` or
-            ``no_memory_limits``.
+        type: ``engine_unavailable``, ``disk_full``, ``port_closed``, ``domains_closed``, ``no_isolation``,
+            ``no_memory_limits`` or ``unreachable``.
         message: the cause.
     """
 

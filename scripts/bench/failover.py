@@ -1,22 +1,26 @@
-"""Compares the time without writes after the loss of the leader with etcd's.
+"""Compares the time without writes after the loss of the leader with etcd's and the last release's.
 
-    .venv/bin/python -m scripts.bench.failover [--rounds 7]
+    .venv/bin/python -m scripts.bench.failover [--rounds 10] [--fsync 0.5]
 
-Three real daemons and three of Debian's etcd take turns, each with its default timeouts. The leader is killed, which
-closes its connections, or frozen, which looks like a machine without power. From then on a client begins a write at
-another node every 20 ms. The time ends with the first write that is acknowledged.
+Three clusters of three real servers take turns, each with its default timeouts. The leader is killed, which closes its
+connections, or frozen, which looks like a machine without power. From then on a client begins a write at another node
+every 20 ms. The time ends with the first write that is acknowledged; it is infinite if none is within a minute.
+
+With --fsync, strace delays each fsync and fdatasync of the two survivors, and writes begin less often.
 """
 
 from __future__ import annotations
 
 import argparse
 import itertools
+import math
 import os
 import random
 import signal
+import subprocess
 import tempfile
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, ExitStack, asynccontextmanager, contextmanager
 from pathlib import Path
 from statistics import median
 from typing import Protocol
@@ -29,6 +33,7 @@ from scripts.bench.etcd_client import EtcdClient, EtcdCluster
 from scripts.bench.requirements import require_programs
 from tests.support.addresses import free_addresses
 from tests.support.leaders import wait_all_voting
+from tests.support.released import LAST_RELEASE, released_program
 
 FAULTS = {"killed": signal.SIGKILL, "frozen": signal.SIGSTOP}
 _NODES = 3
@@ -120,7 +125,22 @@ class Etcd:
             await time_first_write(write)
 
 
-async def time_first_write(write: Write) -> float:
+@contextmanager
+def delay_syncs(pid: int, delay_s: float) -> Iterator[None]:
+    """Delay each sync of a running process. A preloaded library would miss those of etcd, which does not use libc."""
+    injection = f"inject=fsync,fdatasync:delay_enter={round(delay_s * 1e6)}"
+    argv = ["strace", "-f", "-o", os.devnull, "-e", "trace=fsync,fdatasync", "-e", injection, "-p", str(pid)]
+    with subprocess.Popen(argv, stderr=subprocess.PIPE, text=True) as tracer:
+        try:
+            assert tracer.stderr is not None
+            if "attached" not in (line := tracer.stderr.readline()):
+                raise RuntimeError(line)
+            yield
+        finally:
+            tracer.terminate()
+
+
+async def time_first_write(write: Write, period_s: float = _WRITE_EVERY_S) -> float:
     """Begin writes until one is acknowledged, and return the seconds until then. Raises trio.TooSlowError."""
     began_s, acknowledged_s = trio.current_time(), []
 
@@ -132,12 +152,12 @@ async def time_first_write(write: Write) -> float:
         async with trio.open_nursery() as nursery:
             while not acknowledged_s:
                 nursery.start_soon(attempt)
-                await trio.sleep(_WRITE_EVERY_S)
+                await trio.sleep(period_s)
             nursery.cancel_scope.cancel()
     return acknowledged_s[0] - began_s
 
 
-async def measure(servers: Servers, fault: signal.Signals) -> float:
+async def measure(servers: Servers, fault: signal.Signals, fsync_s: float) -> float:
     """The seconds without writes after the leader gets a signal."""
     leader = await servers.find_leader()
     async with servers.connect(random.choice([number for number in range(_NODES) if number != leader])) as write:
@@ -146,18 +166,30 @@ async def measure(servers: Servers, fault: signal.Signals) -> float:
         await trio.sleep(random.uniform(0.5, 1.0))
         if await servers.find_leader() != leader:
             raise RuntimeError("the leader changed without a fault: the machine is too busy for this benchmark")
-        os.kill(servers.pids[leader], fault)
-        pause_s = await time_first_write(write)
+        with ExitStack() as delays:
+            for number, pid in enumerate(servers.pids):
+                if fsync_s and number != leader:
+                    delays.enter_context(delay_syncs(pid, fsync_s))
+            os.kill(servers.pids[leader], fault)
+            try:
+                pause_s = await time_first_write(write, max(_WRITE_EVERY_S, fsync_s / 2))
+            except trio.TooSlowError:
+                pause_s = math.inf
     await servers.restart(leader)
     return pause_s
 
 
-async def compare(ours: Servers, theirs: Servers, rounds: int) -> None:
-    for name, fault in FAULTS.items():
-        pairs = [(await measure(ours, fault), await measure(theirs, fault)) for _ in range(rounds)]
-        own_s, other_s = zip(*pairs, strict=True)
-        times = f"hivemind {_format_times(own_s)}, etcd {_format_times(other_s)}"
-        print(f"leader {name}: {times}: {median(own_s) / median(other_s):.2f} of etcd's", flush=True)
+async def compare(
+    ours: Servers, peers: Mapping[str, Servers], faults: Sequence[str], rounds: int, fsync_s: float
+) -> None:
+    for fault in faults:
+        results = [
+            [await measure(each, FAULTS[fault], fsync_s) for each in (ours, *peers.values())] for _ in range(rounds)
+        ]
+        own_s, *others_s = zip(*results, strict=True)
+        print(f"leader {fault}: hivemind {_format_times(own_s)}")
+        for name, other_s in zip(peers, others_s, strict=True):
+            print(f"  {name} {_format_times(other_s)}: ratio {median(own_s) / median(other_s):.2f}", flush=True)
     print(f"medians of {rounds} rounds; load {os.getloadavg()[0]:.1f}")
 
 
@@ -167,16 +199,24 @@ def _format_times(times_s: Sequence[float]) -> str:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--rounds", type=int, default=7)
+    parser.add_argument("--rounds", type=int, default=10)
+    parser.add_argument("--fsync", type=float, default=0.0, metavar="SECONDS")
+    parser.add_argument("--faults", nargs="+", choices=FAULTS, default=list(FAULTS))
     settings = parser.parse_args()
-    require_programs("etcd")
+    require_programs("etcd", *(["strace"] if settings.fsync else []))
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with (
         tempfile.TemporaryDirectory(prefix="hivemind-failover-") as folder,
         EtcdCluster(Path(folder), free_addresses(_NODES, _ETCD_PORTS)).running() as etcd,
         Crowd(data_dir=Path(folder, "hivemind"), nodes=_NODES) as crowd,
+        Crowd(
+            data_dir=Path(folder, "released"),
+            nodes=_NODES,
+            program=released_program(Path(folder, "source"), LAST_RELEASE),
+        ) as released,
     ):
-        trio.run(compare, Hivemind(crowd), Etcd(etcd), settings.rounds)
+        peers: dict[str, Servers] = {"etcd": Etcd(etcd), LAST_RELEASE: Hivemind(released)}
+        trio.run(compare, Hivemind(crowd), peers, settings.faults, settings.rounds, settings.fsync)
 
 
 if __name__ == "__main__":

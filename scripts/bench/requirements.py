@@ -25,6 +25,7 @@ PACKAGES = {
     "pgbench": "postgresql",
     "restic": "restic",
     "serf": "serf",
+    "strace": "strace",
     "time": "time",
     "wrk": "wrk",
 }

@@ -12,6 +12,7 @@ from contextlib import contextmanager
 import pytest
 
 from tests.e2e.lab_cluster import LabCluster
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.lab
 
@@ -88,3 +89,21 @@ def test_moved_replicas_run_once_after_the_node_returns(
     # The returned node accepts writes and gets new replicas.
     cluster.deploy(away, "news", 3)
     assert cluster.spread(others[0], "news")[away] >= 1
+
+
+def test_a_node_that_is_cut_off_from_the_leader_alone_keeps_working(cluster: LabCluster) -> None:
+    leader = cluster.leader(1)
+    cut, hub = (number for number in cluster.numbers if number != leader)
+    cluster.lab.partition([leader], [cut])
+
+    def list_links() -> list[str]:
+        return [each["message"] for each in cluster.get(cut, "/alerts")["alerts"] if each["kind"] == "link-broken"]
+
+    (message,) = wait_until(list_links, 60, "the alert about the link", poll_s=1)
+    assert cluster.node(leader).name in message
+    assert cluster.node(cut).name in message
+    wait_until(lambda: cluster.leader(cut) == hub, 60, "the node that reaches both leads")
+    cluster.deploy(cut, "web", 3)
+    assert set(cluster.spread(cut, "web")) == set(cluster.numbers)
+    cluster.lab.unpartition()
+    wait_until(lambda: not list_links(), 60, "the end of the alert", poll_s=1)

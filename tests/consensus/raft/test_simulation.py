@@ -39,9 +39,9 @@ def test_the_checks_detect_two_votes_and_a_different_state():
 @pytest.mark.parametrize(
     "options",
     [
-        "--voters 3 --fsync 0 2 --samples 10",
+        "--voters 3 --fsync 2 --samples 10",
         "--voters 5 --samples 16",
-        pytest.param("--voters 3 --fsync 0.1 0.5 1 --samples 500", marks=pytest.mark.soak),
+        pytest.param("--voters 3 --fsync 0 0.1 0.5 1 --samples 500", marks=pytest.mark.soak),
         pytest.param("--voters 5 --samples 1000", marks=pytest.mark.soak),
     ],
 )
