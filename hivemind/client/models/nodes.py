@@ -413,11 +413,11 @@ class HostPort(Struct, frozen=True, kw_only=True):
 
 
 class NodeCondition(Struct, frozen=True, kw_only=True):
-    """A problem of a node that is reachable.
+    """A problem of a node that is not lost.
 
     Attributes:
-        type: ``engine_unavailable``, ``disk_full``, ``port_closed``, ``domains_closed``, ``no_isolation`` or
-            ``no_memory_limits``.
+        type: ``engine_unavailable``, ``disk_full``, ``port_closed``, ``domains_closed``, ``no_isolation``,
+            ``no_memory_limits`` or ``unreachable``.
         message: the cause.
     """
 

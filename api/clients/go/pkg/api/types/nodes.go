@@ -115,9 +115,9 @@ type NodeDevice struct {
 	ContainerID string `json:"container_id"`
 }
 
-// NodeCondition is a problem of a node that is reachable.
+// NodeCondition is a problem of a node that is not lost.
 type NodeCondition struct {
-	// Type: engine_unavailable, disk_full, port_closed, domains_closed, no_isolation or no_memory_limits.
+	// Type: engine_unavailable, disk_full, port_closed, domains_closed, no_isolation, no_memory_limits or unreachable.
 	Type string `json:"type"`
 	// Message: the cause.
 	Message string    `json:"message"`
