@@ -42,11 +42,13 @@ from api.routes.volumes import VOLUME
 from api.views.deployment import DeploymentProgress, RevisionItem, deployment_progress, revision_item
 from api.views.preview import PreviewItem, describe_preview
 from api.views.stack_deploy import StackDeployItem, deploy_item
+from api.views.stack_history import StackHistoryEntry, describe_entry
 from api.views.versions import VersionItem, version_items
 from consensus.encoding.timestamp import format_utc
 from consensus.queries.namespaces import NAMED_TABLES
 from consensus.queries.previews import list_previews
 from consensus.queries.stack_deploys import list_deploys
+from consensus.queries.stack_history import list_entries
 from consensus.store import lookups
 from consensus.store.state import State
 
@@ -163,6 +165,7 @@ class _Builder:
             return {
                 "previews": GraphQLField(self.types.of(list[PreviewItem]), resolve=_previews),
                 "deploys": GraphQLField(self.types.of(list[StackDeployItem]), resolve=_deploys),
+                "history": GraphQLField(self.types.of(list[StackHistoryEntry]), resolve=_stack_history),
             }
         if noun is NODE:
             return {
@@ -306,6 +309,12 @@ def _deploys(row: Row, info: Info) -> list[StackDeployItem]:
     context = context_of(info)
     rows = list_deploys(context.state, row.key)[::-1]
     return [deploy_item(context.state, each, context.now_s, context.deploy_watch_s) for each in rows]
+
+
+def _stack_history(row: Row, info: Info) -> list[StackHistoryEntry]:
+    context = context_of(info)
+    entries = list_entries(context.state, row.key)[::-1]
+    return [describe_entry(context.state, each, context.now_s, context.deploy_watch_s) for each in entries]
 
 
 def _versions(row: Row, info: Info) -> list[VersionItem]:

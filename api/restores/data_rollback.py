@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
@@ -12,11 +12,12 @@ from api.formats.compose.rollbacks import add_deletions, rely_on_mounted_data
 from api.http.errors import Conflict, NotFound
 from api.restores.submission import make_restore, read_local_contents, read_point
 from consensus.encoding.timestamp import format_utc
-from consensus.model.restore import Restore, RestoreSource, VolumeRestore
+from consensus.model.restore import Restore, RestoreSource, VolumeRestore, make_restore_id
 from consensus.model.stack_contents import StackContents
-from consensus.model.stack_deploy import make_deploy_id
+from consensus.model.stack_deploy import StackDeploy, make_deploy_id
 from consensus.queries.deploy_points import LocalPoint, find_local_point, list_undone_deploys
 from consensus.queries.stack_backups import list_uncovered
+from consensus.queries.stack_state import find_current_deploy
 from consensus.store.state import State
 
 
@@ -27,6 +28,11 @@ async def prepare_data_rollback(call: Call, stack: str, to: int | None, *, is_pa
         raise NotFound(f"to: stack {stack!r} has no deploy {to}; `hivemind stack history {stack}` lists them")
     if not (undone := list_undone_deploys(state, stack, to)):
         raise Conflict(f"stack {stack!r} has no deploy to roll back{'' if to is None else f' after deploy {to}'}")
+    if to is None and (restore := _find_later_restore(state, undone)):
+        raise Conflict(
+            f"stack {stack!r} has no deploy to roll back, because restore {restore} has already replaced deploy"
+            f" {undone[-1].number}; `hivemind backup undo {stack}` reverses that, and --to selects a deploy"
+        )
     local = find_local_point(state, undone)
     if local is not None and local.snapshots and (local.is_complete or is_partial):
         return await _prepare_local(call, stack, local)
@@ -44,6 +50,18 @@ async def prepare_data_rollback(call: Call, stack: str, to: int | None, *, is_pa
     except NotFound as error:
         raise Conflict(f"{lack}, and {error.message}. {remedy}") from error
     return replace(row, warnings=(f"using a backup, because {lack}", *row.warnings))
+
+
+def _find_later_restore(state: State, undone: Sequence[StackDeploy]) -> int:
+    """Return the number of a restore that has gone back beyond these deploys; 0 if none has.
+
+    The state from before them would then be newer than the present one.
+    """
+    current = find_current_deploy(state, undone[0].stack)
+    if current is None or current.number >= undone[0].number:
+        return 0
+    row = state.restores.get(make_restore_id(undone[0].stack, current.restore))
+    return row.number if row is not None and (row.swapped_at_s or 0.0) >= undone[-1].created_at_s else 0
 
 
 async def prepare_from_backup(call: Call, stack: str, point: str) -> Restore:

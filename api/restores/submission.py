@@ -29,8 +29,10 @@ from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_contents import StackContents, decode_contents, seal_contents
 from consensus.model.stack_deploy import DeployAuthor
 from consensus.outcomes import refuse_level
+from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.queries.restore_progress import SYSTEM
 from consensus.queries.restores import find_newest_restore, find_volume, has_data, list_point_volumes
+from consensus.queries.stack_history import describe_reverted_deploys
 from consensus.rights.access import SEE_ENV, Access, Need
 from consensus.store.state import State
 
@@ -168,12 +170,24 @@ async def begin_restore(
     newest = find_newest_restore(call.state, row.stack)
     row = replace(row, number=1 if newest is None else newest.number + 1, created_at_s=call.now_s)
     plan = await rehearse_swap(call, row, [*records, BeginRestore(row)])
-    row = replace(row, warnings=(*row.warnings, *plan.warnings))
+    row = replace(row, warnings=(*row.warnings, *_warn_of_deploys(call.state, row), *plan.warnings))
     # They may be over by the end of the restore, so they are not stored.
     obstacles = await warn_of_obstacles(call, row, asks_registries=dry_run)
     if not dry_run:
         await run_atomically(call, [], titles=["restore"] * (len(records) + 1), last=[*records, BeginRestore(row)])
     return replace(row, warnings=(*row.warnings, *obstacles)), plan
+
+
+def _warn_of_deploys(state: State, row: Restore) -> Iterator[str]:
+    reverted = "" if row.contents is None else describe_reverted_deploys(state, row.stack, row.source.at_s)
+    if reverted:
+        yield f"this undoes {reverted}"
+    if find_stack_pipeline(state, row.stack) is None:
+        return
+    if row.kind == "rollback":
+        yield "the stack follows a git repository: revert the change there, or the next push deploys it again"
+    elif reverted:
+        yield f"the next push or `hivemind pipeline trigger {row.stack}/{row.stack}` deploys the newest commit again"
 
 
 async def submit_restore(

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Annotated
 
 from msgspec import Meta, Struct
-from msgspec.structs import replace
 
 from api.dispatch.call import Call
 from api.http.errors import Conflict, InvalidRequest
@@ -20,7 +19,6 @@ from api.routes.stacks import require_visible_apps
 from consensus.commands import CreateClone, RequestRestoreTests
 from consensus.model.clone import Clone
 from consensus.model.namespace import DEFAULT, Name
-from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.queries.stack_backups import explain_suspension, get_stack_backup
 from consensus.rights.access import Access
 
@@ -88,9 +86,6 @@ async def roll_back_stack_data(call: Call) -> Response:
         raise InvalidRequest("point: expected none with `to` or `partial`")
     else:
         row = await prepare_from_backup(call, stack, body.point)
-    if find_stack_pipeline(call.state, stack) is not None:
-        warning = "the stack follows a git repository: revert the change there, or the next push deploys it again"
-        row = replace(row, warnings=(*row.warnings, warning))
     return describe_restore(call, *await begin_restore(call, row, dry_run=body.dry_run))
 
 

@@ -28,6 +28,7 @@ from consensus.model.restore import Restore, RestoreStatus, make_restore_id
 from consensus.queries import restores
 from consensus.queries.stack_backups import NO_POLICY
 from consensus.rights.access import CHANGE_NODES, Access
+from consensus.store.state import State
 from runtime.backups.repository.errors import NoRepository, WrongPassphrase
 from runtime.backups.repository.repository import Repository
 from runtime.volumes.backups.location import open_location
@@ -61,9 +62,15 @@ class StackRestoreBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=
 
 
 class StackUndoBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """The body may be left out. `dry_run`: whether to only report what the undo would do."""
+    """The body may be left out.
+
+    Attributes:
+        number: the restore to undo. It is required if a later one was cancelled, or has failed without a change.
+        dry_run: whether to only report what the undo would do.
+    """
 
     dry_run: bool = False
+    number: Annotated[int, Meta(ge=1, le=2**53)] | None = None
 
 
 class RestoreStarted(RestoreDetail, frozen=True, kw_only=True):
@@ -113,7 +120,15 @@ async def undo_stack_restore(call: Call) -> Response:
     submission.authorise_restore(call, stack)
     is_open, row = not newest.status.is_final, restores.find_undoable(state, stack)
     obstacle = "its previous state is no longer kept" if row is None else restores.explain_no_undo(state, row)
+    if body.number not in (None, (newest if is_open else row or newest).number):
+        raise Conflict(f"number: restore {body.number} is not the last one that has changed stack {stack!r}")
     if row is not None and not obstacle and (row is newest or not is_open):
+        if body.number is None and (later := _find_later_attempt(state, row)) is not None:
+            raise Conflict(
+                f"restore {later.number} of stack {stack!r} has changed nothing, so there is nothing to undo. To return"
+                f" to the state before the earlier restore {row.number}, and lose the deploys and writes since, run"
+                f" `hivemind backup undo {stack} --number {row.number}`"
+            )
         undo = restores.make_undo(state, row, submission.name_author(call))
         return describe_restore(call, *await submission.begin_restore(call, undo, dry_run=body.dry_run))
     if not (is_open or newest.lacks_data):
@@ -126,6 +141,12 @@ async def undo_stack_restore(call: Call) -> Response:
     return describe_restore(
         call, call.state.restores.get(newest.id, newest), SwapPlan([], []), "cancel" if is_open else "release"
     )
+
+
+def _find_later_attempt(state: State, row: Restore) -> Restore | None:
+    """Return a restore that followed `row` without a change. An undo that is meant for it must not reach further."""
+    later = (each for each in reversed(restores.list_restores(state, row.stack)) if each.number > row.number)
+    return next((each for each in later if each.kind != "undo" and not each.is_swapped), None)
 
 
 async def list_stack_restores(call: Call) -> Response:

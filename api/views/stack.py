@@ -6,14 +6,17 @@ from collections.abc import Mapping, Sequence
 from itertools import islice
 
 from msgspec import Struct, field
+from msgspec.structs import replace
 
 from api.views.app import AppItem, app_item
 from api.views.domain import make_url
 from api.views.durable_responses import DurabilityView, make_durability
+from api.views.fields import same_fields
 from api.views.job import JobItem, job_item, list_stack_jobs
 from api.views.on_demand import OnDemand
 from api.views.stack_deploy import StackDeploySummary, summarise_newest_deploy
 from api.views.stack_source import StackSource, describe_source
+from api.views.stack_summary import WELL, Observed, StackSummary, summarise_stack
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App
 from consensus.model.deployment import Deployment, DeploymentStatus
@@ -54,6 +57,7 @@ class StackItem(Struct, frozen=True, kw_only=True):
         deployed_at: the start of the last deploy that changed its files, or created or updated an app.
         last_deploy: the newest deploy; null if the stack has none on record.
         clone_of: the stack of which it is an isolated clone; null for other stacks.
+        summary: one status with one sentence, which combines the other fields and the history.
     """
 
     name: str
@@ -69,6 +73,7 @@ class StackItem(Struct, frozen=True, kw_only=True):
     deployed_at: str | None = None
     last_deploy: StackDeploySummary | None = None
     clone_of: str | None = None
+    summary: StackSummary | None = None
 
 
 class StackDetail(StackItem, frozen=True, kw_only=True):
@@ -90,7 +95,6 @@ class StackDetail(StackItem, frozen=True, kw_only=True):
     durable_responses: DurabilityView | None = None
 
 
-_WELL = ("running", "completed", "scaled_down")
 _MOST_URLS = 10
 _MEMBERS = (lookups.APPS_BY_STACK, lookups.JOBS_BY_STACK, lookups.GIT_STACKS, lookups.UNSWITCHED_ADOPTIONS)
 _UNDER_WAY = (DeploymentStatus.IN_PROGRESS, DeploymentStatus.PAUSED)
@@ -163,7 +167,6 @@ def _describe_empty_stack(
         updated_at=format_utc(updated_at_s),
         services=[],
         source=source,
-        clone_of=state.clones[name].source if name in state.clones else None,
         last_deploy=summarise_newest_deploy(state, name, now_s, deploy_watch_s),
     )
 
@@ -172,7 +175,7 @@ def _decide_status(
     state: State, apps: Sequence[App], jobs: Sequence[Job], statuses: Sequence[str], *, has_trouble: bool
 ) -> str:
     """An app whose file asks for no replicas is as it should be. An app that a person has stopped is not."""
-    if unwell := [each for each in statuses if each not in _WELL]:
+    if unwell := [each for each in statuses if each not in WELL]:
         return unwell[0]
     is_paused = any(job.is_paused for job in jobs)
     is_scheduled = any(job.spec.schedule and not job.spec.suspended for job in jobs)
@@ -184,6 +187,12 @@ def _decide_status(
 
 
 def stack_detail(state: State, name: str, apps: Sequence[App], now_s: float, deploy_watch_s: float) -> StackDetail:
+    detail = _describe_stack(state, name, apps, now_s, deploy_watch_s)
+    summary = summarise_stack(state, Observed(**same_fields(Observed, detail)), now_s, deploy_watch_s)
+    return replace(detail, summary=summary, clone_of=state.clones[name].source if name in state.clones else None)
+
+
+def _describe_stack(state: State, name: str, apps: Sequence[App], now_s: float, deploy_watch_s: float) -> StackDetail:
     source = describe_source(state, name)
     jobs = list_stack_jobs(state, name)
     if not (apps or jobs):

@@ -56,8 +56,8 @@ class StackSource(Struct, frozen=True, kw_only=True):
     Attributes:
         path: the folder in the repository; empty for its root.
         owner: the user whose permissions the deploys have; null if that user was deleted.
-        commit_hash, commit_message, deployed_at: of the last deploy that has succeeded; null before the first one.
-        rolled_back: whether a user has gone back to that commit, which then stays until the next push.
+        commit_hash, commit_message, deployed_at: of the version that runs; null if it is not known to be from git.
+        rolled_back: whether a rollback or restore has returned to that commit, which then stays until the next push.
         drifted: whether the stack differs from the result of that deploy; null before it, and during a run.
         drift: the objects that differ.
         last_run: the newest run; null before the first one.
@@ -93,12 +93,13 @@ def describe_source(state: State, stack: str) -> StackSource | None:
     pipeline = find_stack_pipeline(state, stack)
     if pipeline is None or pipeline.spec.stack_config is None:
         return None
-    runs, deployed = runs_of(state, pipeline.name), pipeline.deployed
+    runs, deployed = runs_of(state, pipeline.name), pipeline.running_commit
     drift = None
     if deployed is not None and not any(run.status is PipelineRunStatus.RUNNING for run in runs):
         drift = find_drift(deployed.objects, take_fingerprints(state, stack))
     # A rollback reads a commit, but does not look at the branch.
-    seen_at_s = max(pipeline.seen_at_s, 0.0 if deployed is None or deployed.is_rollback else deployed.at_s)
+    by_run = pipeline.deployed
+    seen_at_s = max(pipeline.seen_at_s, 0.0 if by_run is None or by_run.is_rollback else by_run.at_s)
     return StackSource(
         repository_url=pipeline.spec.repository_url,
         branch=pipeline.spec.branch,
@@ -106,8 +107,8 @@ def describe_source(state: State, stack: str) -> StackSource | None:
         owner=name_owner(state, "pipeline", pipeline.name),
         has_webhook=bool(pipeline.hook),
         poll_interval=pipeline.spec.poll_interval,
-        commit_hash=None if deployed is None else deployed.commit.hash,
-        commit_message=None if deployed is None else deployed.commit.message,
+        commit_hash=None if deployed is None else deployed.commit.hash or None,
+        commit_message=None if deployed is None or not deployed.commit.hash else deployed.commit.message,
         deployed_at=None if deployed is None else format_utc(deployed.at_s),
         rolled_back=deployed is not None and deployed.is_rollback,
         drifted=None if drift is None else bool(drift),

@@ -45,7 +45,7 @@ destinations.py    who has changed where an owned object sends data
 pipeline.py        pipelines; pipeline_run.py: their runs
 restore.py         the restores of stacks; restore_swap.py: the entry that replaces their objects and data
 stack.py           the checkpoints of stacks; stack_deploy.py: their deploys
-stack_state.py     the current deploy of a stack
+stack_state.py     the current deploy of a stack; git_commit.py: the commit that it reports
 adoption.py        the adoption of a compose project by a deploy; adopted_volumes.py: its volumes
 stack_rollouts.py  the rollouts and migrations that a change of a stack must wait for
 preview.py         previews of pull requests

@@ -20,7 +20,7 @@ from consensus.commands import (
     EndPipelineRun,
     RerunPipeline,
 )
-from consensus.log.features import OWNERS
+from consensus.log.features import OWNERS, STACK_STATES
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.app_spec import AppSpec
 from consensus.model.cluster import REHEARSAL
@@ -43,13 +43,18 @@ from consensus.model.pipeline_run import (
     ReachedStep,
 )
 from consensus.model.pipeline_stack import DeployedCommit
+from consensus.model.restore import Restore
 from consensus.model.secret import SecretAccess
+from consensus.model.stack_deploy import StackDeployStatus
 from consensus.outcomes import AnyOutcome, Done, Recorded, Refusal, RunStarted, conflict, not_found
 from consensus.queries import owners
 from consensus.queries.delegates import has_power
 from consensus.queries.dumps import list_powers
+from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.queries.namespaces import map_namespaces
+from consensus.queries.stack_deploys import list_deploys
 from consensus.queries.stack_drift import take_fingerprints
+from consensus.queries.stack_history import choose_position, is_failed_build
 from consensus.store import lookups
 from consensus.store.names import find_key, find_or_make_key
 from consensus.store.state import State
@@ -115,6 +120,11 @@ def begin(draft: Draft, pipeline: Pipeline, reason: str, commit: Commit | None =
     ended = [run for run in runs if run.status.ended]
     if len(runs) - len(ended) > MOST_WAITING:
         return conflict(f"{MOST_WAITING} runs of pipeline {pipeline.name!r} wait already")
+    if pipeline.spec.stack_config is not None and draft.state.feature_level >= STACK_STATES:
+        # Failed builds must not displace the logs and commits of the deploys that worked.
+        rows = list_deploys(draft.state, pipeline.namespace)
+        good = {row.source.run_id for row in rows if row.status is StackDeployStatus.SUCCEEDED}
+        ended.sort(key=lambda run: run.id in good)
     for old in ended[: max(0, len(runs) + 1 - pipeline.spec.run_config.history)]:
         draft.delete(PipelineRun, old.id)
     run = PipelineRun(
@@ -168,6 +178,8 @@ def end_notice(draft: Draft, command: EndPipelineNotice) -> AnyOutcome:
 
 def end_as(draft: Draft, run: PipelineRun, status: PipelineRunStatus, message: str) -> Done:
     ended = replace(run, status=status, message=message, ended_at_s=draft.time_s)
+    if _is_history_entry(draft.state, ended):
+        ended = replace(ended, position=choose_position(draft.state, run.namespace))
     _put(draft, ended)
     _emit(draft, _ENDS[status], ended)
     # A broken pull request is a matter for its author, who sees the status of the commit.
@@ -180,6 +192,34 @@ def end_as(draft: Draft, run: PipelineRun, status: PipelineRunStatus, message: s
     return Done()
 
 
+def _is_history_entry(state: State, run: PipelineRun) -> bool:
+    """Return whether a run that has ended is an entry of its own in a stack's history."""
+    if state.feature_level < STACK_STATES or state.pipelines[run.pipeline].spec.stack_config is None:
+        return False
+    return is_failed_build(run) and all(row.source.run_id != run.id for row in list_deploys(state, run.namespace))
+
+
+def resume_after_recovery(draft: Draft, row: Restore) -> None:
+    """Deploy the commit that ran when the cluster was lost, if the recovery point had an older one.
+
+    No person chose that point's code. If the run cannot begin, the stack's status says how to catch up.
+    """
+    pipeline = find_stack_pipeline(draft.state, row.stack)
+    if pipeline is not None and (deployed := find_lost_commit(draft.state, pipeline, row.source.at_s)) is not None:
+        installed = pipeline.installed
+        if installed is not None and installed.commit.hash != deployed.commit.hash:
+            begin(draft, pipeline, "rollback" if deployed.is_rollback else "rerun", deployed.commit)
+
+
+def find_lost_commit(state: State, pipeline: Pipeline, at_s: float) -> DeployedCommit | None:
+    """Return the commit that a run has deployed after `at_s`, unless the stack or its settings have changed since."""
+    good = [row for row in list_deploys(state, pipeline.namespace) if row.status is StackDeployStatus.SUCCEEDED]
+    deployed = pipeline.deployed
+    if deployed is None or not good or good[-1].source.commit != deployed.commit.hash:
+        return None
+    return deployed if deployed.at_s > at_s and deployed.at_s >= pipeline.updated_at_s else None
+
+
 def _record_stack(draft: Draft, run: PipelineRun) -> None:
     """Note what the successful `run` has deployed, if its pipeline is that of a stack."""
     pipeline = draft.state.pipelines[run.pipeline]
@@ -189,7 +229,7 @@ def _record_stack(draft: Draft, run: PipelineRun) -> None:
     deployed = DeployedCommit(
         commit=run.commit, is_rollback=run.reason == "rollback", at_s=draft.time_s, objects=objects
     )
-    draft.put(replace(pipeline, deployed=deployed))
+    draft.put(replace(pipeline, deployed=deployed, installed=None))
     forget_checkpoint(draft, pipeline.namespace)
 
 

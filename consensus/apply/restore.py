@@ -7,11 +7,11 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from consensus.apply import copy_record
+from consensus.apply import copy_record, pipeline_run
 from consensus.apply import run as runs
 from consensus.apply.draft import Draft
 from consensus.commands import AdvanceRestore, BeginFetch, BeginRestore, PlaceRestore, ReleaseRestore, ReportFetch
-from consensus.log.features import OPERATIONS, STARTABLE_SUCCESSORS
+from consensus.log.features import OPERATIONS, STACK_STATES, STARTABLE_SUCCESSORS
 from consensus.model.namespace import short
 from consensus.model.operation import Activity, Step
 from consensus.model.restore import KEPT_RESTORES, Restore, RestoreStatus, VolumeRestore
@@ -23,6 +23,7 @@ from consensus.queries.claims import list_claims, make_restore_scope
 from consensus.queries.endings import list_indirect_dependencies
 from consensus.queries.operations import describe_wait, explain_refusal, find_restore_conflict
 from consensus.queries.stack_deploys import find_row
+from consensus.queries.stack_history import choose_position
 from consensus.store import lookups
 from consensus.store.state import State
 from consensus.store.tables import find_namespace, list_keys
@@ -56,6 +57,8 @@ def begin(draft: Draft, command: BeginRestore) -> AnyOutcome:
     if last is not None and is_open:
         _end(draft, last, RestoreStatus.CANCELLED, f"undone by restore {number}")
     row = replace(row, number=number, version=0, created_at_s=draft.time_s, step_at_s=draft.time_s)
+    if state.feature_level >= STACK_STATES:
+        row = replace(row, position=choose_position(state, row.stack))
     draft.put(row)
     _wake(draft, row.stack)
     for old in restores.list_restores(draft.state, row.stack)[:-KEPT_RESTORES]:
@@ -142,6 +145,8 @@ def advance(draft: Draft, command: AdvanceRestore) -> AnyOutcome:
             update(draft, row, opens_early=True)
         case RestoreStatus.STARTING, RestoreStatus.SUCCEEDED:
             _end(draft, row, command.status, command.message)
+            if row.kind == "cluster":
+                pipeline_run.resume_after_recovery(draft, row)
         case _, RestoreStatus.CANCELLED:
             _end(draft, row, command.status, command.message)
         case _, RestoreStatus.FAILED:

@@ -6,6 +6,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from consensus.apply import git_commit
 from consensus.apply.draft import Draft
 from consensus.log.features import STACK_STATES
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
@@ -20,6 +21,9 @@ def update(draft: Draft, stack: str, **changes: Any) -> None:
     changed = replace(row or StackState(stack=stack), **changes)
     if changed != row:
         draft.put(changed)
+    new, old = changed.current, row and row.current
+    if new is not None and (old is None or (old.number, old.restore) != (new.number, new.restore)):
+        git_commit.follow(draft, stack, new)
 
 
 def follow_deploy(draft: Draft, row: StackDeploy) -> None:

@@ -248,6 +248,7 @@ from consensus.model.node import NodeCondition
 from consensus.model.origin import Once, Origin
 from consensus.model.ownership import Ownership
 from consensus.model.pipeline import Pipeline, PipelineBuild, PipelineSpec
+from consensus.model.pipeline_run import PipelineRun
 from consensus.model.pipeline_trigger import PipelineTriggers
 from consensus.model.restore import Restore
 from consensus.model.schedule import has_added_form
@@ -762,6 +763,8 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (Clone, "copied"): STACK_STATES,
     (VolumePolicy, "sync_interval_s"): SYNC_INTERVALS,
     (PolicyRequest, "sync_interval"): SYNC_INTERVALS,
+    (Pipeline, "installed"): STACK_STATES,
+    **{(kind, "position"): STACK_STATES for kind in (PipelineRun, Restore)},
     (VolumePolicy, "auto_copies"): GROWING_PROTECTION,
     (VolumePolicy, "growth_problem"): GROWING_PROTECTION,
     (NodeCondition, "domains"): FINDINGS,

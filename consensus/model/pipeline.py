@@ -287,6 +287,7 @@ class Pipeline(Struct, frozen=True, kw_only=True, omit_defaults=True):
         owner: of a stack's pipeline. From feature level 5 on, its `Ownership` takes precedence.
         preview_of: set if it deploys the preview of a pull request. Its spec then follows that of the original stack.
         deployed: the commit that the pipeline of a stack has last deployed with success.
+        installed: the commit of a later rollback, restore or other deploy. Its hash is "" if that has no commit.
         seen_at_s: when a poll has last read the repository, in Unix seconds, and to some minutes; 0 if none has.
         poll_error: why the latest polls have failed; "" if they have not.
         read_paths: what the deploys of a stack have read outside of its folder; ``.`` stands for everything.
@@ -310,6 +311,11 @@ class Pipeline(Struct, frozen=True, kw_only=True, omit_defaults=True):
     seen_at_s: float = 0.0
     poll_error: str = ""
     read_paths: tuple[str, ...] = ()
+    installed: DeployedCommit | None = None
+
+    @property
+    def running_commit(self) -> DeployedCommit | None:
+        return self.installed or self.deployed
 
     @property
     def triggers(self) -> PipelineTriggers:

@@ -83,6 +83,7 @@ class PipelineRun(Struct, frozen=True, kw_only=True, omit_defaults=True):
         steps: those that the present attempt has reached.
         commit: fixed by the first attempt.
         message: why it failed, or what it waits for.
+        position: in the history of its stack, if it has ended without submitting a deploy; a `HistoryPosition`.
     """
 
     id: str
@@ -100,6 +101,7 @@ class PipelineRun(Struct, frozen=True, kw_only=True, omit_defaults=True):
     deployed: Deployed | None = None
     message: str = ""
     ended_at_s: float | None = None
+    position: tuple[int, int] | None = None
 
     @property
     def step(self) -> str:

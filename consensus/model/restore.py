@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from consensus.model.recovery_point import RepositoryAccess
 from consensus.model.stack_contents import SealedContents
-from consensus.model.stack_deploy import DeployAuthor, DeployFailure
+from consensus.model.stack_deploy import DeployAuthor, DeployFailure, HistoryPosition
 
 KEPT_RESTORES = 5
 RestoreKind = Literal["restore", "clone", "test", "rollback", "cluster", "undo"]
@@ -115,6 +115,7 @@ class Restore(Struct, frozen=True, kw_only=True, omit_defaults=True):
         step_at_s: when the present stage, or the wait for an obstacle, began.
         swapped_at_s: None as long as nothing has changed.
         failures: the services that did not start on the restored data.
+        position: in the stack's history.
     """
 
     stack: str
@@ -144,6 +145,7 @@ class Restore(Struct, frozen=True, kw_only=True, omit_defaults=True):
     failures: tuple[DeployFailure, ...] = ()
     message: str = ""
     warnings: tuple[str, ...] = ()
+    position: HistoryPosition | None = None
 
     @property
     def id(self) -> str:

@@ -20,6 +20,8 @@ DeployMode = Literal["atomic", "immediate", "staged"]
 
 Only an atomic deploy is rolled back automatically.
 """
+HistoryPosition = tuple[int, int]
+"""Of an entry in a stack's history: the newest deploy at that time, and a count of the other entries since."""
 SourceKind = Literal["files", "git", "template", "upgrade", "rollback"]
 
 

@@ -56,6 +56,7 @@ replica_volumes.py  the volumes that belong to one replica of an app each: `data
 sealed.py           where the replicated state has values encrypted with the member key
 stop_order.py       the shutdown order of apps that are stopped or deleted together
 restores.py         the restores of a stack; restore_progress.py: what the restored services are doing
+stack_history.py    the deploys, failed builds and restores of a stack as one list
 stack_property.py   the objects that are deleted with a stack
 stack_state.py      the current deploy of a stack
 stack_deploys.py    the deploys of a stack; deploy_progress.py: what the services of an open one are doing

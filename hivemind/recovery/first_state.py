@@ -25,6 +25,7 @@ from consensus.model.stack_contents import seal_contents
 from consensus.outcomes import Refusal
 from consensus.queries.restores import find_volume
 from consensus.queries.stack_backups import list_captured_volumes, list_stacks, list_workloads
+from consensus.queries.stack_history import describe_reverted_deploys
 from consensus.store import lookups
 from consensus.store.state import State
 from hivemind.recovery.cluster_plan import ClusterPlan
@@ -42,8 +43,10 @@ def prepare(plan: ClusterPlan, target: Target, seal: Callable[[bytes], bytes], d
         _suspend_schedules(draft)
     for stack in plan.stacks:
         point = stack.point
+        reverted = "" if stack.contents is None else describe_reverted_deploys(draft.state, point.name, point.at_s)
         row = Restore(
             stack=point.name,
+            warnings=(f"this undoes {reverted}",) if reverted else (),
             kind="cluster",
             lacks_data=True,
             source=RestoreSource(stack=point.name, point=point.id, incarnation=point.incarnation, at_s=point.at_s),

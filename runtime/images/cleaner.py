@@ -42,7 +42,7 @@ class ImageCounts(Struct):
 
 
 class ImageCleaner:
-    """Keeps the images of this node's tasks, of jobs, and of apps' revisions that no registry has.
+    """Keeps the images of this node's tasks, of jobs, of retained deploys, and of revisions that no registry has.
 
     Args:
         folder: where the records of images are stored.
@@ -178,6 +178,8 @@ class ImageCleaner:
             for image in due:
                 if now_s - self._used_at_s(image) < unused_s and freed >= want_bytes:
                     break
+                if freed >= want_bytes and not references(image).isdisjoint(needs.retained):
+                    continue
                 if await self._must_stay(image, needs):
                     self._needed_until_s[image.image_id] = now_s + RECHECK_S
                     continue

@@ -10,7 +10,9 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.image import digest_in, pinned, repository, tag_for_digest
 from consensus.model.image_pin import images_of
 from consensus.model.job import JobSpec
+from consensus.queries.stack_deploys import list_retained_specs
 from consensus.queries.volume_groups import list_group_tasks
+from consensus.store import lookups
 from consensus.store.state import State
 from runtime.engine.base import StoredImage
 
@@ -24,10 +26,13 @@ class Needs(Struct, frozen=True):
             of their node's registry.
         again: the images of apps' kept revisions: reference → name and namespace. A rollback or a new replica pulls
             them again, so they must stay only if the registry does not have them.
+        retained: the references of the images to which stacks can be rolled back, which must work without a registry.
+            They are in `again` too, for a full disk.
     """
 
     now: frozenset[str]
     again: Mapping[str, tuple[str, str]]
+    retained: frozenset[str] = frozenset()
 
 
 def needs_of(state: State, node_id: str) -> Needs:
@@ -42,7 +47,14 @@ def needs_of(state: State, node_id: str) -> Needs:
     again = {reference(image): (image, spec.namespace) for spec in state.specs.values() for image in images_of(spec)}
     names = {reference(image) for image, _ in now}
     names |= {tag_for_digest(image) for image, _ in now if digest_in(image)}
-    return Needs(frozenset(names | {version.digest for version in held if version is not None}), again)
+    retained = {
+        reference(image): (image, stack)
+        for stack in state.list_terms(lookups.DEPLOYS_BY_STACK)
+        for spec in list_retained_specs(state, stack)
+        for image in images_of(spec)
+    }
+    names |= {version.digest for version in held if version is not None}
+    return Needs(frozenset(names), again | retained, frozenset(retained))
 
 
 def reference(image: str) -> str:

@@ -204,6 +204,7 @@ _OBJECTS = {
     "nodes": "node-1",
     "pipeline-runs": "$pipeline_run",
     "deploys": "1",
+    "history": "1",
     "restores": "1",
     "points": "$point",
     "previews": "1",

@@ -50,15 +50,17 @@ def test_a_stack_fails_follows_drifts_and_goes_back(
         ):
             page = context.new_page()
             load(page, f"{cluster.node(1).url}/stacks")
-            header, deploys = page.locator("header.page"), page.get_by_role("link", name="Deploys", exact=True)
+            header, deploys = page.locator("header.page"), page.get_by_role("link", name="Repository", exact=True)
             fields = {"Name": "blog", "Repository": git.url, "Folder": "deploy", "Variables": "TITLE=Notes"}
             confirm(page, "Deploy from git", fields, by="Deploy")
-            expect(header).to_contain_text("sync failed", timeout=RUN_MS)
-            expect(page.get_by_role("note").first).to_contain_text("compose.yaml")
+            expect(header).to_contain_text("build 0.1", timeout=RUN_MS)
+            page.get_by_role("link", name="View the log").click()
+            expect(page.locator(".logs")).to_contain_text("compose.yaml")
+            page.get_by_role("link", name="Overview", exact=True).last.click()
 
             first = git.push(MARKUP, {"deploy/compose.yaml": COMPOSE})
             confirm(page, "Deploy now")
-            expect(header).to_contain_text("in sync", timeout=RUN_MS)
+            expect(header).to_contain_text(f"deploy 1 (commit {first[:10]}) is running", timeout=RUN_MS)
             expect(page.locator(".facts")).to_contain_text(f"{first[:10]} {MARKUP}")
             client.post("/api/scale", json={"name": "blog/web", "replicas": 0}).raise_for_status()
             expect(page.get_by_role("table", name="drift")).to_contain_text("replicas")
@@ -67,8 +69,8 @@ def test_a_stack_fails_follows_drifts_and_goes_back(
             deploys.click()
             confirm(page, "Settings", {"Polling interval": "1h"}, by="Deploy")
             expect(page.locator(".facts")).to_contain_text(second[:10], timeout=RUN_MS)
-            deploys.click()
-            confirm(page, "Roll back")
+            page.get_by_role("link", name="History", exact=True).click()
+            confirm(page, "Roll back to this deploy", by="Roll back")
             expect(header).to_contain_text("rolled back", timeout=RUN_MS)
             expect(page.locator(".facts")).to_contain_text(first[:10])
             assert client.get("/api/apps/web?namespace=blog").json()["data"]["env"] == {"TITLE": "Notes"}

@@ -97,7 +97,7 @@ def test_a_stack_survives_a_broken_rename_and_a_cancel_and_returns_to_any_deploy
     page.get_by_role("dialog").get_by_role("button", name="Roll back").click()
     page.wait_for_url(f"**/stacks/{stack}")
     open_tab(page, "History")
-    expect(rows.first).to_have_text(re.compile("#5.*succeeded.*rollback to #1"))
+    expect(rows.first).to_have_text(re.compile("#5.*succeeded.*rollback: to deploy 1"))
     assert read_versions(cluster, stack) == {"api": "1", "web": "1"}
 
 

@@ -187,7 +187,7 @@ def watch_bad_deploy(shop: Shop, **mistake: Any) -> float:
     assert (done.returncode, f"since the update, {shop.domain} fails" in output) == (1, True), output
     wait_until(lambda: shop.fetch().text == "fine", PATIENCE_S, "the old version")
     shop.wait_green()
-    assert "deploy failed" in shop.run("stack", "ls")
+    assert "deploy_failed" in shop.run("stack", "ls")
     return took_s
 
 

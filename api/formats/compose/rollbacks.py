@@ -107,7 +107,8 @@ async def undo_last_deploy(call: Call, stack: str, checkpoint: str | None, faile
 
 async def return_to_deploy(call: Call, row: StackDeploy, timeout_s: float) -> Deployed:
     """Deploy the version of a retained deploy again, atomically and with the caller's permissions. Raises ApiError."""
-    state, stack, source = call.state, row.stack, DeploySource(kind="rollback", restores=row.number)
+    state, stack = call.state, row.stack
+    source = DeploySource(kind="rollback", restores=row.number, commit=row.source.commit, template=row.source.template)
     call.identity.authorise_in(SEE_ENV, stack)
     submission = Submission(atomic=True, timeout_s=timeout_s, source=source)
     rely_on_mounted_data(call, stack, row.objects)
@@ -121,6 +122,8 @@ async def return_to_deploy(call: Call, row: StackDeploy, timeout_s: float) -> De
             unsized=row.unsized,
         )
     )
+    if all(each.verb == "none" for each in plan.changes):
+        warnings.append(f"no service changes: they already have the images, specs and variables of deploy {row.number}")
     done = await submit(call, plan, submission, await plan_earlier_files(call, stack, row.objects.files_version))
     return replace(done, warnings=[*warnings, *done.warnings, *_warn_of_jobs(call, plan)])
 

@@ -38,6 +38,7 @@ from hivemind.client._async.secrets import AsyncSecretMethods
 from hivemind.client._async.security import AsyncSecurityMethods
 from hivemind.client._async.services import AsyncServiceMethods
 from hivemind.client._async.stack_deploys import AsyncStackDeployMethods
+from hivemind.client._async.stack_history import AsyncStackHistoryMethods
 from hivemind.client._async.stack_runs import AsyncStackRunMethods
 from hivemind.client._async.stacks import AsyncStackMethods
 from hivemind.client._async.survival import AsyncSurvivalMethods
@@ -53,6 +54,7 @@ class AsyncNounMethods(
     AsyncRestoreMethods,
     AsyncCloneMethods,
     AsyncStackDeployMethods,
+    AsyncStackHistoryMethods,
     AsyncManifestMethods,
     AsyncHelmMethods,
     AsyncClusterMethods,

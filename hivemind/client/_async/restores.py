@@ -39,10 +39,12 @@ class AsyncRestoreMethods(AsyncOperations):
         body = given({"point": point, "repository": repository, "dry_run": dry_run})
         return typed(await self.post(f"/stacks/{path_part(name)}/restores", body), models.RestoreStarted)
 
-    async def undo_stack_restore(self, name: str, *, dry_run: bool | None = None) -> models.RestoreStarted:
+    async def undo_stack_restore(
+        self, name: str, *, dry_run: bool | None = None, number: int | None = None
+    ) -> models.RestoreStarted:
         """Undo the last restore of a stack, or cancel it if it has not replaced anything yet.
 
         An undo is itself a restore, which the next undo reverses.
         """
-        body = given({"dry_run": dry_run})
+        body = given({"dry_run": dry_run, "number": number})
         return typed(await self.post(f"/stacks/{path_part(name)}/restores/undo", body), models.RestoreStarted)

@@ -38,6 +38,7 @@ from hivemind.client._sync.secrets import SyncSecretMethods
 from hivemind.client._sync.security import SyncSecurityMethods
 from hivemind.client._sync.services import SyncServiceMethods
 from hivemind.client._sync.stack_deploys import SyncStackDeployMethods
+from hivemind.client._sync.stack_history import SyncStackHistoryMethods
 from hivemind.client._sync.stack_runs import SyncStackRunMethods
 from hivemind.client._sync.stacks import SyncStackMethods
 from hivemind.client._sync.survival import SyncSurvivalMethods
@@ -53,6 +54,7 @@ class SyncNounMethods(
     SyncRestoreMethods,
     SyncCloneMethods,
     SyncStackDeployMethods,
+    SyncStackHistoryMethods,
     SyncManifestMethods,
     SyncHelmMethods,
     SyncClusterMethods,

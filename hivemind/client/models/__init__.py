@@ -37,6 +37,7 @@ previews       previews
 restores       restores
 secrets        secrets
 security       scans of images, and security policies
+stack_history  stack history
 stack_runs     stack runs
 stacks         stacks
 survival       survival
@@ -342,6 +343,10 @@ from hivemind.client.models.security import (
     SecurityPolicy,
     Vulnerability,
 )
+from hivemind.client.models.stack_history import (
+    StackHistoryEntry,
+    StackHistoryLog,
+)
 from hivemind.client.models.stack_runs import (
     OneOff,
 )
@@ -358,6 +363,7 @@ from hivemind.client.models.stacks import (
     StackDetail,
     StackRun,
     StackSource,
+    StackSummary,
 )
 from hivemind.client.models.survival import (
     Fate,
@@ -601,8 +607,11 @@ __all__ = [
     "StackDeploySource",
     "StackDeploySummary",
     "StackDetail",
+    "StackHistoryEntry",
+    "StackHistoryLog",
     "StackRun",
     "StackSource",
+    "StackSummary",
     "Stats",
     "StoredBackup",
     "Survival",

@@ -113,10 +113,10 @@ class StackSource(Struct, frozen=True, kw_only=True):
     Attributes:
         path: the folder in the repository; empty for its root.
         owner: the user whose permissions the deploys have; null if that user was deleted.
-        commit_hash: of the last deploy that has succeeded; null before the first one.
-        commit_message: of the last deploy that has succeeded; null before the first one.
-        deployed_at: of the last deploy that has succeeded; null before the first one.
-        rolled_back: whether a user has gone back to that commit, which then stays until the next push.
+        commit_hash: of the version that runs; null if it is not known to be from git.
+        commit_message: of the version that runs; null if it is not known to be from git.
+        deployed_at: of the version that runs; null if it is not known to be from git.
+        rolled_back: whether a rollback or restore has returned to that commit, which then stays until the next push.
         drifted: whether the stack differs from the result of that deploy; null before it, and during a run.
         drift: the objects that differ.
         last_run: the newest run; null before the first one.
@@ -141,6 +141,24 @@ class StackSource(Struct, frozen=True, kw_only=True):
     poll_error: str | None = None
 
 
+class StackSummary(Struct, frozen=True, kw_only=True):
+    """What matters most about a stack now.
+
+    Attributes:
+        status: the first that applies of: `restoring`, `deploying`, `rolling_back` or `building`; the stack's own
+            `status` unless that is `running`; `deploy_failed` or `restore_failed`, while the previous version runs;
+            `unreadable` for its repository; `rolled_back` to an earlier commit; `drifted` from its commit; `running`.
+        tone: how to show it.
+        message: one sentence.
+        entry: the ID of the history entry that the sentence is about; null if it is about none.
+    """
+
+    status: str
+    tone: str
+    message: str
+    entry: str | None = None
+
+
 class Stack(Struct, frozen=True, kw_only=True):
     """A stack. Its objects are in the namespace of its name.
 
@@ -160,6 +178,7 @@ class Stack(Struct, frozen=True, kw_only=True):
         deployed_at: the start of the last deploy that changed its files, or created or updated an app.
         last_deploy: the newest deploy; null if the stack has none on record.
         clone_of: the stack of which it is an isolated clone; null for other stacks.
+        summary: one status with one sentence, which combines the other fields and the history.
         warnings: what the stack does otherwise than its author may expect.
         deferred: the changes that the first stage has left for the last.
         checkpoint: names this deploy for `POST /stacks/NAME/revert`; null if there is nothing to roll back.
@@ -181,6 +200,7 @@ class Stack(Struct, frozen=True, kw_only=True):
     deployed_at: datetime | None = None
     last_deploy: StackDeploySummary | None = None
     clone_of: str | None = None
+    summary: StackSummary | None = None
     objects: list[DeployedObject] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
     deferred: list[DeployedObject] = field(default_factory=list)
@@ -213,6 +233,7 @@ class StackDetail(Struct, frozen=True, kw_only=True):
     deployed_at: datetime | None = None
     last_deploy: StackDeploySummary | None = None
     clone_of: str | None = None
+    summary: StackSummary | None = None
     services: list[App]
     can_revert: bool = False
     deployment_ids: list[str] = field(default_factory=list)

@@ -8,11 +8,14 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from consensus.commands import CreateJob, DeployApp, PushImage, SetSetting
+from consensus.commands import BeginStackDeploy, CreateJob, DeployApp, PushImage, SetSetting
 from consensus.model.app_spec import AppSpec
 from consensus.model.cluster_image import ImageVersion
 from consensus.model.image import ImageFound
 from consensus.model.job import JobSpec
+from consensus.model.ownership import Person
+from consensus.model.stack_checkpoint import ReplacedObjects
+from consensus.model.stack_deploy import DeployAuthor, StackDeploy
 from runtime.engine.base import ImageLayer, ImageRef, PullPolicy, StoredImage
 from runtime.engine.errors import ImageNotFound, ImagePullFailed
 from runtime.engine.registry_login import NoLogins, RegistryLogin
@@ -196,6 +199,21 @@ async def test_needed_images_stay(bench: Bench) -> None:
     bench.now_s += 1
     await bench.cleaner.remove(unused_s=0, want_bytes=0, foreign=True, reason="")
     assert bench.left == ["task", "job"]
+
+
+async def test_the_images_of_retained_deploys_stay_until_the_disk_is_full(bench: Bench) -> None:
+    for name in ("there", "gone"):
+        await bench.add(name)
+    bench.engine.registry["there:1"] = ImageFound("sha256:0", [])
+    author = DeployAuthor(person=Person(user_id="ann"), username="ann", rights="nodes")
+    apps = {name: AppSpec(name=name, namespace="shop", image=f"{name}:1") for name in bench.left}
+    row = StackDeploy(stack="shop", number=1, author=author)
+    await bench.cluster.do(BeginStackDeploy(row=row, pending=ReplacedObjects(apps=apps)))
+    bench.now_s += WEEK_S
+    await bench.cleaner.remove(unused_s=0, want_bytes=0, foreign=True, reason="")
+    assert bench.left == ["there", "gone"]
+    await bench.cleaner.remove(unused_s=WEEK_S, want_bytes=1e9, foreign=True, reason="")
+    assert bench.left == ["gone"]
 
 
 async def test_images_that_the_cluster_holds_have_another_name_on_the_engine(bench: Bench) -> None:

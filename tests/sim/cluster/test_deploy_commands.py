@@ -35,7 +35,7 @@ def test_ctrl_c_stops_watching_and_the_named_command_resumes(stack, monkeypatch)
     resume, cancel = text.split("`")[-4::2]
     assert cancel == f"hivemind stack cancel {stack.name} --deploy 2"
     for words in (("ls",), ("info", stack.name)):
-        assert "deploy 2 applying: waiting for front" in stack.run("stack", *words)
+        assert "deploy 2 is in progress: waiting for front" in stack.run("stack", *words)
     STORY.append("ready")
     assert f"Deploy 2 of stack {stack.name} succeeded." in stack.run(*resume.split()[1:])
     assert stack.count_running() == {"front": 1}
@@ -108,7 +108,7 @@ def test_the_history_names_what_changed_and_a_rollback_restores_any_deploy(stack
     text = deploy(stack, {"web": server("web2")})
     assert (f"{stack.name}/web" in text, "\nweb: running (1 of 1)\n" in text) == (False, True), text
     deploy(stack, {"web": server("web3", is_broken=True)}, code=1)
-    assert "deploy 3 rolled back: the update of web" in stack.run("stack", "info", stack.name)
+    assert "deploy 3 was rolled back: the update of web" in stack.run("stack", "info", stack.name)
     stack.run("stack", "rollback", stack.name, "--to", "1")
     assert list_changes(stack, first) == []
     rows = json.loads(stack.run("stack", "history", stack.name, "-o", "json"))

@@ -157,7 +157,9 @@ def test_the_list_of_stacks_shows_a_deploy_that_was_taken_back_until_the_next_on
         True,
         False,
     ), text
-    assert "deploy failed: web; deploy 2 rolled back: the update of web" in stack.run("stack", "ls")
+    listed = stack.run("stack", "ls")
+    assert "deploy_failed" in listed
+    assert "deploy 1 is running, but deploy 2 was rolled back: the update of web" in listed
     assert "no deploy to roll back" in stack.run("stack", "rollback", stack.name, code=Exit.CONFLICT)
     stack.write(good)
     stack.deploy()

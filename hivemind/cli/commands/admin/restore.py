@@ -201,5 +201,18 @@ def _show_stacks(plan: ClusterPlan) -> None:
         databases = ", ".join(each.app for each in stack.volumes if each.replays_wal and each.app)
         wal = f", and the later commits of database {databases}" if databases else ""
         click.echo(f"Stack {stack.point.name} gets its {what} of {format_time(stack.point.at_s)}{wal}.")
+        if stack.contents is not None:
+            _show_reverted_deploys(plan, stack.point.name, stack.point.at_s)
     for warning in plan.warnings:
         warn(warning)
+
+
+def _show_reverted_deploys(plan: ClusterPlan, stack: str, at_s: float) -> None:
+    from consensus.queries.git_stacks import find_stack_pipeline
+    from consensus.queries.stack_history import describe_reverted_deploys
+
+    if reverted := describe_reverted_deploys(plan.image.state, stack, at_s):
+        advice = "Deploy it again"
+        if find_stack_pipeline(plan.image.state, stack) is not None:
+            advice = f"Unless it catches up automatically, run `hivemind pipeline trigger {stack}/{stack}`"
+        click.echo(f"  This undoes {reverted}. {advice}.")

@@ -290,7 +290,7 @@ def _report_run(session: Session, name: str, answer: dict[str, Any], follow: boo
 
 def follow_run(session: Session, name: str, run_id: str, *, to_stderr: bool = False) -> None:
     """Print the log of a run until it ends. Raises click.ClickException unless it succeeds."""
-    _print_log(session, name, run_id, follow=True, to_stderr=to_stderr)
+    print_log(session, _make_path(name, run_id), follow=True, to_stderr=to_stderr)
     run = session.ask(lambda client: client.get(_make_path(name, run_id)))
     if run["status"] != "success":
         raise click.ClickException(f"run {run['id']}: {run['status']}: {run['message']}")
@@ -306,7 +306,7 @@ def follow_run(session: Session, name: str, run_id: str, *, to_stderr: bool = Fa
 def logs(session: Session, name: str, run_id: str | None, follow: bool) -> None:
     """Show the log of a run (default: the newest)."""
     chosen = run_id or _fetch_newest_run(session, name)
-    reason = _print_log(session, name, chosen, follow=follow)
+    reason = print_log(session, _make_path(name, chosen), follow=follow)
     if reason:
         click.echo(f"run {chosen}: {reason}", err=True)
 
@@ -319,8 +319,8 @@ def _fetch_newest_run(session: Session, name: str) -> str:
     return str(newest[0]["id"])
 
 
-def _print_log(session: Session, name: str, run_id: str, *, follow: bool, to_stderr: bool = False) -> str:
-    """Return why the run has failed; "" if it has not."""
+def print_log(session: Session, path: str, *, follow: bool, to_stderr: bool = False) -> str:
+    """Print the log of the run or history entry at `path`. Returns why it has failed; "" if it has not."""
     from hivemind.watching.polling import look_until
 
     async def work(client: Client) -> str:
@@ -329,7 +329,7 @@ def _print_log(session: Session, name: str, run_id: str, *, follow: bool, to_std
         async def is_complete() -> bool:
             nonlocal offset, attempt, waits_for, reason
             while True:
-                part = await client.get(f"{_make_path(name, run_id)}/log", offset=offset)
+                part = await client.get(f"{path}/log", offset=offset)
                 if part["attempt"] != attempt:
                     attempt = part["attempt"]
                     if offset:

@@ -78,25 +78,28 @@ def restore(
 
 @click.command()
 @click.argument("stack")
+@click.option(
+    "--number", type=click.IntRange(min=1), metavar="N", help="Undo this restore, if later ones changed nothing."
+)
 @dry_run_option
 @detach_option
 @add_yes_option
 @pass_session
-def undo(session: Session, stack: str, dry_run: bool, detach: bool, yes: bool) -> None:
+def undo(session: Session, stack: str, number: int | None, dry_run: bool, detach: bool, yes: bool) -> None:
     """Undo or cancel the last restore of a stack.
 
     Brings back the code, secrets and data that the restore replaced. A second undo reverses the first.
     """
-    path = f"{_make_path(stack)}/undo"
+    path, body = f"{_make_path(stack)}/undo", {} if number is None else {"number": number}
     if dry_run or may_ask(yes=yes):
-        plan = session.ask(lambda client: client.post(path, {"dry_run": True}))
+        plan = session.ask(lambda client: client.post(path, {**body, "dry_run": True}))
         texts = {
             "cancel": f"This cancels restore {plan['number']} of stack {stack}.",
             "release": f"This lets stack {stack} start although its data is incomplete.",
         }
         if not approve(session, plan, texts.get(plan["action"]) or describe_plan(plan), dry_run=dry_run):
             return
-    row = session.ask(lambda client: client.post(path, {}))
+    row = session.ask(lambda client: client.post(path, body))
     if row["action"] == "restore":
         follow(session, row, detach=detach)
     elif row["action"] == "cancel":

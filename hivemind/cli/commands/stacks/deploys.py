@@ -52,6 +52,17 @@ _GIT_COLUMNS = {
     "DEPLOY": "deploy",
     "CHANGES": "summary",
 }
+_ALL_COLUMNS = {
+    "NUMBER": "number",
+    "KIND": "kind",
+    "STATUS": "status",
+    "CURRENT": "current",
+    "AUTHOR": "author",
+    "STARTED": "created_at",
+    "SOURCE": "title",
+    "CHANGES": "summary",
+    "MESSAGE": "message",
+}
 _RUN_STATUSES = {"succeeded": "success", "rolled_back": "failed", "failed": "failed", "superseded": "canceled"}
 """The final status of a deploy → that of a run."""
 
@@ -112,7 +123,7 @@ def conclude(session: Session, submission: Submission, mode: DeployMode) -> Resp
 
 
 def describe_deploy(stack: Mapping[str, Any]) -> str | None:
-    """Return a line about the newest deploy of a stack's row if it is unfinished or has failed."""
+    """Return a line about an unfinished or failed deploy, for the row of a server before 0.7.0, without `summary`."""
     deploy = stack.get("last_deploy")
     if deploy is None or deploy["status"] == "succeeded":
         return None
@@ -243,31 +254,39 @@ def _merge_runs(runs: Sequence[Row], deploys: Sequence[Row], *, manual: bool) ->
     if good and not good[0]["current"]:
         restored = [each["number"] for each in good if each["current"]]
         current = next((row for row in rows if row["deploy"] in restored), None)
+    installed = next((each for each in good if each["current"] and each["source"]["commit"]), None)
+    if installed is not None and (current is None or current["deploy"] != installed["number"]):
+        # An exact rollback or a change of settings has no run.
+        commit = installed["source"]["commit"]
+        current = next((row for row in rows if (row["status"], row["commit_hash"]) == ("success", commit)), None)
     return [{**row, "current": row is current} for row in rows]
+
+
+def _fit_columns(rows: Sequence[Row]) -> Mapping[str, str]:
+    fields = rows[0] if rows else {}
+    return _GIT_COLUMNS if "commit_hash" in fields else _ALL_COLUMNS if "title" in fields else _COLUMNS
 
 
 @click.command()
 @click.argument("name", required=False)
 @click.option("--manual", is_flag=True, help="For a git stack: also list deploys not made by a run.")
-@list_options(
-    _COLUMNS,
-    readable=_make_readable,
-    fit_columns=lambda rows: _GIT_COLUMNS if rows and "commit_hash" in rows[0] else _COLUMNS,
-)
+@list_options(_COLUMNS, readable=_make_readable, fit_columns=_fit_columns)
 def history(session: Session, name: str | None, manual: bool) -> list[Row]:
     """List a stack's deploys, newest first: who, when, what changed, and the result.
 
-    A git stack lists its runs, including those that failed before deploying. NAME defaults to the current compose
-    project.
+    With --all, deploys, failed builds, rollbacks and restores are one list, and `stack logs --entry` shows the log of
+    each. Otherwise, a git stack lists its runs. NAME defaults to the current compose project.
     """
     name = resolve_stack(name or ".")
     own, stack = session.in_namespace(name), _fetch_stack(session, name)
+    if click.get_current_context().params["all"] and stack.get("summary") is not None:
+        return fetch_all_rows(own, f"/stacks/{path_part(name)}/history", "entries")
     deploys = fetch_all_rows(own, make_deploys_path(name), "deploys") if stack.get("last_deploy") else []
     if stack.get("source") is not None:
         # Scripts expect runs in this list.
         of_runs = [each for each in deploys if each["source"]["run_id"] is not None]
         if not manual and len(of_runs) < len(deploys) and session.output == "table":
-            print_remark("note: the stack also has deploys that no run made; --manual lists them")
+            print_remark("note: the stack also has deploys that no run made; --all or --manual lists them")
         return _merge_runs(
             fetch_all_rows(own, f"/cicd/pipelines/{path_part(name)}/runs", "runs"), deploys, manual=manual
         )
@@ -281,6 +300,9 @@ def history(session: Session, name: str | None, manual: bool) -> list[Row]:
 @click.argument("commit", required=False)
 @click.option(
     "--to", "number", type=click.IntRange(min=1), metavar="N", help="Roll back to this deploy from `stack history`."
+)
+@click.option(
+    "--exact", is_flag=True, help="With --to: restore a git deploy's images and variables, without git or a build."
 )
 @click.option("--detach", "-d", is_flag=True, help="Do not wait for the deploy.")
 @make_timeout_option()
@@ -297,6 +319,7 @@ def rollback(
     name: str,
     commit: str | None,
     number: int | None,
+    exact: bool,
     detach: bool,
     timeout: float,
     with_data: bool,
@@ -307,11 +330,13 @@ def rollback(
 ) -> None:
     """Roll a stack back to its previous deploy, or to an earlier one.
 
-    A second rollback undoes the first. A git stack redeploys an earlier COMMIT (default: the previous one) until the
-    next push.
+    A second rollback undoes the first. A git stack redeploys an earlier COMMIT (default: the previous one) with the
+    current variables, until the next push. --to N --exact also restores its variables.
 
     Volume data is kept, unless you add --with-data to undo a migration too. `backup undo` reverses that.
     """
+    if exact and number is None:
+        raise click.UsageError(f"--exact needs --to N; `hivemind stack history {name} --all` lists the deploys")
     if with_data and commit is not None:
         raise click.UsageError("expected --to N instead of COMMIT with --with-data; `stack history` lists both")
     if with_data:
@@ -325,7 +350,7 @@ def rollback(
     stack = {} if commit is not None else _fetch_stack(session, name)
     if number is not None and stack.get("last_deploy") is None:
         raise _refuse_without_deploys(name)
-    if number is not None and stack.get("source") is not None:
+    if number is not None and stack.get("source") is not None and not exact:
         commit = session.ask(lambda client: client.get(make_deploys_path(name, number)))["source"]["commit"]
     if commit is not None or (number is None and stack.get("source") is not None):
         git.roll_back_to_commit(session, name, commit, detach=detach)

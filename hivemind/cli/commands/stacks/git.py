@@ -17,7 +17,7 @@ from hivemind.cli.specs.app_spec import get_mapping, pick_given
 from hivemind.cli.specs.short_forms import parse_pair
 from hivemind.client.address import path_part
 from hivemind.client.errors import ApiError
-from hivemind.terminal.printing import show
+from hivemind.terminal.printing import print_warnings, show
 from hivemind.terminal.remarks import explain_interrupt, print_remark, warn
 
 if TYPE_CHECKING:
@@ -292,7 +292,7 @@ def roll_back_to_commit(session: Session, name: str, commit: str | None, *, deta
     """Deploy an earlier commit again, by default the previous one."""
     body = {"commit": commit} if commit else {}
     answer = session.ask(lambda client: client.post(f"/stacks/{path_part(name)}/rollback", body))
-    _report(replace(session, namespace=name), answer, detach=detach)
+    _report(replace(session, namespace=name), print_warnings(session.output, answer), detach=detach)
 
 
 @click.command()

@@ -59,6 +59,9 @@ _APP_COLUMNS = {
 
 def _summarise(row: dict[str, Any]) -> dict[str, Any]:
     """Services that were rolled back run, but the stack is not what was asked for."""
+    if summary := row.get("summary"):
+        problem = None if summary["tone"] == "good" else summary["message"]
+        return {**git.summarise_source(row), "status": summary["status"], "problem": problem}
     failed = row.get("failed_updates") and f"deploy failed: {', '.join(row['failed_updates'])}"
     problems = (row.get("message"), failed, deploys.describe_deploy(row))
     return {**git.summarise_source(row), "problem": "; ".join(filter(None, problems)) or None}
@@ -305,8 +308,10 @@ def info(session: Session, name: str | None) -> None:
     answer = session.ask(lambda client: client.get(f"/stacks/{path_part(name)}"))
     if session.output == "table" and answer.get("source"):
         git.print_source(answer["source"])
-    if session.output == "table" and (deploy := deploys.describe_deploy(answer)):
-        print_remark(escape_controls(deploy))
+    summary = answer.get("summary")
+    text = f"{summary['status']}: {summary['message']}" if summary else deploys.describe_deploy(answer)
+    if session.output == "table" and text:
+        print_remark(escape_controls(text))
     if session.output == "table" and (status := answer.get("durable_responses")):
         print_remark(describe_durability(status))
     show(session.output, answer["services"] if session.output == "table" else answer, _APP_COLUMNS)
@@ -366,14 +371,22 @@ def rm(session: Session, name: Sequence[str], volumes: bool) -> None:
 @stack.command()
 @click.argument("name", required=False)
 @click.argument("service", nargs=-1)
+@click.option("--entry", metavar="NUMBER", help="Show the log of this deploy, build or restore from `history --all`.")
 @log_options
-def logs(session: Session, name: str | None, service: Sequence[str], **options: Any) -> None:
+def logs(session: Session, name: str | None, service: Sequence[str], entry: str | None, **options: Any) -> None:
     """Show the logs of a stack or some of its services, with the container's name on each line.
 
     Without NAME, or with ., the stack is the current compose project.
     """
     name = resolve_stack(name or ".")
     own = replace(session, namespace=name)
+    if entry is not None:
+        from hivemind.cli.commands.apps.pipeline import print_log
+
+        if service:
+            raise click.UsageError("give either SERVICE or --entry")
+        print_log(session, f"/stacks/{path_part(name)}/history/{path_part(entry)}", follow=options["follow"])
+        return
     if options["container"] is not None and not service:
         raise click.UsageError("--container needs SERVICE")
     if service:

@@ -36,7 +36,11 @@ export function Overview() {
   const unhealthy = started.filter((app) => !HEALTHY.includes(app.status));
   // The others are in the list of alerts.
   const unnamed = unhealthy.filter((app) => !alerts?.some((alert) => alert.subject === (app.namespace === "default" ? app.name : `${app.namespace}/${app.name}`)));
-  const state = health && html`<${Status} of=${health.status} tone=${health.status === "healthy" ? "good" : health.status === "degraded" ? "busy" : "bad"} />`;
+  const failing = stacks?.filter((stack) => stack.summary.tone === "bad").length ?? 0;
+  const state =
+    health?.status === "healthy" && failing > 0
+      ? html`<${Status} of=${`${plural(failing, "project")} ${failing > 1 ? "need" : "needs"} attention`} tone="busy" />`
+      : health && html`<${Status} of=${health.status} tone=${health.status === "healthy" ? "good" : health.status === "degraded" ? "busy" : "bad"} />`;
   return html`<${Page} title="Overview" state=${state} command=${["status"]}>
     <${Problem} error=${error} />
     <${Sites} stacks=${stacks ?? []} apps=${stacks ? (apps ?? []) : []} alerts=${alerts ?? []} />

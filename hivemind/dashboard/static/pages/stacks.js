@@ -16,17 +16,17 @@ import { Table } from "../parts/table.js";
 import { ComposeForm } from "./deploy/compose-form.js";
 import { Contents } from "./stacks/contents.js";
 import { findRolledBackDraft } from "./stacks/drafts.js";
-import { History, PastDeploy } from "./stacks/history.js";
+import { History, HistoryEntry } from "./stacks/history.js";
 import { FileNote } from "./stacks/last-deploy.js";
 import { Previews } from "./stacks/previews.js";
 import { Protection, Survival } from "./stacks/protection.js";
-import { StackStatus, describeDeploy } from "./stacks/sites.js";
+import { StackSentence, StackStatus } from "./stacks/sites.js";
 import { Deploys, SourceAction, shortHash } from "./stacks/source.js";
 
 /** @type {import("../parts/table.js").Column[]} */
 const COLUMNS = [
   { title: "Stack", value: (stack) => stack.name },
-  { title: "Status", wraps: true, value: (stack) => `${stack.status} ${describeDeploy(stack)}`, show: (stack) => html`<${StackStatus} stack=${stack} />` },
+  { title: "Status", wraps: true, value: (stack) => stack.summary.status, show: (stack) => html`<${StackStatus} stack=${stack} />` },
   {
     title: "Services",
     value: (stack) => stack.apps,
@@ -40,7 +40,7 @@ const COLUMNS = [
 const COMMIT = { title: "Commit", value: (stack) => shortHash(stack.source?.commit_hash) };
 
 /** @param {{path: string[]}} props */
-export const Stacks = ({ path }) => (path.length ? html`<${Stack} key=${path[0]} name=${path[0]} tab=${path[1] ?? ""} number=${Number(path[2])} />` : html`<${List} />`);
+export const Stacks = ({ path }) => (path.length ? html`<${Stack} key=${path[0]} name=${path[0]} tab=${path[1] ?? ""} entry=${path[2] ?? ""} />` : html`<${List} />`);
 
 function List() {
   const { rows, error } = useRows("/stacks");
@@ -51,15 +51,15 @@ function List() {
   <//>`;
 }
 
-/** @param {{name: string, tab: string, number: number}} props `number`: the deploy that the history shows; NaN for the list */
-function Stack({ name, tab, number }) {
+/** @param {{name: string, tab: string, entry: string}} props `entry`: the one that the history shows; "" for the list */
+function Stack({ name, tab, entry }) {
   const { data: stack, error } = useLive(`/stacks/${part(name)}`, { every: 3 });
   const [volumes, setVolumes] = useState(false);
   const up = /** @type {[string, string][]} */ ([["Stacks", "stacks"]]);
   if (!stack) return html`<${Waiting} title=${name} up=${up} error=${error} />`;
   const tabs = [
     { path: "", name: "Overview", needs: "GET /apps/{app_name}" },
-    stack.source ? { path: "file", name: "Deploys", needs: "GET /cicd/pipelines/{id}" } : { path: "file", name: "Compose file", needs: "POST /deploy" },
+    stack.source ? { path: "file", name: "Repository", needs: "GET /cicd/pipelines/{id}" } : { path: "file", name: "Compose file", needs: "POST /deploy" },
     { path: "history", name: "History", needs: "GET /apps/{app_name}" },
     { path: "logs", name: "Logs", needs: "GET /apps/{app_name}/logs" },
     { path: "survival", name: "Survival", needs: "GET /apps/{app_name}" },
@@ -90,14 +90,14 @@ function Stack({ name, tab, number }) {
       <${Check} label="Delete its volumes and their data, too" hint="Its secrets and config files are deleted with them." value=${volumes} set=${setVolumes} />
     <//>
   `;
-  return html`<${Page} title=${name} up=${up} tabs=${tabs} actions=${actions} state=${html`<${StackStatus} stack=${stack} />`} command=${!tab || ["survival", "history"].includes(tab) ? ["stack", tab || "info", name] : undefined}>
+  return html`<${Page} title=${name} up=${up} tabs=${tabs} actions=${actions} state=${html`<${StackStatus} stack=${stack} />`} about=${html`<${StackSentence} stack=${stack} />`} command=${!tab || ["survival", "history"].includes(tab) ? ["stack", tab || "info", name, ...(tab === "history" ? ["--all"] : [])] : undefined}>
     <${Problem} error=${error} />
-    <${Tab} stack=${stack} tab=${tab} number=${number} />
+    <${Tab} stack=${stack} tab=${tab} entry=${entry} />
   <//>`;
 }
 
-/** @param {{stack: any, tab: string, number: number}} props */
-function Tab({ stack, tab, number }) {
+/** @param {{stack: any, tab: string, entry: string}} props */
+function Tab({ stack, tab, entry }) {
   const { name } = stack;
   switch (tab) {
     case "logs":
@@ -105,7 +105,7 @@ function Tab({ stack, tab, number }) {
     case "file":
       return stack.source ? html`<${Deploys} stack=${stack} />` : html`<${FileNote} stack=${stack} /><${ComposeForm} stack=${name} draft=${findRolledBackDraft(stack)} />`;
     case "history":
-      return number ? html`<${PastDeploy} stack=${stack} number=${number} />` : html`<${History} stack=${stack} />`;
+      return entry ? html`<${HistoryEntry} key=${entry} stack=${stack} id=${entry} />` : html`<${History} stack=${stack} />`;
     case "previews":
       return html`<${Previews} name=${name} />`;
     case "survival":

@@ -1,25 +1,22 @@
-// The retained deploys of a stack: who made them, when, what they changed, and their results.
+// The history of a stack: its deploys, failed builds, rollbacks and restores, each with one number and one log.
 
 import { part, post } from "../../core/api.js";
 import { words } from "../../core/format.js";
 import { html } from "../../core/html.js";
-import { useRows } from "../../core/live.js";
+import { useLive, useRows } from "../../core/live.js";
 import { goAfter, to } from "../../core/router.js";
+import { may } from "../../core/session.js";
 import { actions, since } from "../../parts/columns.js";
 import { Action } from "../../parts/dialog.js";
 import { Panel } from "../../parts/page.js";
-import { Ago, Loading, Problem, Status } from "../../parts/state.js";
+import { Ago, Loading, Problem, Status, prose } from "../../parts/state.js";
 import { Table } from "../../parts/table.js";
+import { StepLog } from "../pipelines/log.js";
 import { CancelDeploy, DeployResult, useDeploy } from "./deploy-result.js";
-import { shortHash } from "./source.js";
 
 const NAMED = 6;
-
-/** @param {any} source */
-function describeSource({ kind, commit, template, rollback_to: target }) {
-  if (kind === "rollback") return target ? `rollback to #${target}` : "rollback";
-  return commit ? `commit ${shortHash(commit)}` : kind === "template" && template ? `template ${template}` : kind;
-}
+/** By the status of an entry; the others are in progress. @type {Record<string, string>} */
+const TONES = { succeeded: "good", failed: "bad", rolled_back: "bad", cancelled: "quiet", superseded: "quiet" };
 
 /** @param {any[]} changes */
 const listChanged = (changes) => changes.filter((one) => one.change !== "none");
@@ -30,37 +27,51 @@ function summarize(changes) {
   return [...texts.slice(0, NAMED), ...(texts.length > NAMED ? [`${texts.length - NAMED} more`] : [])].join(", ") || "no changes";
 }
 
-/** A stack from git returns to a commit, so that it stays in step with its repository. @param {{stack: any, deploy: any}} props */
-function RollBack({ stack: { name, source, last_deploy: newest }, deploy }) {
-  const isRunning = deploy.number === newest?.number;
-  if (isRunning || !["succeeded", "superseded"].includes(deploy.status) || (source && !deploy.source.commit)) return null;
-  const commit = source && deploy.source.commit;
-  const send = () => (commit ? post(`/stacks/${part(name)}/rollback`, { commit }) : post(`/stacks/${part(name)}/deploys/${deploy.number}/redeploy`));
-  return html`<${Action} needs=${commit ? "POST /cicd/pipelines/{id}/trigger" : "PUT /apps/{app_name}"} namespace=${name} label="Roll back to this deploy" confirm="Roll back"
-    title=${`Roll ${name} back to deploy #${deploy.number}?`} command=${["stack", "rollback", name, ...(commit ? [shortHash(commit)] : ["--to", String(deploy.number)])]}
-    about=${`Its version is deployed again${commit ? ", and stays until the next push" : ""}. Data in volumes, and what migrations have changed, are not rolled back.`}
-    run=${() => goAfter(send(), to("stacks", name))} />`;
+/** @param {any} entry */
+const describe = ({ kind, title }) => (kind === "deploy" ? title : `${kind}: ${title}`);
+
+/** @param {{entry: any}} props */
+const Result = ({ entry }) => html`<${Status} of=${entry.status} tone=${TONES[entry.status] ?? "busy"} why=${entry.current ? "current" : ""} />`;
+
+/** @param {{stack: any, entry: any}} props */
+function RollBack({ stack: { name, source }, entry }) {
+  return (
+    entry.can_roll_back &&
+    html`<${Action} needs="PUT /apps/{app_name}" namespace=${name} label="Roll back to this deploy" confirm="Roll back"
+      title=${`Roll ${name} back to deploy #${entry.number}?`} command=${["stack", "rollback", name, "--to", entry.number, ...(source ? ["--exact"] : [])]}
+      about=${`Its images, specs and variables are restored without a build${source ? ", and stay until the next push" : ""}. Data in volumes, and what migrations have changed, are not rolled back.`}
+      run=${() => goAfter(post(`/stacks/${part(name)}/deploys/${entry.deploy}/redeploy`), to("stacks", name))} />`
+  );
 }
 
-/** @param {{stack: any, deploy: any}} props */
-const Actions = ({ stack, deploy }) => html`<${CancelDeploy} stack=${stack.name} deploy=${deploy} /><${RollBack} stack=${stack} deploy=${deploy} />`;
+/** @param {{stack: string, entry: any}} props */
+const CancelBuild = ({ stack, entry }) =>
+  html`<${Action} needs="POST /cicd/pipelines/{id}/runs/{run_id}/cancel" namespace=${stack} label="Cancel build" title=${`Cancel the build of ${entry.title}?`}
+    command=${["pipeline", "cancel", `${stack}/${stack}`, entry.run_id]} run=${() => post(`/cicd/pipelines/${part(stack)}/runs/${part(entry.run_id)}/cancel?namespace=${part(stack)}`)} />`;
+
+/** @param {{stack: any, entry: any}} props */
+const Actions = ({ stack, entry }) =>
+  entry.deploy
+    ? html`<${CancelDeploy} stack=${stack.name} deploy=${{ ...entry, number: entry.deploy }} /><${RollBack} stack=${stack} entry=${entry} />`
+    : entry.status === "building" && html`<${CancelBuild} stack=${stack.name} entry=${entry} />`;
 
 /** @param {{stack: any}} props */
 export function History({ stack }) {
-  const { rows, error } = useRows(`/stacks/${part(stack.name)}/deploys`);
+  const { rows, error } = useRows(`/stacks/${part(stack.name)}/history`, { every: 3 });
   /** @type {import("../../parts/table.js").Column[]} */
   const columns = [
-    { title: "Deploy", value: (one) => one.number, show: (one) => `#${one.number}` },
-    { title: "Result", value: (one) => one.status, show: (one) => html`<${Status} of=${one.status} tone=${one.status === "superseded" ? "quiet" : undefined} why=${one.current ? "current" : ""} />` },
-    { title: "By", value: (one) => one.author },
-    since("Started", "created_at"),
-    { title: "Source", wide: true, value: (one) => describeSource(one.source) },
-    { title: "Changes", wraps: true, value: (one) => summarize(one.changes) },
-    actions((one) => html`<${Actions} stack=${stack} deploy=${one} />`),
+    { title: "Number", value: (one) => Number(one.number ?? Infinity), show: (one) => (one.number ? `#${one.number}` : "next") },
+    { title: "Result", value: (one) => one.status, show: (one) => html`<${Result} entry=${one} />` },
+    { title: "Source", small: true, wraps: true, value: describe },
+    { ...since("Started", "created_at"), small: true },
+    { title: "By", wide: true, value: (one) => one.author },
+    { title: "Changes", wraps: true, value: (one) => (one.deploy ? summarize(one.changes) : one.message.split("\n")[0]) },
+    // On phones, the page of an entry has them.
+    { ...actions((one) => html`<${Actions} stack=${stack} entry=${one} />`), small: false },
   ];
   return html`<${Panel} title="History">
-    <${Table} plain label="history" rows=${rows} error=${error} columns=${columns} id=${(/** @type {any} */ one) => String(one.number)}
-      href=${(/** @type {any} */ one) => to("stacks", stack.name, `history/${one.number}`)} empty=${html`<p class="nothing">No deploys are recorded yet. The next one will be.</p>`} />
+    <${Table} plain label="history" rows=${rows} error=${error} columns=${columns} id=${(/** @type {any} */ one) => one.id}
+      href=${(/** @type {any} */ one) => to("stacks", stack.name, `history/${one.id}`)} empty=${html`<p class="nothing">No deploys are recorded yet. The next one will be.</p>`} />
   <//>`;
 }
 
@@ -75,15 +86,33 @@ const Changes = ({ title, changes }) => html`<${Panel} title=${title} kind="plan
   ${!listChanged(changes).length && html`<p class="faint">No changes.</p>`}
 <//>`;
 
-/** @param {{stack: any, number: number}} props */
-export function PastDeploy({ stack, number }) {
-  const { data: deploy, error } = useDeploy(stack.name, number);
-  if (!deploy) return error ? html`<${Problem} error=${error} />` : html`<${Loading} />`;
-  const title = html`Deploy #${number} <span class="faint">by ${deploy.author}, <${Ago} at=${deploy.created_at} />, from ${describeSource(deploy.source)}</span>`;
-  return html`<${Panel} title=${title} kind="rollout" actions=${html`<${Actions} stack=${stack} deploy=${deploy} />`}>
+/** @param {{entry: any}} props */
+const Outcome = ({ entry }) => html`<div class="progress" role="status"><${Result} entry=${entry} /></div>
+  ${entry.message && html`<p class="summary">${prose(entry.message.split("\n")[0])}</p>`}
+  ${entry.warnings.map((/** @type {string} */ text) => html`<p key=${text} class="warning">${prose(text)}</p>`)}`;
+
+/** @param {{stack: any, id: string}} props */
+export function HistoryEntry({ stack, id }) {
+  const path = `/stacks/${part(stack.name)}/history/${part(id)}`;
+  const { data: entry, error } = useLive(path, { every: 3 });
+  const { data: deploy } = useDeploy(stack.name, entry?.deploy);
+  if (!entry) return error ? html`<${Problem} error=${error} />` : html`<${Loading} />`;
+  const name = `${entry.kind[0].toUpperCase()}${entry.kind.slice(1)}${entry.number ? ` #${entry.number}` : ""}`;
+  const title = html`${name} <span class="faint">${entry.author && `by ${entry.author}, `}<${Ago} at=${entry.created_at} />, ${entry.title}</span>`;
+  return html`<${Panel} title=${title} kind="rollout" actions=${html`<${Actions} stack=${stack} entry=${entry} />`}>
       <${Problem} error=${error} />
-      <${DeployResult} stack=${stack} deploy=${deploy} />
+      ${deploy ? html`<${DeployResult} stack=${stack} deploy=${deploy} />` : html`<${Outcome} entry=${entry} />`}
     <//>
-    <${Changes} title="Changes" changes=${deploy.changes} />
-    ${listChanged(deploy.rollback_changes).length > 0 && html`<${Changes} title="Rolled back" changes=${deploy.rollback_changes} />`}`;
+    ${deploy && html`<${Changes} title="Changes" changes=${deploy.changes} />`}
+    ${deploy && listChanged(deploy.rollback_changes).length > 0 && html`<${Changes} title="Rolled back" changes=${deploy.rollback_changes} />`}
+    ${may("GET /apps/{app_name}/logs", stack.name) && html`<${StepLog} path=${`${path}/log`} step="" command=${["stack", "logs", stack.name, "--entry", entry.id, "--follow"]} />`}`;
+}
+
+/** The build or restore that the stack's status is about. @param {{stack: any}} props */
+export function LastEntry({ stack }) {
+  const { data: entry, error } = useLive(`/stacks/${part(stack.name)}/history/${part(stack.summary.entry)}`, { every: 3 });
+  if (!entry) return html`<${Problem} error=${error} />`;
+  const title = html`Last ${entry.kind} <span class="faint">${entry.number && `#${entry.number}, `}<${Ago} at=${entry.created_at} />, ${entry.title}</span>`;
+  const log = html`<${Actions} stack=${stack} entry=${entry} /><a class="more" href=${to("stacks", stack.name, `history/${entry.id}`)}>View the log</a>`;
+  return html`<${Panel} title=${title} kind=${entry.status === "failed" ? "rollout failed" : "rollout"} actions=${log}><${Outcome} entry=${entry} /><//>`;
 }

@@ -15,6 +15,7 @@ import { NextStep, StepAfterRollout } from "../app/next-step.js";
 import { FailedReplicas } from "../app/rollout.js";
 import { CancelDeploy, DeployResult, SHOWN, headlineOf, useDeploy } from "./deploy-result.js";
 import { findRolledBackDraft } from "./drafts.js";
+import { LastEntry } from "./history.js";
 
 const SETTLED = ["running", "completed", "scaled_down"];
 const ABANDONED = ["failed", "rolling_back", "rolled_back"];
@@ -70,7 +71,11 @@ const RESULTS = {
 const isUnsuccessful = (stack) => Boolean(stack.last_deploy) && stack.last_deploy.status !== "succeeded";
 
 /** After a success, and for a deploy that an earlier version did not record, the services tell the state. @param {{stack: any}} props */
-export const LastDeploy = ({ stack }) => (isUnsuccessful(stack) ? html`<${RecordedDeploy} stack=${stack} />` : stack.services.length > 0 && html`<${ServiceStates} stack=${stack} />`);
+export function LastDeploy({ stack }) {
+  const { entry } = stack.summary;
+  if (entry && entry !== String(stack.last_deploy?.number)) return html`<${LastEntry} stack=${stack} />`;
+  return isUnsuccessful(stack) ? html`<${RecordedDeploy} stack=${stack} />` : stack.services.length > 0 && html`<${ServiceStates} stack=${stack} />`;
+}
 
 /** @param {{stack: any}} props */
 function RecordedDeploy({ stack }) {
@@ -142,6 +147,7 @@ function DeployLog({ stack, since, isOpen }) {
     <summary>Deploy log</summary>
     <${Problem} error=${error} />
     <pre tabindex="0">${data ? lines.join("\n") || "No events since this deploy." : "Loading…"}</pre>
+    ${stack.source && stack.last_deploy && html`<a href=${to("stacks", stack.name, `history/${stack.last_deploy.number}`)}>View the whole log, with the build</a>`}
   </details>`;
 }
 

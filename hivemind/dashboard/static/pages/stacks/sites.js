@@ -6,26 +6,19 @@ import { Panel } from "../../parts/page.js";
 import { Ago, Status, prose } from "../../parts/state.js";
 import { Outside } from "../domains.js";
 import { Protection } from "./protection.js";
-import { Sync } from "./source.js";
 
 const SHOWN = 12;
 const ADDRESSES = 3;
 
-/** By the status of a stack's last deploy. @type {Record<string, string>} */
-const DEPLOY_WORDS = { queued: "deploying", applying: "deploying", finishing: "deploying", rolling_back: "rolling back", rolled_back: "deploy rolled back", failed: "deploy failed" };
+/** The stack's one status, which the server computes. @param {{stack: any}} props */
+export const StackStatus = ({ stack: { summary } }) => html`<${Status} of=${summary.status} tone=${summary.tone === "warning" ? "busy" : summary.tone} />`;
 
-/** What the stack's status does not say about its last deploy; "" if nothing. @param {any} stack */
-export function describeDeploy(stack) {
-  const word = stack.failed_updates.length ? "deploy failed" : (DEPLOY_WORDS[stack.last_deploy?.status] ?? "");
-  return word === stack.status ? "" : word;
-}
-
-/** Services that were rolled back run, but the stack is not what was asked for. @param {{stack: any}} props */
-export const StackStatus = ({ stack }) =>
-  html`<span class="states"><${Status} of=${stack.status} />${describeDeploy(stack) && html`<${Status} of=${describeDeploy(stack)} tone=${describeDeploy(stack) === "deploy failed" ? "bad" : "busy"} />`}${stack.source && html`<${Sync} source=${stack.source} />`}</span>`;
+/** The sentence that explains the status. @param {{stack: any}} props */
+export const StackSentence = ({ stack: { name, summary } }) =>
+  html`${prose(summary.message)} ${summary.entry && html`<a href=${to("stacks", name, `history/${summary.entry}`)}>Details</a>`}`;
 
 /** @param {any} stack */
-const isWell = (stack) => ["running", "scaled_down"].includes(stack.status) && !describeDeploy(stack);
+export const isWell = (stack) => ["good", "quiet"].includes(stack.summary.tone);
 
 /** Those that need attention come first. @param {{stacks: any[], apps: any[], alerts: any[]}} props */
 export function Sites({ stacks, apps, alerts }) {
@@ -46,7 +39,7 @@ export function Sites({ stacks, apps, alerts }) {
 const StackSite = ({ stack }) => html`<li>
   <h3><a href=${to("stacks", stack.name)}>${stack.name}</a><${StackStatus} stack=${stack} /></h3>
   ${stack.urls.slice(0, ADDRESSES).map((/** @type {string} */ url) => html`<p key=${url}>${url.includes("*") ? url : html`<${Outside} url=${url} />`}</p>`)}
-  ${stack.message && html`<p>${prose(stack.message)}</p>`}
+  ${!isWell(stack) && html`<p><${StackSentence} stack=${stack} /></p>`}
   <p class="states faint">${stack.deployed_at && html`<span>Deployed <${Ago} at=${stack.deployed_at} /></span>`}<${Protection} of=${stack.protection} /></p>
 </li>`;
 

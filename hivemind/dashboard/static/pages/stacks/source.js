@@ -1,17 +1,16 @@
-// The git repository that a stack follows: its commit, drift, deploys and settings.
+// The git repository that a stack follows: its commit, drift and settings.
 
 import { del, part, post, put } from "../../core/api.js";
 import { html } from "../../core/html.js";
-import { useLive, useRows } from "../../core/live.js";
+import { useLive } from "../../core/live.js";
 import { goAfter, to } from "../../core/router.js";
-import { actions, since } from "../../parts/columns.js";
 import { Action } from "../../parts/dialog.js";
 import { Facts, Panel } from "../../parts/page.js";
 import { MoreFields } from "../../parts/form.js";
 import { SecretField } from "../../parts/secret-field.js";
 import { FILE, lines, text, variables } from "../../parts/settings.js";
 import { useSpec } from "../../parts/spec.js";
-import { Ago, Problem, RunStatus, Status, prose } from "../../parts/state.js";
+import { Ago, Problem, prose } from "../../parts/state.js";
 import { Table } from "../../parts/table.js";
 import { specOf } from "../pipelines/form.js";
 import { Webhook } from "../pipelines/pipeline.js";
@@ -70,15 +69,6 @@ export function SourceAction({ pipeline, ...action }) {
   <//>`;
 }
 
-/** Whether the stack is what its repository says. @param {{source: any}} props */
-export function Sync({ source }) {
-  const status = source.last_run?.status;
-  if (status === "pending" || status === "running") return html`<${Status} of="syncing" tone="busy" />`;
-  const states = [status === "failed" && ["sync failed", "bad"], source.poll_error && ["unreadable", "bad"], source.drifted && ["drifted", "busy"], source.rolled_back && ["rolled back", "busy"]].filter(Boolean);
-  const usual = source.commit_hash ? ["in sync", "good"] : ["not deployed", "quiet"];
-  return (states.length ? states : [usual]).map(([of, tone]) => html`<${Status} key=${of} of=${of} tone=${tone} />`);
-}
-
 /** @type {import("../../parts/table.js").Column[]} */
 const DRIFT = [
   { title: "Object", value: (one) => `${one.kind} ${one.name}` },
@@ -88,8 +78,6 @@ const DRIFT = [
 
 /** The repository, the deployed commit and what differs from it. @param {{stack: any}} props */
 export function Source({ stack: { name, source } }) {
-  const run = source.last_run;
-  const isOpen = run && run.status !== "success";
   const deploy = html`<${Action} needs="POST /cicd/pipelines/{id}/trigger" namespace=${name} label="Deploy now" title=${`Deploy ${name}?`} command=${["pipeline", "trigger", `${name}/${name}`, "--follow"]} done=${`Deploying ${name}`}
     about="The latest commit is deployed, which undoes changes made in the cluster and any rollback." run=${() => post(`/cicd/pipelines/${part(name)}/trigger?namespace=${part(name)}`)} />`;
   return html`<${Panel} title="Repository" actions=${deploy}>
@@ -101,45 +89,24 @@ export function Source({ stack: { name, source } }) {
       ["Deployed", source.deployed_at && html`<${Ago} at=${source.deployed_at} />`],
       ["Last read", source.seen_at && html`<${Ago} at=${source.seen_at} />`],
       ["Owner", source.owner ?? "a deleted user"],
-      ["Last run", run && html`<a href=${to("pipelines", name, `runs/${run.id}`, name)}>#${run.number}</a> <${RunStatus} of=${run.status} /> <code>${shortHash(run.commit_hash)}</code>`],
     ]} />
-    ${isOpen && run.message && html`<p class=${run.status === "failed" ? "problem" : "caution"} role="note">${prose(run.message.split("\n")[0])}</p>`}
     ${source.poll_error && html`<p class="problem" role="note">The repository cannot be read: ${prose(source.poll_error)}</p>`}
     ${!source.has_webhook && !source.poll_interval && html`<p class="caution" role="note">Pushes are not deployed yet. <a href=${to("stacks", name, "file")}>Add a webhook or a polling interval.</a></p>`}
     ${source.drift.length > 0 && html`<${Table} plain label="drift" rows=${source.drift} columns=${DRIFT} id=${(/** @type {any} */ one) => `${one.kind}/${one.name}`} />`}
   <//>`;
 }
 
-/** The deploys from the repository, and what changes the way the stack follows it. @param {{stack: any}} props */
+/** The actions that change how the stack follows its repository. @param {{stack: any}} props */
 export function Deploys({ stack: { name, source } }) {
   const [path, query] = [`/cicd/pipelines/${part(name)}`, `?namespace=${part(name)}`];
   const { data: pipeline, error } = useLive(path + query);
-  const runs = useRows(`${path}/runs${query}`);
-  const rollBack = (/** @type {any} */ run) =>
-    run.status === "success" &&
-    run.commit_hash !== source.commit_hash &&
-    html`<${Action} needs="POST /cicd/pipelines/{id}/trigger" namespace=${name} label="Roll back" title=${`Roll ${name} back to ${shortHash(run.commit_hash)}?`} command=${["stack", "rollback", name, shortHash(run.commit_hash)]}
-      about="This commit is deployed again, and stays until the next push. Data in volumes is not rolled back."
-      run=${() => goAfter(post(`/stacks/${part(name)}/rollback`, { commit: run.commit_hash }), to("stacks", name))} />`;
-  /** @type {import("../../parts/table.js").Column[]} */
-  const columns = [
-    { title: "Run", value: (run) => run.number, show: (run) => `#${run.number}` },
-    { title: "Status", value: (run) => run.status, show: (run) => html`<${RunStatus} of=${run.status} why=${run.message.split("\n")[0]} />` },
-    { title: "Commit", wraps: true, value: (run) => `${shortHash(run.commit_hash)} ${run.commit_message ?? ""}` },
-    { title: "Author", value: (run) => run.author },
-    { title: "Reason", value: (run) => run.reason },
-    since("Started", "start_time"),
-    actions(rollBack),
-  ];
   const changes = html`${pipeline && html`<${SourceAction} pipeline=${pipeline} namespace=${name} label="Settings" title=${`Settings of ${name}`} />`}
     <${Webhook} path=${path + query} name=${`${name}/${name}`} where=${[]} namespace=${name} />
     <${Action} needs="DELETE /cicd/pipelines/{id}" namespace=${name} label="Detach" title=${`Detach ${name} from its repository?`} command=${["stack", "detach", name]} done=${`${name} detached`}
-      about="Its services keep running, and pushes no longer change them. The list of deploys and the webhook are deleted."
+      about="Its services keep running, and pushes no longer change them. The build logs and the webhook are deleted."
       run=${() => goAfter(del(`/stacks/${part(name)}/source`), "stacks")} />`;
   return html`<${Problem} error=${error} />
-    <p>The files of this stack are in <code>${source.repository_url}</code>. Push to <b>${source.branch}</b> to change them.</p><br />
-    <${Panel} title="Deploys" actions=${changes}>
-      <${Table} plain label="deploys" rows=${runs.rows} error=${runs.error} columns=${columns} id=${(/** @type {any} */ run) => run.id}
-        href=${(/** @type {any} */ run) => to("pipelines", name, `runs/${run.id}`, name)} empty=${html`<p class="nothing">No deploys.</p>`} />
+    <${Panel} title="Repository" actions=${changes}>
+      <p>The files of this stack are in <code>${source.repository_url}</code>. Push to <b>${source.branch}</b> to change them. Builds and deploys are in the <a href=${to("stacks", name, "history")}>history</a>.</p>
     <//>`;
 }

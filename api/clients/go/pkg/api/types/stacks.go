@@ -33,6 +33,8 @@ type Stack struct {
 	LastDeploy *StackDeploySummary `json:"last_deploy,omitempty"`
 	// CloneOf: the stack of which it is an isolated clone; null for other stacks.
 	CloneOf string `json:"clone_of,omitempty"`
+	// Summary: one status with one sentence, which combines the other fields and the history.
+	Summary *StackSummary `json:"summary,omitempty"`
 	// Compose: the project in the form that docker compose config --format json prints.
 	Compose map[string]any `json:"compose"`
 	// Decrypted: the values in Compose that came from encrypted files.
@@ -86,13 +88,13 @@ type StackSource struct {
 	// PollInterval: how often to look for a new commit or tag, such as 1m; by default every 5 minutes if the stack has
 	// a webhook, and else never.
 	PollInterval Quantity `json:"poll_interval,omitempty"`
-	// CommitHash: of the last deploy that has succeeded; null before the first one.
+	// CommitHash: of the version that runs; null if it is not known to be from git.
 	CommitHash string `json:"commit_hash,omitempty"`
-	// CommitMessage: of the last deploy that has succeeded; null before the first one.
+	// CommitMessage: of the version that runs; null if it is not known to be from git.
 	CommitMessage string `json:"commit_message,omitempty"`
-	// DeployedAt: of the last deploy that has succeeded; null before the first one.
+	// DeployedAt: of the version that runs; null if it is not known to be from git.
 	DeployedAt *time.Time `json:"deployed_at,omitempty"`
-	// RolledBack: whether a user has gone back to that commit, which then stays until the next push.
+	// RolledBack: whether a rollback or restore has returned to that commit, which then stays until the next push.
 	RolledBack *bool `json:"rolled_back,omitempty"`
 	// Drifted: whether the stack differs from the result of that deploy; null before it, and during a run.
 	Drifted *bool `json:"drifted,omitempty"`
@@ -158,6 +160,20 @@ type StackDeploySummary struct {
 	Message string `json:"message"`
 }
 
+// StackSummary is part of what GET /stacks returns. What matters most about a stack now.
+type StackSummary struct {
+	// Status: the first that applies of: restoring, deploying, rolling_back or building; the stack's own Status unless
+	// that is running; deploy_failed or restore_failed, while the previous version runs; unreadable for its repository;
+	// rolled_back to an earlier commit; drifted from its commit; running.
+	Status string `json:"status"`
+	// Tone: how to show it.
+	Tone string `json:"tone"`
+	// Message: one sentence.
+	Message string `json:"message"`
+	// Entry: the ID of the history entry that the sentence is about; null if it is about none.
+	Entry string `json:"entry"`
+}
+
 // StackDetail is a stack with its apps, by name.
 type StackDetail struct {
 	Name          string              `json:"name"`
@@ -173,6 +189,7 @@ type StackDetail struct {
 	DeployedAt    *time.Time          `json:"deployed_at"`
 	LastDeploy    *StackDeploySummary `json:"last_deploy"`
 	CloneOf       string              `json:"clone_of"`
+	Summary       *StackSummary       `json:"summary"`
 	Services      []App               `json:"services"`
 	// CanRevert: whether its last deploy can be rolled back.
 	CanRevert bool `json:"can_revert"`

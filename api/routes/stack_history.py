@@ -1,0 +1,114 @@
+"""The history of a stack: its deploys, failed builds, rollbacks and restores as one list, with one log for each."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from api.dispatch.call import Call
+from api.http.errors import NotFound
+from api.http.parameter import Kind, Parameter
+from api.http.responses import Response
+from api.resources.listing import Listing
+from api.resources.route import Route
+from api.routes.stacks import require_visible_apps
+from api.views.stack_history import StackHistoryEntry, describe_entry, list_closing_lines, list_opening_lines
+from consensus.queries.stack_history import Entry, list_entries
+from consensus.rights.access import Access, Need
+from runtime.container_access import NodeUnreachable
+from runtime.pipelines.logs import MOST_BYTES, READ_LOG, LogPart, LogRequest
+
+_OPENED, _CLOSED = 4 * MOST_BYTES, 4 * MOST_BYTES + 1
+"""The offsets after the opening and the closing lines. Lower ones are in the log of a run."""
+
+
+class StackHistoryLog(Struct, frozen=True):
+    """Lines of the log of a history entry, each as ``step: text``.
+
+    Attributes:
+        next_offset: the value of `offset` for the lines that follow.
+        ended: whether the entry has ended, so that a response without lines is the last one.
+        message: why it failed, or what it waits for.
+        attempt: counts the nodes that its build was assigned to. Each starts a new log.
+    """
+
+    lines: list[str]
+    next_offset: int
+    ended: bool
+    message: str
+    attempt: int
+
+
+async def list_stack_history(call: Call) -> Response:
+    """List the retained deploys, failed builds, rollbacks and restores of a stack, newest first."""
+    require_visible_apps(call)
+    state, now_s, watch_s = call.state, call.now_s, call.deps.deploy_watch_s
+    entries = list_entries(state, call.path["stack_name"])[::-1]
+    return await call.paginate(entries, lambda entry: describe_entry(state, entry, now_s, watch_s))
+
+
+async def get_stack_history_entry(call: Call) -> Response:
+    """Get an entry of a stack's history."""
+    return Response(describe_entry(call.state, _require_entry(call), call.now_s, call.deps.deploy_watch_s))
+
+
+async def get_stack_history_log(call: Call) -> Response:
+    """Get a part of the log of an entry, from the clone and the build to the result."""
+    entry = _require_entry(call)
+    call.identity.authorise_in(Need(Access.VIEW, "logs:read"), call.path["stack_name"])
+    item, run = describe_entry(call.state, entry, call.now_s, call.deps.deploy_watch_s), entry.run
+    offset, has_ended = call.query.integer("offset", least=0) or 0, item.is_final and (run is None or run.status.ended)
+    part = LogPart([], offset) if offset >= _OPENED else await _read_start(call, entry, item, offset)
+    if has_ended and not part.lines and offset < _CLOSED:
+        part = LogPart(list(list_closing_lines(entry, item, has_run_log=offset < _OPENED)), _CLOSED)
+    return Response(StackHistoryLog(part.lines, part.next_offset, has_ended, item.message, run.attempt if run else 0))
+
+
+async def _read_start(call: Call, entry: Entry, item: StackHistoryEntry, offset: int) -> LogPart:
+    """Return lines of the run's log. If there is none, or it was lost with its node, the cluster's records stand in."""
+    run, remarks = entry.run, []
+    if run is not None and run.node_id:
+        try:
+            part = await call.deps.nodes.call(run.node_id, READ_LOG, LogRequest(run.id, offset))
+        except NodeUnreachable as error:
+            part, remarks = LogPart([], offset), [f"warning: the output of the build is unavailable: {error}"]
+        if part.lines or (offset and not remarks):
+            return part
+    if run is not None and not run.status.ended:
+        return LogPart([], offset)
+    return LogPart([*remarks, *list_opening_lines(entry, item)], _OPENED)
+
+
+def _require_entry(call: Call) -> Entry:
+    require_visible_apps(call)
+    stack, wanted = call.path["stack_name"], call.path["entry"]
+    for entry in list_entries(call.state, stack):
+        if wanted == entry.number or (entry.run is not None and wanted == entry.run.id):
+            return entry
+    raise NotFound(f"stack {stack!r} has no entry {wanted[:40]!r}; `hivemind stack history {stack} --all` lists them")
+
+
+_PATH = "/stacks/{stack_name}/history"
+ROUTES = (
+    Route(
+        method="GET",
+        path=_PATH,
+        access=Access.SELF,
+        handler=list_stack_history,
+        listing=Listing("entries", StackHistoryEntry),
+    ),
+    Route(
+        method="GET",
+        path=_PATH + "/{entry}",
+        access=Access.SELF,
+        handler=get_stack_history_entry,
+        answer=StackHistoryEntry,
+    ),
+    Route(
+        method="GET",
+        path=_PATH + "/{entry}/log",
+        access=Access.SELF,
+        handler=get_stack_history_log,
+        parameters=(Parameter("offset", Kind.INTEGER, "where to continue, from the last response"),),
+        answer=StackHistoryLog,
+    ),
+)

@@ -1,0 +1,211 @@
+"""The entries in the history of a stack, and their logs."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Literal
+
+from msgspec import Struct
+
+from api.views.container import time_or_none
+from api.views.pipeline_run import message_of
+from api.views.restore import view_restore
+from api.views.stack_deploy import StackDeployChange, deploy_item
+from consensus.encoding.timestamp import format_utc
+from consensus.model.pipeline_run import PipelineRun, PipelineRunStatus
+from consensus.model.restore import Restore, RestoreKind, RestoreStatus
+from consensus.model.stack_deploy import DeploySource, ObjectChange, StackDeploy, StackDeployStatus
+from consensus.queries.git_stacks import find_commit, find_stack_pipeline
+from consensus.queries.stack_history import Entry, list_entries
+from consensus.queries.stack_state import find_current_deploy
+from consensus.store.state import State
+
+EntryKind = Literal["deploy", "build", "rollback", "restore", "undo", "recovery", "clone"]
+EntryStatus = Literal[
+    "building",
+    "deploying",
+    "rolling_back",
+    "restoring",
+    "succeeded",
+    "rolled_back",
+    "failed",
+    "cancelled",
+    "superseded",
+]
+_OF_DEPLOYS: dict[StackDeployStatus, EntryStatus] = {
+    StackDeployStatus.ROLLING_BACK: "rolling_back",
+    StackDeployStatus.SUCCEEDED: "succeeded",
+    StackDeployStatus.ROLLED_BACK: "rolled_back",
+    StackDeployStatus.FAILED: "failed",
+    StackDeployStatus.SUPERSEDED: "superseded",
+}
+_OF_RESTORES: dict[RestoreStatus, EntryStatus] = {
+    RestoreStatus.SUCCEEDED: "succeeded",
+    RestoreStatus.FAILED: "failed",
+    RestoreStatus.CANCELLED: "cancelled",
+}
+_OF_RUNS: dict[PipelineRunStatus, EntryStatus] = {
+    PipelineRunStatus.FAILED: "failed",
+    PipelineRunStatus.CANCELED: "cancelled",
+}
+_KINDS: dict[RestoreKind, EntryKind] = {"cluster": "recovery", "clone": "clone", "rollback": "rollback", "undo": "undo"}
+
+
+class StackHistoryEntry(Struct, frozen=True, kw_only=True):
+    """A deploy, build, rollback or restore of a stack.
+
+    Attributes:
+        number: a deploy's own number, such as ``7``. Other entries follow it as ``7.1`` and ``7.2``. It is null for a
+            build in progress, which becomes a deploy if it succeeds.
+        id: the number, or else the ID of the run. Both select the entry in paths.
+        kind: a `build` has not submitted a deploy. `recovery` is the restore of the whole cluster.
+        title: where the version comes from, such as a commit or a recovery point.
+        message: what it waits for, or why it failed and what to do.
+        current: whether it has installed the version that the stack has now.
+        can_roll_back: whether the stack can be rolled back to it, by `POST /stacks/NAME/deploys/NUMBER/redeploy`.
+        author: null if the cluster started it.
+        deploy, restore, run_id: select its details at the routes for deploys, restores and pipeline runs.
+    """
+
+    id: str
+    number: str | None
+    kind: EntryKind
+    status: EntryStatus
+    title: str
+    message: str
+    is_final: bool
+    current: bool = False
+    can_roll_back: bool = False
+    author: str | None
+    created_at: str
+    finished_at: str | None
+    commit: str | None = None
+    deploy: int | None = None
+    restore: int | None = None
+    run_id: str | None = None
+    changes: list[StackDeployChange] = []
+    warnings: list[str] = []
+
+
+def describe_entry(state: State, entry: Entry, now_s: float, watch_s: float) -> StackHistoryEntry:
+    if isinstance(entry.row, StackDeploy):
+        return _describe_deploy(state, entry.row, entry.run, now_s, watch_s)
+    if isinstance(entry.row, Restore):
+        return _describe_restore(state, entry.row, entry.number or "")
+    return _describe_build(state, entry.row, entry.number)
+
+
+def describe_version(state: State, stack: str, source: DeploySource) -> str:
+    """Return a text such as ``commit 0a1b2c3d4e Fix the login``."""
+    if source.commit:
+        pipeline = find_stack_pipeline(state, stack)
+        commit = None if pipeline is None else find_commit(state, pipeline, source.commit)
+        return f"commit {source.commit[:10]} {'' if commit is None else commit.message}".rstrip()
+    return f"template {source.template}" if source.template else source.kind
+
+
+def _describe_deploy(
+    state: State, row: StackDeploy, run: PipelineRun | None, now_s: float, watch_s: float
+) -> StackHistoryEntry:
+    item, source, current = deploy_item(state, row, now_s, watch_s), row.source, find_current_deploy(state, row.stack)
+    is_rollback = source.kind == "rollback" or (run is not None and run.reason == "rollback")
+    title = describe_version(state, row.stack, source)
+    if source.kind == "rollback":
+        target = f"to deploy {source.restores}" if source.restores else "to the previous version"
+        title = f"{target}, {title}" if source.commit else target
+    # A chart's hooks run after its deploy.
+    of_run = run.message if run is not None and run.status is PipelineRunStatus.FAILED else ""
+    is_current = item.current and not (current is not None and current.restore)
+    has_worked = row.status in (StackDeployStatus.SUCCEEDED, StackDeployStatus.SUPERSEDED)
+    return StackHistoryEntry(
+        id=str(row.number),
+        number=str(row.number),
+        kind="rollback" if is_rollback else "deploy",
+        status=_OF_DEPLOYS.get(row.status, "deploying"),
+        title=title,
+        message=item.message or of_run,
+        is_final=item.is_final,
+        current=is_current,
+        can_roll_back=has_worked and not is_current,
+        author=item.author,
+        created_at=item.created_at if run is None else format_utc(run.created_at_s),
+        finished_at=item.finished_at,
+        commit=source.commit or None,
+        deploy=row.number,
+        run_id=source.run_id or None,
+        changes=item.changes,
+        warnings=item.warnings,
+    )
+
+
+def _describe_restore(state: State, row: Restore, number: str) -> StackHistoryEntry:
+    item, current = view_restore(state, row), find_current_deploy(state, row.stack)
+    title = f"recovery point {item.point}" if item.point else f"the state of {item.data_at[:19].replace('T', ' ')} UTC"
+    if row.source.undoes:
+        restores = (each for each in list_entries(state, row.stack) if isinstance(each.row, Restore))
+        undone = next((each.number for each in restores if each.row.number == row.source.undoes), None)
+        title = title if undone is None else f"the state before {undone}"
+    is_current = current is not None and current.restore == row.number
+    return StackHistoryEntry(
+        id=number,
+        number=number,
+        kind=_KINDS.get(row.kind, "restore"),
+        status=_OF_RESTORES.get(row.status, "restoring"),
+        title=title if row.source.stack == row.stack else f"{title} of stack {row.source.stack}",
+        message=item.message,
+        is_final=item.is_final,
+        current=is_current,
+        author=item.author,
+        created_at=item.created_at,
+        finished_at=item.finished_at,
+        commit=current.source.commit or None if current is not None and is_current else None,
+        restore=row.number,
+        warnings=item.warnings,
+    )
+
+
+def _describe_build(state: State, run: PipelineRun, number: str | None) -> StackHistoryEntry:
+    commit = run.commit if run.commit is not None and run.commit.hash else None
+    return StackHistoryEntry(
+        id=number or run.id,
+        number=number,
+        kind="build",
+        status=_OF_RUNS.get(run.status, "building"),
+        title="the newest commit" if commit is None else f"commit {commit.hash[:10]} {commit.message}".rstrip(),
+        message=message_of(state, run) or ("" if run.status.ended else f"at the step {run.step}"),
+        is_final=run.status.ended,
+        author=None if commit is None else commit.author or None,
+        created_at=format_utc(run.created_at_s),
+        finished_at=time_or_none(run.ended_at_s),
+        commit=None if commit is None else commit.hash,
+        run_id=run.id,
+    )
+
+
+def list_opening_lines(entry: Entry, item: StackHistoryEntry) -> Iterator[str]:
+    """Yield the start of the log of an entry that has no log of a run. Lines are ``step: text``."""
+    yield f"{item.kind}: {item.title}, started at {item.created_at}{f' by {item.author}' if item.author else ''}"
+    if isinstance(entry.row, StackDeploy):
+        yield from _list_changes(item.kind, entry.row.changes)
+    elif isinstance(entry.row, Restore):
+        yield from (f"{item.kind}: replace the data of volume {each.name}" for each in entry.row.volumes)
+
+
+def list_closing_lines(entry: Entry, item: StackHistoryEntry, *, has_run_log: bool) -> Iterator[str]:
+    """Yield the end of the log of an entry that has ended. A run's own log has the output of failed containers."""
+    row = entry.row
+    for failure in () if isinstance(row, PipelineRun) or has_run_log else row.failures:
+        yield f"{failure.name}: {failure.message}"
+        yield from (f"{failure.name}: {line}" for replica in failure.replicas for line in replica.last_lines)
+    if isinstance(row, StackDeploy) and not has_run_log:
+        yield from _list_changes("rollback", row.rollback_changes or ())
+    yield from (f"warning: {text}" for text in item.warnings)
+    reason = f": {item.message.partition(chr(10))[0]}" if item.message else ""
+    yield f"result: {item.status.replace('_', ' ')} at {item.finished_at}{reason}"
+
+
+def _list_changes(step: str, changes: Sequence[ObjectChange]) -> Iterator[str]:
+    for each in changes:
+        if each.change != "none":
+            fields, image = f" ({', '.join(each.fields)})" * bool(each.fields), f", {each.image}" * bool(each.image)
+            yield f"{step}: {each.change} {each.kind} {each.name}{fields}{image}"

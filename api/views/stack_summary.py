@@ -1,0 +1,135 @@
+"""The one status of a stack, and the sentence that explains it."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Literal
+
+from msgspec import Struct
+
+from api.views.app import AppItem
+from api.views.stack_history import StackHistoryEntry, describe_entry
+from api.views.stack_source import StackSource
+from consensus.model.restore import Restore
+from consensus.queries.stack_history import Entry, list_entries
+from consensus.queries.stack_state import find_current_deploy
+from consensus.store.state import State
+
+Tone = Literal["good", "busy", "warning", "bad", "quiet"]
+WELL = ("running", "completed", "scaled_down")
+"""The statuses of apps that are as they should be."""
+_STOPPED = {"scaled_down": "all services are stopped", "partly_stopped": "some services are stopped"}
+_MAX_NAMED = 3
+
+
+class StackSummary(Struct, frozen=True, kw_only=True):
+    """What matters most about a stack now.
+
+    Attributes:
+        status: the first that applies of: `restoring`, `deploying`, `rolling_back` or `building`; the stack's own
+            `status` unless that is `running`; `deploy_failed` or `restore_failed`, while the previous version runs;
+            `unreadable` for its repository; `rolled_back` to an earlier commit; `drifted` from its commit; `running`.
+        tone: how to show it.
+        message: one sentence.
+        entry: the ID of the history entry that the sentence is about; null if it is about none.
+    """
+
+    status: str
+    tone: Tone
+    message: str
+    entry: str | None = None
+
+
+class Observed(Struct, frozen=True, kw_only=True):
+    """The fields of a stack's view that its summary combines with its history."""
+
+    name: str
+    status: str
+    message: str
+    services: Sequence[AppItem]
+    failed_updates: Sequence[str]
+    source: StackSource | None
+
+
+def summarise_stack(state: State, stack: Observed, now_s: float, watch_s: float) -> StackSummary:
+    entries = list_entries(state, stack.name)
+    if (active := _find_active(entries)) is not None:
+        item = describe_entry(state, active, now_s, watch_s)
+        verb = "is being rolled back" if item.status == "rolling_back" else "is in progress"
+        return _make(item.status, "busy", f"{_name(item)} {verb}{_give_reason(item)}", item)
+    newest = describe_entry(state, entries[-1], now_s, watch_s) if entries else None
+    failed = newest if newest is not None and newest.status in ("failed", "rolled_back") else None
+    if stack.status in _STOPPED and not (failed and failed.restore):
+        return _make(
+            stack.status, "quiet", f"{_STOPPED[stack.status]}; `hivemind stack start {stack.name}` starts them"
+        )
+    if stack.status != "running":
+        return _explain_trouble(stack, failed)
+    version = _name_version(state, stack)
+    if failed is not None:
+        status = "deploy_failed" if failed.restore is None else "restore_failed"
+        # Unless it was rolled back, a failed deploy has changed the stack.
+        is_unchanged = failed.kind == "build" or failed.status == "rolled_back"
+        running = f"{version} is running" if is_unchanged else "the services are running"
+        return _make(status, "bad", f"{running}, but {_describe_failure(failed)}", failed)
+    if stack.failed_updates:
+        return _make("deploy_failed", "bad", f"the update of {_join(stack.failed_updates)} failed")
+    return _compare_with_repository(stack, version) or _make("running", "good", f"{version} is running")
+
+
+def _find_active(entries: Sequence[Entry]) -> Entry | None:
+    """A restore takes precedence over a deploy, and that over the builds that wait for it."""
+    active = (each for each in entries if each.position is None or not getattr(each.row.status, "is_final", True))
+    return min(active, key=lambda each: (not isinstance(each.row, Restore), each.position is None), default=None)
+
+
+def _explain_trouble(stack: Observed, failed: StackHistoryEntry | None) -> StackSummary:
+    unwell = [f"{each.name} is {each.status.replace('_', ' ')}" for each in stack.services if each.status not in WELL]
+    facts = [_join(unwell), stack.message, "" if failed is None else _describe_failure(failed)]
+    tone: Tone = "bad" if failed or stack.status in ("failed", "degraded") else "busy" if unwell else "quiet"
+    return _make(stack.status, tone, "; ".join(filter(None, facts)) or "nothing is deployed yet", failed)
+
+
+def _compare_with_repository(stack: Observed, version: str) -> StackSummary | None:
+    if (source := stack.source) is None:
+        return None
+    remedy = f"the next push or `hivemind pipeline trigger {stack.name}/{stack.name}` deploys the newest commit"
+    if source.poll_error:
+        reason = source.poll_error.partition("\n")[0]
+        return _make("unreadable", "bad", f"{version} is running, but the repository cannot be read: {reason}")
+    if source.rolled_back:
+        return _make("rolled_back", "warning", f"{version} is running after a rollback or restore; {remedy}")
+    if source.drifted:
+        changed = _join([each.name for each in source.drift])
+        return _make("drifted", "warning", f"{version} is running, with manual changes to {changed}; {remedy}")
+    return None
+
+
+def _name_version(state: State, stack: Observed) -> str:
+    current = find_current_deploy(state, stack.name)
+    commit = stack.source and stack.source.commit_hash
+    if current is not None and current.number:
+        return f"deploy {current.number}{f' (commit {commit[:10]})' if commit else ''}"
+    return f"commit {commit[:10]}" if commit else "the stack"
+
+
+def _name(item: StackHistoryEntry) -> str:
+    commit = f" of commit {item.commit[:10]}" if item.commit else ""
+    return f"{item.kind} {item.number}{commit}" if item.number else f"the build{commit}"
+
+
+def _describe_failure(item: StackHistoryEntry) -> str:
+    return f"{_name(item)} {'was rolled back' if item.status == 'rolled_back' else 'failed'}{_give_reason(item)}"
+
+
+def _give_reason(item: StackHistoryEntry) -> str:
+    return f": {item.message.partition(chr(10))[0]}" if item.message else ""
+
+
+def _join(names: Sequence[str]) -> str:
+    more = f" and {len(names) - _MAX_NAMED} more" if len(names) > _MAX_NAMED else ""
+    return ", ".join(names[:_MAX_NAMED]) + more
+
+
+def _make(status: str, tone: Tone, text: str, item: StackHistoryEntry | None = None) -> StackSummary:
+    return StackSummary(status=status, tone=tone, message=text, entry=None if item is None else item.id)
