@@ -62,8 +62,15 @@ async def send(world: World, headers: dict[str, str], route: Any, path: str, bod
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("user", ["admin", "nora"])
-@pytest.mark.parametrize("has_received", [True, False], ids=["not applied", "not received"])
+@pytest.mark.parametrize(
+    ("user", "has_received"),
+    [
+        ("admin", False),
+        ("nora", True),
+        pytest.param("admin", True, marks=pytest.mark.soak),
+        pytest.param("nora", False, marks=pytest.mark.soak),
+    ],
+)
 async def test_every_route_responds_as_with_a_current_replica(user: str, has_received: bool) -> None:
     before, after, seeded, headers = await seed()
     current, lagging = World(), World()

@@ -61,8 +61,9 @@ def test_indexes_always_equal_those_rebuilt_from_the_tables(seed: int, steps: in
 
 @pytest.mark.slow
 @pytest.mark.parametrize("level", range(1, LEVEL))
-def test_the_invariants_hold_at_older_feature_levels(level: int) -> None:
-    for seed in range(5):
+@pytest.mark.parametrize("seeds", [range(2), pytest.param(range(2, 5), marks=pytest.mark.soak)], ids=str)
+def test_the_invariants_hold_at_older_feature_levels(level: int, seeds: range) -> None:
+    for seed in seeds:
         check_random_commands(Feed(level=level), seed, 300)
 
 

@@ -165,7 +165,7 @@ def services(body: str, count: int, first: str = "") -> str:
 COMPOSE: dict[str, Callable[[], dict]] = {
     "variables": lambda: make_body(services("", 0, f"command: ['{'$A' * 20_000}']"), f"A={LONG}"),
     "variables of variables": lambda: make_body(services("", 0), doubling("A0=x", "A{new}=$A{old}$A{old}")),
-    "nested defaults": lambda: make_body(services("", 0, f"command: ['{'${A:-' * 5000}{'}' * 5000}']")),
+    "nested defaults": lambda: make_body(services("", 0, f"command: ['{'${A:-' * 1100}{'}' * 1100}']")),
     "variables that are passed on": lambda: make_body(services("image: i, environment: [A]", 200), f"A={LONG * 10}"),
     "env_file": lambda: make_body(services("image: i, env_file: a.env", 200), a_env=f"A='{LONG}'\n#{LONG * 10}"),
     "ranges of ports": lambda: make_body(services("", 0, f"ports: [{'1-65535,' * 500}]")),

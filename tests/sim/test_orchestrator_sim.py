@@ -102,7 +102,10 @@ async def test_the_actual_state_converges_to_the_wanted_one_after_random_faults(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("level", range(1, LEVEL))
+@pytest.mark.parametrize(
+    "level",
+    [pytest.param(level, marks=() if level in (1, LEVEL - 1) else pytest.mark.soak) for level in range(1, LEVEL)],
+)
 async def test_the_state_converges_at_older_feature_levels(level: int, autojump_clock: trio.testing.MockClock) -> None:
     await _converge_after_faults(seed=level, level=level)
 

@@ -17,7 +17,7 @@ from tests.sim.swim.world import Simulation
 
 ROOT = Path(__file__).parents[2]
 SEEDS = pytest.mark.parametrize(
-    "seeds", [range(1, 6), pytest.param(range(1, 16), marks=pytest.mark.soak)], ids=["5", "15"]
+    "seeds", [range(1, 4), pytest.param(range(1, 16), marks=pytest.mark.soak)], ids=["3", "15"]
 )
 
 
@@ -74,7 +74,7 @@ def test_churn_causes_no_false_deaths() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.soak) for seed in (2, 3))])
 def test_user_events_reach_each_member_once(seed: int) -> None:
     sim = Simulation(lan(), seed=seed, quality=experiments.LAN_QUALITY)
     sim.start_cluster(24)
@@ -109,7 +109,7 @@ def test_drifting_clocks_cause_no_suspicions() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [1, 2])
+@pytest.mark.parametrize("seed", [1, pytest.param(2, marks=pytest.mark.soak)])
 def test_the_core_withstands_the_fuzzer(seed: int) -> None:
     fuzzer = Fuzzer(seed)
     for _ in range(6_000):

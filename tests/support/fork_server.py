@@ -19,6 +19,7 @@ import selectors
 import signal
 import socket
 import sys
+import warnings
 from importlib import import_module
 
 _REQUEST_BYTES = 1 << 20
@@ -145,4 +146,6 @@ if __name__ == "__main__":
     gc.collect()
     # The garbage collector of forked processes then ignores these objects, so their memory stays shared.
     gc.freeze()
+    # Hypothesis asks the collector who refers to trio's random generator, and does not see frozen objects.
+    warnings.filterwarnings("ignore", "It looks like `register_random`")
     _perform(Server().run())

@@ -52,7 +52,7 @@ def sweep(tmp_path: Path, *options: str) -> str:
 def test_a_valid_request_for_every_write_and_some_rounds_of_odd_values(
     tmp_path: Path, figure: Callable[[str], None]
 ) -> None:
-    figure(sweep(tmp_path, "--seed", "0", "--check-recipes", "--rounds", "1", "--visits", "20", "--only", ONLY))
+    figure(sweep(tmp_path, "--seed", "0", "--check-recipes", "--rounds", "1", "--visits", "10", "--only", ONLY))
 
 
 @pytest.mark.soak

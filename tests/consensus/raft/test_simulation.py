@@ -18,8 +18,9 @@ _ROOT = Path(__file__).resolve().parents[3]
 
 
 @pytest.mark.slow
-def test_safety_and_progress_over_some_seeds():
-    argv = [sys.executable, "-m", "tests.consensus.raft.simulation.world", "--seeds", "25"]
+@pytest.mark.parametrize("seeds", [10, pytest.param(25, marks=pytest.mark.soak)])
+def test_safety_and_progress_over_some_seeds(seeds):
+    argv = [sys.executable, "-m", "tests.consensus.raft.simulation.world", "--seeds", str(seeds)]
     done = subprocess.run(argv, cwd=_ROOT, capture_output=True, text=True, timeout=250)
     assert done.returncode == 0, done.stdout + done.stderr
 

@@ -142,9 +142,16 @@ def named_commands() -> Iterator[str]:
     yield "deployment create"
 
 
+def list_ways() -> Iterator[Any]:
+    """All commands share the three forms of the option, so CI tries one of them for each command."""
+    for number, command in enumerate(named_commands()):
+        yield command, "word"
+        for turn, how in enumerate(("flag", "flag before", "environment")):
+            yield pytest.param(command, how, marks=() if turn == number % 3 else pytest.mark.soak)
+
+
 @pytest.mark.slow
-@pytest.mark.parametrize("how", ["word", "flag", "flag before", "environment"])
-@pytest.mark.parametrize("command", list(named_commands()))
+@pytest.mark.parametrize(("command", "how"), list(list_ways()))
 async def test_a_command_reaches_the_row_of_the_namespace(
     world: Any, bridge: Bridge, hivemind: Hivemind, command: str, how: str, tmp_path: Path, monkeypatch: Any
 ) -> None:

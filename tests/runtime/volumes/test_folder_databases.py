@@ -165,13 +165,13 @@ async def run_sequence(host, top, seed):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", range(8))
 async def test_generated_writes_to_real_sqlite_on_both_sides(host, tmp_path, seed):
     await run_sequence(host, tmp_path, seed)
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("seed", range(20, 300))
+@pytest.mark.parametrize("seed", range(8, 300))
 async def test_many_generated_writes(host, tmp_path, seed):
     await run_sequence(host, tmp_path, seed)
 

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import re
-import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+
+from tests.support import forked
 
 ROOT = Path(__file__).parents[3]
 WITHOUT_PEERS = {
@@ -29,8 +30,11 @@ def test_the_exceptions_exist() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", sorted(BENCHMARKS - WITHOUT_PEERS))
-def test_without_programs_a_benchmark_says_how_to_get_them(name: str, tmp_path: Path) -> None:
+def test_without_programs_a_benchmark_says_how_to_get_them(
+    name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(ROOT)
     command = [sys.executable, "-m", f"scripts.bench.{name}", *ARGUMENTS.get(name, ())]
-    done = subprocess.run(command, cwd=ROOT, env={"PATH": str(tmp_path)}, capture_output=True, text=True, timeout=100)
+    done = forked.run_text(command, {"PATH": str(tmp_path)}, timeout_s=100)
     assert (done.returncode, done.stdout) == (1, "")
     assert re.fullmatch(r".*(apt-get install|scripts/test --full).*\n", done.stderr), done.stderr

@@ -265,11 +265,11 @@ SCENARIOS = {
 
 
 CASES = [
-    pytest.param(entry_point, scenario, marks=pytest.mark.slow if row in (0, column + 1) else pytest.mark.soak)
+    pytest.param(entry_point, scenario, marks=pytest.mark.slow if row % len(SCENARIOS) == column else pytest.mark.soak)
     for row, entry_point in enumerate(ENTRY_POINTS)
     for column, scenario in enumerate(SCENARIOS)
 ]
-"""CI runs all scenarios for the first entry point, and one for each of the others."""
+"""CI runs each entry point and each scenario at least once."""
 
 
 @pytest.mark.parametrize(("entry_point", "scenario"), CASES)

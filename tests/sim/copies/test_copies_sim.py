@@ -318,7 +318,7 @@ def test_one_writer_answers_and_losses_are_as_reported(monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("runs", [12, pytest.param(1000, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("runs", [6, pytest.param(1000, marks=pytest.mark.soak)])
 @pytest.mark.parametrize("history", [World.run_harmless_fault, World.run_loss_of_writer])
 def test_one_lasting_fault(monkeypatch, history, runs):
     seen = sum((simulate(seed, monkeypatch, history) for seed in range(runs)), Counter())

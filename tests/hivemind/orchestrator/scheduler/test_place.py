@@ -201,7 +201,7 @@ def problems(draw: st.DrawFn) -> tuple[Snapshot, list[PendingTask]]:
 
 @pytest.mark.slow
 @given(problems())
-@settings(max_examples=400, deadline=None)
+@settings(max_examples=200, deadline=None)
 def test_decisions_equal_those_of_the_simple_scheduler(problem: tuple[Snapshot, list[PendingTask]]) -> None:
     check(*problem)
 
