@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from functools import partial
 
 import msgspec
 import trio
@@ -29,6 +30,7 @@ from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_contents import StackContents, decode_contents, seal_contents
 from consensus.model.stack_deploy import DeployAuthor
 from consensus.outcomes import refuse_level
+from consensus.queries.architectures import find_architecture, warn_of_restore
 from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.queries.restore_progress import SYSTEM
 from consensus.queries.restores import find_newest_restore, find_volume, has_data, list_point_volumes
@@ -91,7 +93,12 @@ async def read_point(call: Call, stack: str, wanted: str | None, access: Reposit
     source = RestoreSource(stack=stack, point=point.id, incarnation=point.incarnation, at_s=point.at_s, access=access)
     visible = [each for each in listing.points if is_admin or has_same_owner(call.state, each)]
     return FoundPoint(
-        point, contents, source, volumes, tuple(_list_gaps(point)), explain_doubt(point, contents, visible)
+        point,
+        contents,
+        source,
+        volumes,
+        (*_list_gaps(point), *warn_of_restore(point, partial(_list_architectures, call.state, stack))),
+        explain_doubt(point, contents, visible),
     )
 
 
@@ -102,6 +109,14 @@ async def read_local_contents(call: Call, stack: str, objects: ReplacedObjects |
         return await trio.to_thread.run_sync(collect_contents, call.deps, call.state, stack, objects)
     except SecretUnavailable as error:
         raise Conflict(str(error)) from error
+
+
+def _list_architectures(state: State, stack: str, name: str) -> set[str]:
+    """Return those of the nodes that may get the data of a volume."""
+    volume = find_volume(state, stack, name)
+    if volume is not None and has_data(state, volume):
+        return {find_architecture(state, volume.node_id)}
+    return {find_architecture(state, node.id) for node in state.nodes.values() if node.schedulable}
 
 
 def _list_gaps(point: RecoveryPoint) -> Iterator[str]:

@@ -24,6 +24,7 @@ from consensus.model.quantity import Duration, Memory, memory_bytes, unreadable
 from consensus.model.volume import Volume
 from consensus.model.volume_group import MOST_COPIES, PolicyRequest, VolumeGroup, VolumePolicy
 from consensus.outcomes import Refusal
+from consensus.queries.architectures import warn_of_move
 from consensus.queries.copy_records import is_away
 from consensus.queries.volume_groups import (
     find_companions,
@@ -254,6 +255,7 @@ def _warn_of_promotion(
     for copy in _prefer_intact(state, group, candidates):
         if is_damaged(state, group.keys, copy.node_id):
             yield f"the copy on node {copy.node_id} has unreadable files, which `hivemind alert ls` names"
+        yield from warn_of_move(state, group.keys, group.writer, copy.node_id)
     newest = _find_newest(_prefer_intact(state, group, copies))
     own = _find_newest([copy for copy in copies if copy.node_id == chosen])
     if newest is not None and own is not None and newest.data_at != own.data_at:

@@ -6,7 +6,7 @@ command then makes that copy the volume's, and keeps the former one: see volume_
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
 
@@ -34,6 +34,7 @@ from consensus.model.namespace import Name, short
 from consensus.model.node import NodeStatus
 from consensus.model.operation import Activity
 from consensus.model.volume import BEFORE_UPDATE, Volume
+from consensus.queries.architectures import warn_of_move
 from consensus.queries.copy_records import (
     describe_absent,
     find_live_copy,
@@ -111,7 +112,7 @@ class MoveBody(Struct, frozen=True, forbid_unknown_fields=True):
     node: str
 
 
-class DataAnswer(Struct, frozen=True, kw_only=True):
+class DataAnswer(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The data of a volume after it was replaced, copied or moved."""
 
     name: str
@@ -119,6 +120,7 @@ class DataAnswer(Struct, frozen=True, kw_only=True):
     bytes: int
     files: int
     message: str
+    warnings: list[str] = []
 
 
 def find_local(call: Call) -> Volume:
@@ -453,7 +455,14 @@ async def move(call: Call) -> Response:
         _refuse_changes(call, volume, node.id)
         done = await call.deps.nodes.call(node.id, FETCH, FetchRequest(volume.name, source))
         await call.propose(BindVolume(volume.name, source, node.id, done.engine_name, moved=bool(done.engine_name)))
-    return _done(call, volume.name, node.id, done, f"Volume moved from {source}")
+    return _done(
+        call,
+        volume.name,
+        node.id,
+        done,
+        f"Volume moved from {source}",
+        warnings=warn_of_move(call.state, [volume.name], source, node.id),
+    )
 
 
 async def _move_in_use(call: Call, volume: Volume, node_id: str) -> Response:
@@ -464,15 +473,28 @@ async def _move_in_use(call: Call, volume: Volume, node_id: str) -> Response:
     except VolumeError as error:
         # The move is done all the same.
         contents, message = VolumeContents(0, 0), f"{message}. Its size is unknown: {error}"
-    return _done(call, volume.name, node_id, contents, message)
+    warnings = warn_of_move(call.state, [volume.name, *others], volume.node_id, node_id)
+    return _done(call, volume.name, node_id, contents, message, warnings=warnings)
 
 
 def _done(
-    call: Call, name: str, node_id: str, contents: VolumeContents, message: str, *, status: int = 200
+    call: Call,
+    name: str,
+    node_id: str,
+    contents: VolumeContents,
+    message: str,
+    *,
+    status: int = 200,
+    warnings: Sequence[str] = (),
 ) -> Response:
     call.note(message)
     answer = DataAnswer(
-        name=short(name), node_id=node_id, bytes=contents.size_bytes, files=contents.files, message=message
+        name=short(name),
+        node_id=node_id,
+        bytes=contents.size_bytes,
+        files=contents.files,
+        message=message,
+        warnings=list(warnings),
     )
     return Response(answer, status=status)
 

@@ -10,6 +10,7 @@ from consensus.model.node import NodeStatus
 from consensus.model.volume import Volume
 from consensus.model.volume_group import LEAST_NODES_TO_FENCE, SYNC_INTERVAL_S
 from consensus.model.workload import WorkloadSpec
+from consensus.queries.architectures import find_architecture, has_database, is_foreign
 from consensus.queries.copy_records import is_member, list_active_users
 from consensus.queries.durable_responses import is_synchronous
 from consensus.queries.volume_groups import (
@@ -45,6 +46,7 @@ def warn_of_policy(state: State, volume: Volume, *, sees_nodes: bool) -> list[st
     warnings = list(_warn_of_pools(state, volume, merged.copies, sees_nodes=sees_nodes))
     if merged.copies > 1:
         warnings += _warn_of_companions(state, volume, affected)
+        warnings += _warn_of_architecture(state, volume, affected, specs)
         if own.sync_interval_s > SYNC_INTERVAL_S and is_synchronous(state, volume.namespace, affected):
             warnings.append("sync_interval: it has no effect with durable responses or a managed database")
         elif own.sync_interval_s > merged.sync_interval_s:
@@ -84,6 +86,21 @@ def _warn_of_companions(state: State, volume: Volume, companions: Collection[str
         yield f"copies: the volume has {merged.copies}, because it is mounted together with {short(merged.volume)}"
     elif fewer := [short(name) for name in others if find_policy(state, name).copies < own.copies]:
         yield f"copies: the volumes that are mounted together with this one get {own.copies}, too: {', '.join(fewer)}"
+
+
+def _warn_of_architecture(
+    state: State, volume: Volume, volumes: Collection[str], specs: Sequence[WorkloadSpec]
+) -> Iterator[str]:
+    others = [each for each in state.nodes if each != volume.node_id and can_have_pool(state, each)]
+    if (
+        others
+        and all(is_foreign(state, volume.node_id, each) for each in others)
+        and has_database(state, volumes, specs)
+    ):
+        yield (
+            f"copies: no other node is {find_architecture(state, volume.node_id)}, and PostgreSQL's indexes may not be"
+            " portable: run `REINDEX DATABASE` after each failover or move"
+        )
 
 
 def _warn_of_manual_failover(state: State, specs: Sequence[WorkloadSpec]) -> Iterator[str]:

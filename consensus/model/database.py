@@ -19,6 +19,10 @@ DatabaseKind = Literal["postgres"]
 WithoutCopy = Literal["continue", "wait"]
 UpgradeStage = Literal["checking", "converting", "starting", "checked", "completed", "failed"]
 
+POSTGRES_IMAGES = re.compile(
+    r"postgres(ql)?|postgis|pgvector|pgvecto-rs|pgrouting|timescaledb(-ha)?|paradedb|vchord-postgres"
+)
+"""The last part of the repositories that hold a server. Exporters and poolers have longer names."""
 OLDEST_MAJOR = 14
 ARCHIVE_PERIOD_S = 30.0
 """How often new commits are archived. A shorter time makes more objects, all of which a restore must list."""

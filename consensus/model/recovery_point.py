@@ -94,6 +94,7 @@ class VolumeEntry(Struct, frozen=True, kw_only=True, omit_defaults=True):
     Attributes:
         dump, app: the preset and the app that made the dump; "" if `data` has the volume's files.
         node, line: where the data was read, and its `LiveCopy.line`.
+        architecture: that node's CPU architecture; "" if it was not recorded.
         sync_base: for a project folder, the record by which the next deploy tells its edits from those of containers.
     """
 
@@ -104,6 +105,7 @@ class VolumeEntry(Struct, frozen=True, kw_only=True, omit_defaults=True):
     app: str = ""
     node: str = ""
     line: str = ""
+    architecture: str = ""
     sync_base: StoredData | None = None
     warning: str = ""
 

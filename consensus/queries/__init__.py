@@ -67,6 +67,7 @@ deploy_points.py    which containers wait for a deploy's recovery point, and whi
 update_snapshots.py which snapshots are due before updates, and which are in use
 copy_records.py     queries about the copies of volume data, and their descriptions for users
 volume_groups.py    which volumes are mounted together, and how many copies they are to have
+architectures.py    which moves and restores change the CPU architecture of data
 damage.py           which nodes have damaged data of a volume, and the alerts about that
 databases.py        which node has all commits of a database, and which image its data needs
 durable_responses.py  which volumes durable responses wait for, and which mirrors have their writes

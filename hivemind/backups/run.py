@@ -18,6 +18,7 @@ from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
 from consensus.model.secret import SecretUnavailable
 from consensus.model.stack_contents import StackContents, encode_contents
 from consensus.queries import stack_backups
+from consensus.queries.architectures import find_architecture
 from consensus.queries.copy_records import find_live_copy
 from consensus.queries.deploy_points import list_fallback_points
 from consensus.queries.restores import may_prune
@@ -101,6 +102,7 @@ class StackRun:
         point = self._describe(state, repository, at_s)
         del state
         volumes = _name_servers(contents, await capture.finish())
+        volumes = tuple(replace(each, architecture=find_architecture(fsm.state, each.node)) for each in volumes)
         versions, flaws = [version for image in contents.images for version in image.versions], list(capture.flaws)
         try:
             await self._deps.store_images(repository, versions)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import json
 import os
 import socket
 import ssl
@@ -46,6 +47,8 @@ from runtime.volumes.pool.place import choose_directory, may_have_data
 
 _WRITES = 9
 _ANSWER_S = 2.0
+
+_DOCKER_SETTINGS = Path("/etc/docker/daemon.json")
 
 
 async def examine(config: DaemonConfig) -> list[Finding]:
@@ -136,10 +139,18 @@ async def _engine(config: DaemonConfig) -> tuple[list[Finding], str]:
         return [Finding("engine", level, f"{error}{rest}", findings.engine_advice(str(error)))], ""
     else:
         found = [findings.engine(info.name, info.version), *findings.snap(info.data_root)]
+        found += findings.open_files(info.name, info.version, has_own_default=_has_default_file_limit())
         memory = [] if info.limits_memory else [findings.NO_MEMORY_LIMITS]
         return [*found, *memory, *_examine_engine_disks(info)], engine.networks.host
     finally:
         await engine.aclose()
+
+
+def _has_default_file_limit() -> bool:
+    try:
+        return "nofile" in json.loads(_DOCKER_SETTINGS.read_bytes())["default-ulimits"]
+    except (OSError, ValueError, KeyError, TypeError):
+        return False
 
 
 async def _overlay(config: DaemonConfig, docker_host: str, *, running: bool) -> list[Finding]:

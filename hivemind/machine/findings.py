@@ -124,6 +124,15 @@ def engine(name: str, version: str) -> Finding:
     return Finding("engine", Level.OK, f"{name} {version}")
 
 
+def open_files(name: str, version: str, *, has_own_default: bool) -> list[Finding]:
+    """Docker 29 comes with containerd 2.1.5, whose service no longer raises the limit that containers inherit."""
+    if name != "docker" or has_own_default or tuple(map(int, re.findall(r"\d+", version)[:1])) < (29,):
+        return []
+    text = f"with Docker {version}, containers may get only 1,024 open files, instead of 1,048,576 with older versions"
+    advice = "set `nofile` in `default-ulimits` of /etc/docker/daemon.json, or in the `ulimits` of apps that need more"
+    return [Finding("engine", Level.NOTE, text, advice)]
+
+
 def snap(data_root: str) -> list[Finding]:
     """Recognize Docker's snap by `data_root`, the engine's directory."""
     if not data_root.startswith("/var/snap/"):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import platform
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 
@@ -10,9 +11,11 @@ import msgspec
 from msgspec import Struct
 
 from consensus.encoding.timestamp import format_utc
+from consensus.model.architecture import architecture
 from consensus.model.recovery_point import NoSuchPoint, RecoveryPoint, find_time_limit, select_point
 from consensus.model.restore import VolumeRestore
 from consensus.model.stack_contents import StackContents, decode_contents
+from consensus.queries.architectures import warn_of_restore
 from consensus.queries.copy_records import find_live_copy
 from consensus.queries.recovery import find_archived_until_s
 from consensus.queries.restores import find_volume, list_point_volumes
@@ -88,6 +91,8 @@ async def read_plan(repository: Repository, *, point: str | None, cluster: str |
             if chosen is None or _predates_stack(state, chosen):
                 continue
             await repository.check_point(chosen)
+            changes = warn_of_restore(chosen, lambda _: [architecture(platform.machine())])
+            warnings += (f"stack {name}: {each}" for each in changes)
             volumes = list_point_volumes(chosen, replays_wal=point is None)
             if chosen.at_s > saved_at_s or _needs_code_of_point(state, chosen, volumes, blobs):
                 stacks.append(StackPlan(chosen, volumes, decode_contents(await repository.read_contents(chosen))))

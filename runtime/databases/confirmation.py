@@ -23,9 +23,10 @@ from msgspec.structs import replace
 
 from consensus.commands import ConfirmWalStream, OpenWalStream
 from consensus.model.database import WalStream
+from consensus.queries.architectures import is_foreign
 from consensus.queries.copy_records import is_away
 from consensus.queries.databases import find_data_group, find_server_task, find_stream, map_confirmers, may_confirm
-from consensus.queries.volume_groups import count_copies
+from consensus.queries.volume_groups import count_copies, is_damaged
 from consensus.replica.attempts import Attempt, try_command
 from consensus.replica.proposer import Proposer
 from consensus.store.state import State
@@ -258,8 +259,17 @@ class Confirmation:
                 lacks[node_id] = "paused"
         # Databases whose volumes fail over together need the same mirror.
         taken = map_confirmers(state, group).values()
-        fit = sorted((node_id not in taken, node_id) for node_id in group.mirror_ids if node_id not in lacks)
-        return (fit[0][1], "") if fit else ("", min(lacks.values()))
+        fit = sorted(
+            (
+                node_id not in taken,
+                is_damaged(state, group.keys, node_id),
+                is_foreign(state, group.writer, node_id),
+                node_id,
+            )
+            for node_id in group.mirror_ids
+            if node_id not in lacks
+        )
+        return (fit[0][-1], "") if fit else ("", min(lacks.values()))
 
     def _note(self, seen: Progress, problem: str, stream: WalStream | None = None) -> None:
         receiver = seen.receiver if stream is not None else None

@@ -9,9 +9,9 @@ from typing import Literal
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.formats.compose.databases import POSTGRES_IMAGES, list_start_words
+from api.formats.compose.databases import list_start_words
 from consensus.model.app_spec import AppSpec
-from consensus.model.database import guess_major
+from consensus.model.database import POSTGRES_IMAGES, guess_major
 from consensus.model.image import repository
 from runtime.engine.image_facts import ImageFacts
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import posixpath
-import re
 from collections.abc import Iterator, Mapping
 
 from msgspec import Struct
@@ -14,14 +13,9 @@ from api.deploy_engine.wanted import convert_or_note
 from api.formats.compose.model import ComposeProject
 from api.formats.compose.routes import EXTENSION
 from consensus.model.app_spec import AppSpec
-from consensus.model.database import OLDEST_MAJOR, DatabaseKind, WithoutCopy, guess_major
+from consensus.model.database import OLDEST_MAJOR, POSTGRES_IMAGES, DatabaseKind, WithoutCopy, guess_major
 from consensus.model.image import repository
 from consensus.model.volume import Volume
-
-POSTGRES_IMAGES = re.compile(
-    r"postgres(ql)?|postgis|pgvector|pgvecto-rs|pgrouting|timescaledb(-ha)?|paradedb|vchord-postgres"
-)
-"""The last part of the repositories that hold a server. Exporters and poolers have longer names."""
 
 
 class _Settings(Struct, frozen=True):

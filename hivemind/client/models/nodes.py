@@ -279,6 +279,7 @@ class VolumeData(Struct, frozen=True, kw_only=True):
     bytes: int
     files: int
     message: str
+    warnings: list[str] = field(default_factory=list)
 
 
 class FolderDatabase(Struct, frozen=True, kw_only=True):

@@ -10,6 +10,7 @@ from msgspec import Struct
 from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import in_command, short
 from consensus.model.volume_group import CLOCK_RATIO, LEASE_S, RENEW_S, Failover, Promotion, VolumeGroup
+from consensus.queries.architectures import is_foreign
 from consensus.queries.durable_responses import explain_missing_writes
 from consensus.queries.stranded import suggest_kept_copy, suggest_recovery
 from consensus.queries.volume_groups import explain_held_failover, explain_outage, is_damaged, merge_policies
@@ -94,8 +95,9 @@ def choose_copy(
             return f"{reason}; the copy on node {newest.node_id} has the data up to {format_utc(newest.data_at_s)}"
     choices = [choice for choice in choices if choice.promotion.node_id not in damaged] or choices
     # Data counts for more than a place to run: the apps can follow by a handover.
-    equals = (choice for choice in choices if choice.rounds == choices[0].rounds)
-    return next((choice for choice in equals if can_run(choice.promotion.node_id)), choices[0])
+    equals = [choice for choice in choices if choice.rounds == choices[0].rounds]
+    equals.sort(key=lambda choice: is_foreign(state, group.writer, choice.promotion.node_id))
+    return next((choice for choice in equals if can_run(choice.promotion.node_id)), equals[0])
 
 
 def _explain_incomplete(group: VolumeGroup, node_id: str, found: Mapping[str, MirrorStatus] | None) -> str:

@@ -242,7 +242,9 @@ class _Planner:
             zone = find_zone(node)
             neighbours = sum(find_zone(nodes[each]) == zone for each in (writer, *chosen))
             is_up = node.status is NodeStatus.READY
-            return neighbours, not is_up, node.id not in current, bool(hosts.explain_unfit(node)), self._load[node.id]
+            harms_database, is_foreign = hosts.rank_architecture(node.id)
+            is_new, is_unfit = node.id not in current, bool(hosts.explain_unfit(node))
+            return harms_database, neighbours, not is_up, is_new, is_unfit, is_foreign, self._load[node.id]
 
         staying = [nodes[each] for each in present if self._may_stay(nodes[each]) and hosts.may_hold(nodes[each])]
         while staying and len(chosen) < wanted:

@@ -21,6 +21,7 @@ from consensus.store.state import State
 from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
 from hivemind.orchestrator.volumes.groups import Layout
+from hivemind.orchestrator.volumes.hosts import Hosts
 from runtime.peers.nodes import Nodes
 from runtime.supervision.containment import contained
 from runtime.volumes.gateway import POOL_ROOM, USAGE
@@ -97,11 +98,11 @@ class ReplicaGrowth:
         if not idle or attempt in self._retry_at_s:
             return None
         began_s = trio.current_time()
-        if problem := await self._add(volumes, writer, idle):
+        if problem := await self._add(volumes, writer, idle, hosts):
             self._retry_at_s[attempt] = began_s + max(RETRY_S, _RETRY_FACTOR * (trio.current_time() - began_s))
         return problem if len(idle) == len(targets) else None
 
-    async def _add(self, volumes: tuple[str, ...], writer: Node, targets: Sequence[Node]) -> str:
+    async def _add(self, volumes: tuple[str, ...], writer: Node, targets: Sequence[Node], hosts: Hosts) -> str:
         """Return why no replica was added; "" if one was."""
         try:
             usages = [await self._nodes.call(writer.id, USAGE, name) for name in volumes]
@@ -116,10 +117,11 @@ class ReplicaGrowth:
                 problem = f"the free space of node {node.id} could not be measured ({error})"
                 continue
             if free >= SPARE_FACTOR * size + SPARE_BYTES:
-                ranked.append((find_zone(node) == find_zone(writer), -free, node.id))
+                harms_database, is_foreign = hosts.rank_architecture(node.id)
+                ranked.append((harms_database, find_zone(node) == find_zone(writer), is_foreign, -free, node.id))
         if not ranked:
             return problem
-        return (await try_command(self._proposer, AddReplica(volumes, writer.id, min(ranked)[2]))).problem
+        return (await try_command(self._proposer, AddReplica(volumes, writer.id, min(ranked)[-1]))).problem
 
 
 def _list_waiting(state: State) -> list[str]:

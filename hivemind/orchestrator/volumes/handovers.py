@@ -10,7 +10,7 @@ from consensus.commands import BeginHandover, CancelHandover, DelayHandover, Not
 from consensus.log.features import WRITERS_STAY_UP
 from consensus.model.namespace import short
 from consensus.model.node import Node, NodeStatus
-from consensus.model.volume_group import VolumeGroup
+from consensus.model.volume_group import Mirror, VolumeGroup
 from consensus.queries.copy_records import is_away
 from consensus.queries.drain import count_available
 from consensus.queries.volume_groups import (
@@ -87,15 +87,20 @@ def plan_room_note(state: State, group: VolumeGroup, hosts: Hosts) -> NoteRoom |
 
 def list_targets(state: State, group: VolumeGroup, hosts: Hosts) -> list[str]:
     """Return the nodes that could become the writer now: mirrors, the best ones first, or else any other node."""
-    mirrors = sorted(
-        group.mirrors, key=lambda each: (is_damaged(state, group.keys, each.node_id), not each.current, each.node_id)
-    )
+
+    def rank(mirror: Mirror) -> tuple[object, ...]:
+        harms_database, is_foreign = hosts.rank_architecture(mirror.node_id)
+        damaged = is_damaged(state, group.keys, mirror.node_id)
+        return damaged, harms_database, not mirror.current, is_foreign, mirror.node_id
+
+    mirrors = sorted(group.mirrors, key=rank)
     nodes = (state.nodes[mirror.node_id] for mirror in mirrors if can_have_pool(state, mirror.node_id))
     fitting = [node.id for node in nodes if node.schedulable and not hosts.explain_unfit(node)]
     if fitting:
         return fitting
     # One is enough, since each attempt makes a whole copy.
-    others = (node.id for node in list_free_hosts(state, group, hosts) if not hosts.explain_unfit(node))
+    free = sorted(list_free_hosts(state, group, hosts), key=lambda node: hosts.rank_architecture(node.id))
+    others = (node.id for node in free if not hosts.explain_unfit(node))
     return list(islice(others, 1))
 
 

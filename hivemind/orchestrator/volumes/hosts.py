@@ -13,6 +13,7 @@ from consensus.model.node import Node
 from consensus.model.scheduling import SchedulerSettings
 from consensus.model.setting import section_of
 from consensus.model.workload import WorkloadSpec
+from consensus.queries.architectures import has_database, is_foreign
 from consensus.queries.confinement import is_confined
 from consensus.queries.isolation_needs import needs_isolation
 from consensus.queries.volume_groups import can_have_pool, explain_spread
@@ -51,6 +52,11 @@ class Hosts:
             by_owner.setdefault(spec.name, spec.task_spec if isinstance(spec, JobSpec) else cast(AppSpec, spec))
         self._specs = [state.apply_defaults(by_owner[name]) for name in sorted(by_owner)]
         self._filters = [_list_filters(state, spec) for spec in self._specs]
+
+    def rank_architecture(self, node_id: str) -> tuple[bool, bool]:
+        """Return whether the node's architecture is not the writer's: first for a database, and then for any data."""
+        differs = is_foreign(self._state, self._state.volumes[min(self._volumes)].node_id, node_id)
+        return differs and has_database(self._state, self._volumes, self._specs), differs
 
     def may_hold(self, node: Node) -> bool:
         """Return whether the group's data may be on the node, whatever its present status."""

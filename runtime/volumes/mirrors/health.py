@@ -40,7 +40,6 @@ FIRST_SCRUB_S = 900.0
 """A scrub that is due waits so long after the daemon's start, when the apps need the disk."""
 VERIFY_S = 5.0
 """How long a replica is read before a planned move. That covers most volumes, and hardly delays a drain."""
-_SCRUB_POLL_S = 60.0
 _SCRUB_RETRY_S = 3600.0
 _REST_FACTOR = 9
 """An app that keeps reading a damaged file keeps causing errors. Inspections then take a tenth of the time."""
@@ -209,7 +208,7 @@ class PoolHealth:
     async def _scrub_regularly(self) -> None:
         began_s, retry_at_s = trio.current_time(), -math.inf
         while True:
-            await trio.sleep(_SCRUB_POLL_S)
+            await trio.sleep(POLL_S)
             interval_s = section_of(self._state().settings, VolumeSettings).scrub_interval_s
             if not interval_s or self._stored is None or not self._pool.is_open:
                 continue

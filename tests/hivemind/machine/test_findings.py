@@ -101,3 +101,11 @@ def test_clear_text_is_noted_where_other_machines_can_send_it(setting: str) -> N
     assert (found.level is Level.NOTE) == ("clear text" in found.text) == (setting in ("optional", "off"))
     assert findings.tls(setting, "127.0.0.1", has_certificate=False).level is Level.OK
     assert findings.tls(setting, "0.0.0.0", has_certificate=True).level is Level.OK
+
+
+def test_a_docker_with_a_low_default_limit_of_open_files_gets_a_note():
+    (note,) = findings.open_files("docker", "29.0.1", has_own_default=False)
+    assert (note.level, "default-ulimits" in note.advice) == (Level.NOTE, True)
+    assert not findings.open_files("docker", "29.0.1", has_own_default=True)
+    for name, version in (("docker", "28.5.2"), ("docker", "dev"), ("podman", "30.0")):
+        assert not findings.open_files(name, version, has_own_default=False)

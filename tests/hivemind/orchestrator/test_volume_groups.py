@@ -4,6 +4,7 @@ import random
 from collections import Counter
 
 import pytest
+from msgspec.structs import replace
 
 from api.views.replication_progress import make_progress
 from consensus import commands as c
@@ -409,6 +410,27 @@ def test_a_copy_that_lags_more_than_max_loss_waits_for_an_order():
     assert "node n2 does not respond" in cluster.choose()
     cluster.accepted(c.PromoteCopy("data"))
     assert isinstance(cluster.choose(n2=4000), Choice)
+
+
+@pytest.mark.parametrize(
+    ("image", "zones", "mirror"), [("postgres:17", "aba", "n3"), ("web", "aba", "n2"), ("web", "", "n3")]
+)
+def test_copies_prefer_the_architecture_of_the_writer_and_a_database_even_over_zones(image, zones, mirror):
+    cluster = Cluster(zones=zones)
+    for node_id, name in (("n1", "x86_64"), ("n2", "aarch64"), ("n3", "amd64")):
+        node = cluster.state.nodes[node_id]
+        cluster.accepted(c.ReportFacts(node_id, node.boot_id, replace(node.facts, architecture=name)))
+    cluster.create(copies=2)
+    cluster.accepted(c.DeployApp(replace(spec("db", volumes=[VolumeMount("data", "/data")]), image=image)))
+    cluster.settle()
+    assert cluster.group.mirror_ids == [mirror]
+
+    cluster.accepted(c.SetVolumePolicy(VolumePolicy(volume="data", copies=3)))
+    cluster.settle()
+    cluster.complete()
+    assert list_targets(cluster.state, cluster.group, Layout(cluster.state).make_hosts(["data"])) == ["n3", "n2"]
+    cluster.lose_writer()
+    assert cluster.choose(n2=12, n3=12).promotion.node_id == "n3"
 
 
 def report_damage(cluster, node_id):

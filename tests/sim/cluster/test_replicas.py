@@ -9,10 +9,13 @@ import time
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from runtime.volumes.pool import damage, scrub
+from tests.sim.cluster.test_backup_policy import Owner
 from tests.support.simulated.apps import Sleeper
-from tests.support.simulated.cluster import SimulatedCluster
+from tests.support.simulated.cluster import SimulatedCluster, current_node
+from tests.support.simulated.engine import SimulatedEngine
 from tests.support.simulated.faults import Faults
 from tests.support.waiting import wait_until
 
@@ -81,3 +84,23 @@ def test_the_damage_of_a_writer_is_an_alert_until_a_move_has_repaired_it(simulat
     volume.run(*message.split("`")[1].split()[1:])
     wait_until(lambda: not volume.list_alerts() and volume.is_ready(), 30, "the repair", poll_s=2)
     assert volume.read()["writer"] != writer.name
+
+
+def test_a_move_and_a_restore_warn_of_another_architecture(simulate, monkeypatch, tmp_path):
+    read_info = SimulatedEngine.info
+
+    async def name_architecture(engine):
+        return replace(await read_info(engine), architecture="aarch64" if current_node.get().number == 2 else "x86_64")
+
+    monkeypatch.setattr(SimulatedEngine, "info", name_architecture)
+    owner = Owner(simulate(nodes=2, seed=1), tmp_path)
+    first, second = (node.name for node in owner.cluster.nodes)
+    owner.run("volume", "create", "data", "--pooled", "--node", first, "-n", "shop")
+    owner.run("run", "--name", "db", "-n", "shop", "-v", "data:/data", "sleeper", "sleep", "9999")
+    owner.init()
+    owner.run("backup", "run", "shop")
+    restore = "backup", "restore", "shop", "--dry-run"
+    assert "amd64" not in owner.run(*restore)
+    moved = " ".join(owner.run("volume", "move", "data", second, "-n", "shop").split())
+    assert f"volume data was written on amd64, and node {second} is arm64" in moved
+    assert "written on amd64, and may be restored on arm64" in " ".join(owner.run(*restore).split())

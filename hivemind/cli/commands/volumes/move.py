@@ -11,7 +11,7 @@ from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.templates.rows import Row
 from hivemind.client.address import path_part
 from hivemind.client.errors import ApiError, ClientError
-from hivemind.terminal.printing import show
+from hivemind.terminal.printing import print_warnings, show
 from hivemind.terminal.remarks import print_remark
 
 if TYPE_CHECKING:
@@ -37,10 +37,12 @@ def move(session: Session, name: str, node: str | None, cancel: bool) -> None:
         raise click.UsageError("expected either NODE or --cancel")
     if node is None:
         show(session.output, session.ask(lambda client: client.delete(f"{path}/move")))
-    elif session.ask(lambda client: _is_in_pool(client, path)):
-        show(session.output, session.run(lambda client: _move(client, path, node)))
+        return
+    if session.ask(lambda client: _is_in_pool(client, path)):
+        answer = session.run(lambda client: _move(client, path, node))
     else:
-        show(session.output, session.ask(lambda client: copy_data(client, f"{path}/move", {"node": node})))
+        answer = session.ask(lambda client: copy_data(client, f"{path}/move", {"node": node}))
+    show(session.output, print_warnings(session.output, answer))
 
 
 async def _is_in_pool(client: AsyncRequests, path: str) -> bool:

@@ -149,7 +149,6 @@ async def test_with_damage_on_both_nodes_nothing_is_replaced_until_the_writer_is
 async def test_a_regular_scrub_reports_errors_outside_of_volumes_until_they_are_gone(tmp_path, btrfs_pool, monkeypatch):
     monkeypatch.setattr(health, "POLL_S", 0.02)
     monkeypatch.setattr(health, "FIRST_SCRUB_S", 0.0)
-    monkeypatch.setattr(health, "_SCRUB_POLL_S", 0.02)
     async with open_site(tmp_path, btrfs_pool) as site:
         (a,) = await site.add("a")
         await site.create(a)

@@ -230,11 +230,12 @@ type VolumeUsage struct {
 
 // VolumeData is the data of a volume after it was replaced, copied or moved.
 type VolumeData struct {
-	Name    string `json:"name"`
-	NodeID  string `json:"node_id"`
-	Bytes   int64  `json:"bytes"`
-	Files   int64  `json:"files"`
-	Message string `json:"message"`
+	Name     string    `json:"name"`
+	NodeID   string    `json:"node_id"`
+	Bytes    int64     `json:"bytes"`
+	Files    int64     `json:"files"`
+	Message  string    `json:"message"`
+	Warnings *[]string `json:"warnings"`
 }
 
 // SyncReport is returned by PUT /volumes/{volume_name}/sync. What a sync does with the files of a volume, by their
