@@ -249,7 +249,7 @@ SETTINGS: tuple[Setting, ...] = (
     Setting("api_port", _port, "a port (1-65535)", "API port (TCP)."),
     Setting("peer_port", _port, "a port (1-65535)", "Port for gossip (UDP) and the peer channel (TCP)."),
     Setting("registry_port", _port, "a port (1-65535)", "Port of the image registry, on loopback only (TCP)."),
-    Setting("join", _seeds, "HOST or HOST:PORT", "Address of a cluster member to join.", repeatable=True),
+    Setting("join", _seeds, "HOST or HOST:PORT", "Address of a member to join or find.", repeatable=True),
     Setting("token", _text, "a join token (hm1.…)", "Join token.", env="HIVEMIND_JOIN_TOKEN"),
     Setting("token_file", Path, "a readable file", "File with the join token."),
     Setting(
@@ -380,4 +380,4 @@ FIRST_START = (
     *("admin_password", "admin_password_file"),
     *("overlay_encryption", "overlay_range", "service_range"),
 )
-"""Settings for founding or joining. A node that is a member ignores them, so they may stay in its configuration."""
+"""Settings for founding or joining. They may stay in the configuration of a member, which uses only `join`."""

@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from consensus.apply.draft import Draft
 from consensus.commands import AcknowledgeAlert, RaiseAlert, ResolveAlert
+from consensus.log.features import ALERT_KINDS_SINCE
 from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.event import EventType
 from consensus.outcomes import AnyOutcome, Done, not_found
@@ -54,7 +55,12 @@ def acknowledge(draft: Draft, command: AcknowledgeAlert) -> AnyOutcome:
     alert = draft.state.alerts.get(command.alert_id)
     if alert is None:
         return not_found("alert", command.alert_id)
-    if alert.kind in (AlertKind.DISK_REVERTED, AlertKind.ARCHIVE_GAP, AlertKind.OUT_OF_MEMORY):
+    # During an upgrade, only the ID of this alert names its kind.
+    is_clone = (
+        alert.topic[0] is AlertKind.NODE_CLONED
+        and draft.state.feature_level >= ALERT_KINDS_SINCE[AlertKind.NODE_CLONED]
+    )
+    if is_clone or alert.kind in (AlertKind.DISK_REVERTED, AlertKind.ARCHIVE_GAP, AlertKind.OUT_OF_MEMORY):
         # It tells of an event, so nothing else could end it.
         return resolve(draft, ResolveAlert(alert.id))
     draft.put(replace(alert, acknowledged_by=command.username, acknowledged_at_s=draft.time_s))

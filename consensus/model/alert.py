@@ -65,6 +65,7 @@ class AlertKind(enum.StrEnum):
     RESTORE_FAILED = "restore-failed"
     BACKUP_UNREADABLE = "backup-unreadable"
     DISK_REVERTED = "disk-reverted"
+    NODE_CLONED = "node-cloned"
     CLOCK_WRONG = "clock-wrong"
     OWNER_LOST = "owner-lost"
     SITE_FAILING = "site-failing"

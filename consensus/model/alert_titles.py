@@ -53,6 +53,7 @@ TITLES: Mapping[AlertKind, str] = {
     AlertKind.VOLUME_DAMAGED: "Volume {resource} has damaged files",
     AlertKind.RESTORE_FAILED: "Restore of {resource} failed",
     AlertKind.BACKUP_UNREADABLE: "Backup of {resource} cannot be read",
+    AlertKind.NODE_CLONED: "A second machine has the identity of {resource}",
     AlertKind.DISK_REVERTED: "Disk of {resource} reverted to an earlier state",
     AlertKind.CLOCK_WRONG: "Clock of {resource} is wrong",
     AlertKind.OWNER_LOST: "Automation of {resource} has stopped",

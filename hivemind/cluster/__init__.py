@@ -1,6 +1,8 @@
 """This node's view of the other nodes, and its links to them.
 
 addresses.py          where each node's peer channel is; known_peers.py: the addresses kept on disk for a restart
+seed_search.py        finds the members whose addresses have changed
+duplicates.py         refuses a second daemon with the identity of a running node, and raises an alert
 gossip_meta.py        the metadata that a daemon gossips; gossip_exchange.py: gossip's streams to one member
 dead_nodes.py         the nodes that gossip considers dead; silent_nodes.py: those that get no traffic before a verdict
 lost_machines.py      which lost nodes are off, and which only lack their daemon

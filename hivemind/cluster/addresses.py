@@ -1,7 +1,7 @@
 """Where each node's peer channel is.
 
 Gossip has the newest addresses. Before this node gossips, they come from the replicated state; before it has that,
-from the member that admitted it, or from the file of `known_peers`.
+from the member that admitted it, or from the file of `known_peers`. A seed that has responded overrides what is stored.
 """
 
 from __future__ import annotations
@@ -25,15 +25,30 @@ class AddressBook:
         self.known_peers = tuple(known_peers)
         self._at_start: dict[str, Address] = {node_id: (host, port) for node_id, host, port in self.known_peers}
         self._members: Mapping[str, Member] = {}
+        self._suggested: dict[str, Address] = {}
 
     def use_members(self, members: Mapping[str, Member]) -> None:
         """`members` is membership's live view."""
         self._members = members
 
+    def suggest(self, node_id: str, address: Address) -> None:
+        """Use `address` until `withdraw`, unless gossip has a live one."""
+        self._suggested[node_id] = address
+
+    def withdraw(self, node_id: str) -> None:
+        self._suggested.pop(node_id, None)
+
+    def find_stored(self, node_id: str) -> Address | None:
+        """Return the address in the replicated state, or else the one that was known at the start."""
+        node = self._fsm.state.nodes.get(node_id)
+        return self._at_start.get(node_id) if node is None else (node.facts.address, node.facts.peer_port)
+
     def resolve(self, node_id: str) -> Address | None:
         member = self._members.get(node_id)
         if member is not None and member.is_live:
             return member.endpoint
+        if node_id in self._suggested:
+            return self._suggested[node_id]
         node = self._fsm.state.nodes.get(node_id)
         if node is not None:
             return node.facts.address, node.facts.peer_port

@@ -14,7 +14,7 @@ from consensus import clock
 from consensus.model.cluster import Cluster
 from consensus.replica.state_machine import StateMachine
 from hivemind.credentials.identity_keeper import IdentityKeeper
-from hivemind.peer.ca import CERTIFICATE_LIFETIME_S, ClusterCA, make_csr
+from hivemind.peer.ca import CERTIFICATE_LIFETIME_S, CLOCK_SKEW_S, ClusterCA, make_csr
 from hivemind.peer.channel import PeerChannel
 from hivemind.peer.identity import Identity
 from runtime.peers.errors import CertificateInvalid
@@ -26,12 +26,17 @@ CHECK_S = 10.0
 RETRY_S = 3600.0
 
 
-def sign_again(identity: Identity, cluster: Cluster, now_s: float) -> str:
-    """Return a new certificate for the node, in PEM. Raises CertificateInvalid."""
+def sign_again(identity: Identity, cluster: Cluster, now_s: float, *, is_reliable: bool = True) -> str:
+    """Return a new certificate for the node, in PEM. Raises CertificateInvalid.
+
+    Unless the time `is_reliable`, it begins no later than the old one, and so stays valid if the clock is set back.
+    """
     ca = ClusterCA.unseal(cluster.ca_certificate_pem.decode(), cluster.ca_key_sealed, *identity.member_keys)
     # If it is the clock that is behind, the new certificate must still be valid when the clock is right again.
-    lifetime_s = max(CERTIFICATE_LIFETIME_S, identity.certificate.not_valid_after_utc.timestamp() - now_s)
-    return ca.sign(make_csr(identity.key_pem, identity.node_id), identity.node_id, now_s=now_s, lifetime_s=lifetime_s)
+    end_s = max(now_s + CERTIFICATE_LIFETIME_S, identity.certificate.not_valid_after_utc.timestamp())
+    start_s = now_s if is_reliable else min(now_s, identity.valid_from_s + CLOCK_SKEW_S)
+    request = make_csr(identity.key_pem, identity.node_id)
+    return ca.sign(request, identity.node_id, now_s=start_s, lifetime_s=end_s - start_s)
 
 
 class Renewal:

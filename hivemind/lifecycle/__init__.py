@@ -5,6 +5,7 @@ founder.py      elects the founder among machines with the same settings; bootst
 founding.py     the first node creates the cluster's CA, keys and admin
 joining.py      the new node's side of joining; admitting.py: the member's side
 seeds.py        checks at a later start that the settings name the node's own cluster
+clones.py       keeps a daemon out if another machine is running with its identity
 first_steps.py  what remains to be done once Raft runs; kept on disk, so that a crash in between is harmless
 presence.py     announces the daemon's start and its restarts
 shutdown.py     hands volumes over to their copies before the machine shuts down

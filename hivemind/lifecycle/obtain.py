@@ -17,7 +17,7 @@ from consensus.model.network import DEFAULT_RANGE, DEFAULT_SERVICE_RANGE, Encryp
 from consensus.model.node import NodeFacts
 from hivemind.cluster import known_peers
 from hivemind.config import DaemonConfig, generated_name
-from hivemind.lifecycle import bootstrap, first_steps, seeds
+from hivemind.lifecycle import bootstrap, clones, first_steps, seeds
 from hivemind.lifecycle.errors import StartupError
 from hivemind.lifecycle.first_steps import StartAsFounder, StartAsLearner
 from hivemind.lifecycle.founder import Found, Join
@@ -25,6 +25,7 @@ from hivemind.lifecycle.founding import ADMIN, found_cluster
 from hivemind.lifecycle.joining import JoinRefused, join_cluster
 from hivemind.lifecycle.seeds import NotAMember
 from hivemind.peer.identity import Identity
+from hivemind.peer.messages import Claim
 from hivemind.peer.token import JoinToken, parse_token
 from hivemind.peer.vouch import join_secret_of
 from runtime.network.overlay import netlink_reader, ranges
@@ -43,6 +44,7 @@ async def obtain_identity(
     config: DaemonConfig,
     facts: NodeFacts,
     *,
+    boot_id: str,
     hash_password: Callable[[str], Awaitable[str]],
     announce: Callable[[str], None],
     now_s: Callable[[], float] = time.time,
@@ -50,10 +52,11 @@ async def obtain_identity(
     """Loads the identity, or founds or joins a cluster. `first_steps` has what remains to be done afterwards.
 
     Args:
+        boot_id: names this run of the daemon.
         announce: shows the generated admin password to the user.
 
     Raises:
-        StartupError: the identity is damaged or that of another node, or a member refused this node.
+        StartupError: the identity is damaged or that of another node, a member refused this node, or it is a clone.
     """
     try:
         identity = await trio.to_thread.run_sync(Identity.load, config.data_dir)
@@ -65,12 +68,11 @@ async def obtain_identity(
         raise StartupError(
             f"name: expected {identity.node_id!r}, which {config.data_dir} belongs to, got {config.name!r}"
         )
-    await _check_seeds(config, identity, now_s())
+    await _check_peers(config, identity, boot_id, now_s())
     may_join = bool(config.join) and (config.token is not None or config.cluster_secret is not None)
     lacks_log = not (config.data_dir / "raft").exists() and first_steps.load(config.data_dir) is None
     if not identity.expired(now_s()) and not (lacks_log and may_join):
-        if config.first_start:
-            given = ", ".join(config.first_start)
+        if given := ", ".join(name for name in config.first_start if name != "join"):
             log.info("settings_ignored", settings=given, reason="they are only for the first start")
         return identity
     if not may_join:
@@ -91,16 +93,20 @@ async def obtain_identity(
     return await _join(config, identity.node_id, facts, config.join, token, known=not lacks_log, patience_s=patience_s)
 
 
-async def _check_seeds(config: DaemonConfig, identity: Identity, now_s: float) -> None:
-    """Raises StartupError where `join` names another cluster, or where the certificate only seems expired by a wrong
-    clock."""
+async def _check_peers(config: DaemonConfig, identity: Identity, boot_id: str, now_s: float) -> None:
+    """Raises StartupError if this node is a clone, if `join` names another cluster, or if the certificate only seems
+    expired by a wrong clock."""
     addresses, expired = set(config.join), identity.expired(now_s)
-    others = {(address, port) for name, address, port in known_peers.load(config.data_dir) if name != identity.node_id}
+    stored = {name: (address, port) for name, address, port in known_peers.load(config.data_dir)}
+    others = {address for name, address in stored.items() if name != identity.node_id}
     if expired:
         addresses |= others
     met = await seeds.meet_all(
         identity, addresses - {(own, config.peer_port) for own in (config.bind, config.advertise)}
     )
+    found = {each.node_id: each.address for each in met.values() if each.cluster_id == identity.cluster_id}
+    nodes = found | {name: address for name, address in stored.items() if name not in found}
+    await clones.refuse_clone(identity, Claim(boot_id, config.advertise, config.peer_port), config.data_dir, nodes)
     if expired and seeds.clock_is_ahead(met.values(), now_s):
         raise StartupError(
             f"this machine's clock says {_day(now_s)}, but then the certificates of running members would have expired:"

@@ -12,6 +12,7 @@ daemon.py             starts and stops the parts in order
 failure_reporter.py   alerts about parts that fail
 problem_reporter.py   alerts about expected failures that last
 crashes.py            records the daemon's crashes, and alerts on a crash loop
+sole_member.py        renews the expired certificate of a cluster's only node
 memory_watch.py       alerts about out-of-memory kills
 target_watch.py       alerts about backup targets that another cluster writes to
 volume_watch.py       alerts about volumes that are full

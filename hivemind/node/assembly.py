@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import random
-import secrets
 from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import asynccontextmanager
 
@@ -28,6 +27,7 @@ from hivemind.node.crashes import Crashes
 from hivemind.observability.loop_lag import LoopLag
 from hivemind.peer.channel import PeerChannel
 from hivemind.peer.identity import Identity
+from hivemind.peer.messages import Claim
 from membership import PRESETS, FileIncarnationStore, Keyring, Membership, UdpTransport
 from runtime.engine.base import Engine, EngineInfo
 from runtime.peers.nodes import Nodes
@@ -40,6 +40,7 @@ def make_core(
     identity: Identity,
     facts: NodeFacts,
     *,
+    claim: Claim,
     gather_facts: Callable[[EngineInfo], NodeFacts],
     known_peers: Iterable[KnownPeer],
     engine: Engine,
@@ -48,9 +49,11 @@ def make_core(
     crashes: Crashes,
 ) -> NodeCore:
     """`known_peers`: where to find the other members until gossip or the replicated state says it."""
-    rng, fsm, boot_id = random.SystemRandom(), StateMachine(), secrets.token_hex(6)
+    rng, fsm, boot_id = random.SystemRandom(), StateMachine(), claim.boot_id
     addresses = AddressBook(fsm, known_peers)
-    channel = PeerChannel(identity, bind=(config.bind, config.peer_port), resolve=addresses.resolve, rng=rng)
+    channel = PeerChannel(
+        identity, bind=(config.bind, config.peer_port), resolve=addresses.resolve, rng=rng, claim=claim
+    )
     raft = RaftNode(
         node_id=identity.node_id,
         data_dir=config.data_dir / "raft",

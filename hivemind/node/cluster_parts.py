@@ -15,12 +15,14 @@ from hivemind.api_server import upkeep
 from hivemind.api_server.upkeep import Upkeep
 from hivemind.cluster import link_watch, orchestrator_deps, state_check, view
 from hivemind.cluster.clock_watch import ClockWatch
+from hivemind.cluster.duplicates import DuplicateGuard
 from hivemind.cluster.gossip_exchange import serve_exchanges
 from hivemind.cluster.known_peers import PeerKeeper
 from hivemind.cluster.link_watch import LinkWatch
 from hivemind.cluster.orchestrator_deps import GossipMembers, Ping
 from hivemind.cluster.quorum_watch import QuorumWatch
 from hivemind.cluster.reversion_watch import report_reversions
+from hivemind.cluster.seed_search import SeedSearch
 from hivemind.cluster.slow_disk_watch import SlowDiskWatch, time_sync
 from hivemind.cluster.state_check import StateCheck
 from hivemind.cluster.view import ClusterView
@@ -62,6 +64,15 @@ class ClusterParts:
         config, node_id, fsm, channel = core.config, core.node_id, core.fsm, core.channel
         core.addresses.use_members(membership.members)
         self.known_peers = PeerKeeper(config.data_dir, fsm, core.addresses.known_peers)
+        self._duplicates = DuplicateGuard(core.boot_id, channel, core.addresses, membership.members, fsm, core.proposer)
+        self._seed_search = SeedSearch(
+            core.identity,
+            config.join,
+            core.addresses,
+            membership,
+            has_leader=lambda: core.raft.leader_id is not None,
+            rng=core.rng,
+        )
         self._leader_calls = core.leader_calls
         self.state_check = _state_check(core, membership)
         core.raft.image_failed = self.state_check.report_damage
@@ -148,6 +159,8 @@ class ClusterParts:
             Part("state-check", self.state_check.run, optional=False),
             Part("leader-calls", self._leader_calls.run, optional=False),
             Part("members", self.members.run, optional=False),
+            Part("seed-search", self._seed_search.run, optional=False),
+            Part("duplicates", self._duplicates.run, optional=False),
             Part("clocks", self.clocks.run, optional=False),
             Part("quorum-watch", self.quorum.run, optional=False),
             Part("link-watch", self._link_watch.run),

@@ -16,7 +16,7 @@ from consensus.clock import CLOCK
 from consensus.raft.errors import describe_rejoin
 from consensus.replica.row_encoding import prepare_encoding
 from hivemind.cluster.gossip_meta import Intent
-from hivemind.lifecycle import first_steps, leaving
+from hivemind.lifecycle import clones, first_steps, leaving
 from hivemind.lifecycle.errors import StartupError
 from hivemind.lifecycle.first_steps import FirstSteps, StartAsFounder, StartAsLearner, StartFromBackup
 from hivemind.lifecycle.listening import listening
@@ -128,6 +128,7 @@ class Daemon:
         meet = partial(parts.cluster.presence.meet_peers, parts.membership, self.core.addresses)
         return [
             self._make_vital("removal", partial(self._watch_removal, parts)),
+            self._make_vital("clone-check", self._watch_duplicate),
             Part("gossip-join", meet, optional=False),
             self._make_vital("presence", announce),
         ]
@@ -190,6 +191,10 @@ class Daemon:
         while fsm.failed_entry is None:
             await fsm.watch.wait_until(lambda: fsm.failed_entry)
         raise StartupError(explain_way_out(fsm.failed_entry, self.core.config.data_dir))
+
+    async def _watch_duplicate(self) -> None:
+        """Ends the daemon when a member finds that its node is running on another machine too."""
+        await clones.stay_out(self.core.config.data_dir, await self.core.channel.wait_duplicated())
 
     async def _watch_removal(self, parts: Parts) -> None:
         """Ends the daemon of a removed node.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import resource
+import secrets
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -28,7 +29,7 @@ from hivemind.lifecycle import first_steps
 from hivemind.lifecycle.errors import StartupError
 from hivemind.lifecycle.first_steps import StartAsLearner, StartFromBackup
 from hivemind.lifecycle.obtain import obtain_identity
-from hivemind.node import crashes, engine_memory, facts, heap, signals
+from hivemind.node import crashes, engine_memory, facts, heap, signals, sole_member
 from hivemind.node.assembly import make_core
 from hivemind.node.daemon import Daemon
 from hivemind.node.data_dir import place_pool, refuse_foreign_files
@@ -38,6 +39,7 @@ from hivemind.node.predecessors import end_predecessors
 from hivemind.observability import logs
 from hivemind.observability.loop_lag import LoopLag
 from hivemind.own_address import LOOPBACK, await_network
+from hivemind.peer import messages
 from hivemind.peer.identity import Identity
 from membership import MembershipError
 from runtime import oom_scores
@@ -133,7 +135,9 @@ async def run_node(config: DaemonConfig, lag: LoopLag, stop: trio.Event) -> None
         gather_facts = partial(facts.gather, config, overlay=overlay, version=VERSION)
         node_facts = gather_facts(engine.info)
         passwords = Argon2Hasher()
-        identity = await _identity_unless_stopped(config, node_facts, passwords, stop)
+        await trio.to_thread.run_sync(sole_member.renew_if_expired, config.data_dir, clock.now_s())
+        own = messages.Claim(secrets.token_hex(6), config.advertise, config.peer_port)
+        identity = await _identity_unless_stopped(config, node_facts, own.boot_id, passwords, stop)
         if identity is None:
             return
         if engine.away is None:
@@ -150,6 +154,7 @@ async def run_node(config: DaemonConfig, lag: LoopLag, stop: trio.Event) -> None
             config,
             identity,
             node_facts,
+            claim=own,
             gather_facts=gather_facts,
             known_peers=steps.peers if isinstance(steps, StartAsLearner) else known_peers.load(config.data_dir),
             engine=engine.engine,
@@ -167,7 +172,7 @@ async def run_node(config: DaemonConfig, lag: LoopLag, stop: trio.Event) -> None
 
 
 async def _identity_unless_stopped(
-    config: DaemonConfig, node_facts: NodeFacts, passwords: Argon2Hasher, stop: trio.Event
+    config: DaemonConfig, node_facts: NodeFacts, boot_id: str, passwords: Argon2Hasher, stop: trio.Event
 ) -> Identity | None:
     """The identity of this node; joining may take long. None where `stop` was set first."""
     identity = None
@@ -178,7 +183,9 @@ async def _identity_unless_stopped(
             nursery.cancel_scope.cancel()
 
         nursery.start_soon(give_up)
-        identity = await obtain_identity(config, node_facts, hash_password=passwords.hash, announce=_announce)
+        identity = await obtain_identity(
+            config, node_facts, boot_id=boot_id, hash_password=passwords.hash, announce=_announce
+        )
         nursery.cancel_scope.cancel()
     return identity
 

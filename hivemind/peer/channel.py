@@ -11,17 +11,17 @@ import structlog
 import trio
 
 from hivemind.peer.calls import CallPool, OutgoingCall
-from hivemind.peer.client import Dialler, Resolver
+from hivemind.peer.client import Dialler, Resolver, call_at
 from hivemind.peer.config import PeerConfig
 from hivemind.peer.connection import ConnectionLost
 from hivemind.peer.identity import Identity
 from hivemind.peer.links import Links
 from hivemind.peer.lost_machines import LostMachines
-from hivemind.peer.messages import Request, plain_copy
+from hivemind.peer.messages import Claim, Request, plain_copy
 from hivemind.peer.metrics import Counters, PeerMetrics
 from hivemind.peer.removal_notices import RemovalNotices
 from hivemind.peer.server import PeerServer
-from hivemind.peer.services import CallHandler, LinkReceiver, Services, StreamHandler, unknown_service
+from hivemind.peer.services import CallHandler, ClaimCheck, LinkReceiver, Services, StreamHandler, unknown_service
 from hivemind.peer.stream import PeerStream, memory_duplex_pair, serve_to_end
 from hivemind.peer.trust import Trust
 from runtime.network.send_queue import widen_send_queue
@@ -38,7 +38,7 @@ class PeerChannel:
     """Calls, links and streams between this node and its peers.
 
     Register services, and then `run` it. A service cannot be replaced. `resolve` returns a node's current address, or
-    None while it is unknown.
+    None while it is unknown. With `claim`, peers can tell this daemon from a clone of its node.
     """
 
     def __init__(
@@ -49,6 +49,7 @@ class PeerChannel:
         resolve: Resolver,
         rng: random.Random,
         config: PeerConfig | None = None,
+        claim: Claim | None = None,
     ) -> None:
         self._config = config or PeerConfig()
         self._config.validate()
@@ -56,7 +57,7 @@ class PeerChannel:
         self._trust = Trust(identity)
         self._counters = Counters()
         self._services = Services()
-        self._dialler = Dialler(self._trust, resolve, self._config, self._counters)
+        self._dialler = Dialler(self._trust, resolve, self._config, self._counters, claim)
         self._links = Links(self._dialler, self._services, self._config, self._counters, rng)
         self._lost = LostMachines()
         self._server = PeerServer(
@@ -121,6 +122,18 @@ class PeerChannel:
         """
         self._services.why_removed = why_removed
 
+    def refuse_duplicates(self, check: ClaimCheck, found: Callable[[str, str], None]) -> None:
+        """Await `check(node_id, claim, ip_address)` for each hello of a daemon, and send the refusal that it returns.
+
+        `found(node_id, message)` is called when a daemon has confirmed that it was refused as a duplicate.
+        """
+        self._services.check_claim, self._services.duplicate_found = check, found
+
+    async def wait_duplicated(self) -> str:
+        """Wait until a peer refuses this daemon as a duplicate, and return its message."""
+        await self._dialler.duplicated.wait()
+        return self._dialler.duplicate_fact
+
     def follow_callers(self, wait_for_index: Callable[[int], Awaitable[None]]) -> None:
         """Await `wait_for_index` before the handler of each call or stream that carries its caller's log index."""
         self._services.wait_for_index = wait_for_index
@@ -160,6 +173,10 @@ class PeerChannel:
                 return plain_copy(await self._services.call(node_id, service, plain_copy(body)))
             return await self._pool(node_id).call(node_id, call)
         raise PeerTimeout(node_id, service, timeout_s, ambiguous=call.sent)
+
+    async def call_at(self, address: tuple[str, int], node_id: str, service: str, *, timeout_s: float) -> Any:
+        """As `call` without a body, but to a given address, on a connection of its own, and without a claim."""
+        return await call_at(self._trust, node_id, address, service, None, timeout_s=timeout_s)
 
     @asynccontextmanager
     async def open_stream(

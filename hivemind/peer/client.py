@@ -12,7 +12,7 @@ from hivemind.peer.config import PeerConfig
 from hivemind.peer.connection import Connection, ConnectionLost
 from hivemind.peer.hello import check_welcome, refusal_error
 from hivemind.peer.identity import Identity
-from hivemind.peer.messages import REMOVED, Failure, Hello, Kind, Refused, Request, Response, Welcome
+from hivemind.peer.messages import DUPLICATE, REMOVED, Claim, Failure, Hello, Kind, Refused, Request, Response, Welcome
 from hivemind.peer.metrics import Counters
 from hivemind.peer.removal_notices import RemovalNotices
 from hivemind.peer.tls import TlsFailed, TlsRefused, handshake, tune
@@ -24,10 +24,19 @@ Resolver = Callable[[str], tuple[str, int] | None]
 
 
 class Dialler:
-    """Opens connections to peers. `resolve` returns a node's current address, or None if it is unknown."""
+    """Opens connections to peers. `resolve` returns a node's current address, or None if it is unknown.
 
-    def __init__(self, trust: Trust, resolve: Resolver, config: PeerConfig, counters: Counters) -> None:
+    Attributes:
+        duplicated: set once a peer has refused the `claim` as a duplicate; `duplicate_fact` then has its message.
+    """
+
+    def __init__(
+        self, trust: Trust, resolve: Resolver, config: PeerConfig, counters: Counters, claim: Claim | None = None
+    ) -> None:
         self.removal_notices = RemovalNotices()
+        self.duplicated = trio.Event()
+        self.duplicate_fact = ""
+        self._claim = claim
         self._trust = trust
         self._resolve = resolve
         self._config = config
@@ -76,7 +85,8 @@ class Dialler:
 
     async def _hello(self, connection: Connection, node_id: str, kind: Kind, service: str) -> None:
         us = self._trust.us
-        await connection.send(Hello(us.min_version, us.max_version, us.node_id, us.cluster_id, kind, service))
+        hello = Hello(us.min_version, us.max_version, us.node_id, us.cluster_id, kind, service, self._claim)
+        await connection.send(hello)
         match await connection.receive():
             case Welcome() as welcome:
                 try:
@@ -90,11 +100,21 @@ class Dialler:
             case Refused(code, message) as refused:
                 if code == REMOVED:
                     self.removal_notices.refused(message, trio.current_time())
+                elif code == DUPLICATE:
+                    await connection.send(refused)
+                    self.duplicate_fact = message
+                    self.duplicated.set()
                 raise refusal_error(node_id, refused)
             case None:
                 raise PeerUnreachable(node_id, "it closed the connection instead of answering our hello")
             case other:
                 raise PeerUnreachable(node_id, f"it answered our hello with {type(other).__name__}")
+
+
+async def greet(trust: Trust, node_id: str, address: tuple[str, int], claim: Claim) -> None:
+    """Return if the node at `address` accepts the daemon of `claim`. Raises PeerUnreachable, such as NameInUse."""
+    connection = await Dialler(trust, lambda _: address, PeerConfig(), Counters(), claim).dial(node_id, "rpc")
+    await connection.aclose()
 
 
 async def call_once(
@@ -105,7 +125,14 @@ async def call_once(
     Raises:
         PeerUnreachable, PeerTimeout, PeerRefusal
     """
-    dialler = Dialler(Trust(identity), lambda _: address, PeerConfig(), Counters())
+    return await call_at(Trust(identity), node_id, address, service, body, timeout_s=timeout_s)
+
+
+async def call_at(
+    trust: Trust, node_id: str, address: tuple[str, int], service: str, body: Any, *, timeout_s: float
+) -> Any:
+    """As `call_once`, with the TLS contexts of `trust`."""
+    dialler = Dialler(trust, lambda _: address, PeerConfig(), Counters())
     with trio.move_on_after(timeout_s):
         connection = await dialler.dial(node_id, "rpc")
         try:

@@ -7,9 +7,11 @@ from __future__ import annotations
 
 import msgspec
 
-from hivemind.peer.messages import Hello, Refused, Welcome
+from hivemind.peer.messages import DUPLICATE, NAME_IN_USE, Hello, Refused, Welcome
 from hivemind.peer.names import CertificateName
 from runtime.peers.errors import (
+    NameInUse,
+    NodeDuplicated,
     PeerIncompatible,
     PeerRefusal,
     PeerUnreachable,
@@ -70,6 +72,8 @@ def check_welcome(welcome: Welcome, certificate: CertificateName, node_id: str, 
 
 def refusal_error(node_id: str, refused: Refused) -> PeerUnreachable | PeerRefusal:
     """The error for a peer that refused the hello."""
+    if refused.code in (DUPLICATE, NAME_IN_USE):
+        return (NodeDuplicated if refused.code == DUPLICATE else NameInUse)(node_id, refused.message)
     reason = f"it refused us: {refused.message}"
     match refused.code:
         case "version":

@@ -40,6 +40,7 @@ class Met(Struct, frozen=True):
     node_id: str
     cluster_id: str
     certificate: x509.Certificate
+    address: tuple[str, int]
 
 
 async def meet(address: tuple[str, int], *, node_id: str, config: PeerConfig | None = None) -> Met:
@@ -60,7 +61,7 @@ async def meet(address: tuple[str, int], *, node_id: str, config: PeerConfig | N
             raise PeerUnreachable(where, str(error)) from error
         finally:
             await connection.aclose()
-        return Met(welcome.node_id, welcome.cluster_id, certificate)
+        return Met(welcome.node_id, welcome.cluster_id, certificate, address)
     raise _no_answer(where, config)
 
 

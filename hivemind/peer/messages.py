@@ -15,6 +15,18 @@ from runtime.peers.errors import FrameTooLarge
 Kind = Literal["rpc", "link", "stream", "join"]
 
 
+class Claim(msgspec.Struct, frozen=True, array_like=True):
+    """Which run of a node's daemon dials, and the address that it advertises."""
+
+    boot_id: str
+    host: str
+    port: int
+
+    @property
+    def address(self) -> tuple[str, int]:
+        return self.host, self.port
+
+
 class Hello(msgspec.Struct, frozen=True, array_like=True, tag=0):
     """The dialling side's first message."""
 
@@ -25,6 +37,8 @@ class Hello(msgspec.Struct, frozen=True, array_like=True, tag=0):
     """Empty if a node wants to join, because it has no cluster yet."""
     kind: Kind
     service: str = ""
+    claim: Claim | None = None
+    """None from older versions, and from programs that only borrow a node's identity."""
 
 
 class Welcome(msgspec.Struct, frozen=True, array_like=True, tag=1):
@@ -39,6 +53,12 @@ class Welcome(msgspec.Struct, frozen=True, array_like=True, tag=1):
 
 REMOVED = "removed"
 """The code of `Refused` for a node that was removed from the cluster."""
+
+
+DUPLICATE = "duplicate"
+"""The code for a daemon whose node is running on another machine. The refused side confirms it with the same code."""
+NAME_IN_USE = "name_in_use"
+"""The code for a daemon that must try again, because it is not yet known whether it is a duplicate."""
 
 
 MET = "met"

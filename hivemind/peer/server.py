@@ -13,7 +13,7 @@ from hivemind.peer.connection import Connection, ConnectionLost
 from hivemind.peer.hello import answer_hello
 from hivemind.peer.inbound import InboundCalls, InboundLinks, serve_stream
 from hivemind.peer.lost_machines import LostMachines
-from hivemind.peer.messages import MET, REMOVED, Failure, Hello, Refused, Request, Response, Welcome
+from hivemind.peer.messages import DUPLICATE, MET, REMOVED, Failure, Hello, Refused, Request, Response, Welcome
 from hivemind.peer.metrics import Counters
 from hivemind.peer.names import CertificateName
 from hivemind.peer.services import Services, guarded
@@ -117,10 +117,16 @@ class PeerServer:
 
     async def _welcome(self, connection: Connection, hello: Hello, client: _Client) -> None:
         answer = self._answer(connection, hello, client.address)
+        check = self._services.check_claim
+        if isinstance(answer, Welcome) and hello.kind != "join" and hello.claim is not None and check is not None:
+            answer = await check(hello.node_id, hello.claim, client.address) or answer
         if isinstance(answer, Refused):
             self._refused(client.address, answer.message, peer=hello.node_id)
             with trio.move_on_after(1):
                 await connection.send(answer)
+                # Without the confirmation, the hello may be from a daemon that has since been restarted.
+                if answer.code == DUPLICATE and await connection.receive() == answer:
+                    self._services.duplicate_found(hello.node_id, answer.message)
                 await linger(connection.stream.transport_stream)
             return
         if hello.kind == "join":

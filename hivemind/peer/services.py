@@ -7,6 +7,7 @@ from typing import Any, Protocol
 
 import structlog
 
+from hivemind.peer.messages import Claim, Refused
 from hivemind.peer.stream import PeerStream
 from runtime.peers.errors import PeerRefusal, PeerUnreachable
 
@@ -14,6 +15,7 @@ log = structlog.get_logger()
 
 CallHandler = Callable[[str, Any], Awaitable[Any]]
 StreamHandler = Callable[[str, Any, PeerStream], Awaitable[None]]
+ClaimCheck = Callable[[str, Claim, str], Awaitable[Refused | None]]
 
 
 class LinkReceiver(Protocol):
@@ -36,6 +38,8 @@ class Services:
         self.wait_for_index: Callable[[int], Awaitable[None]] | None = None
         self.contact: Callable[[str], None] = lambda node_id: None
         self.why_removed: Callable[[str], str | None] = lambda node_id: None
+        self.check_claim: ClaimCheck | None = None
+        self.duplicate_found: Callable[[str, str], None] = lambda node_id, fact: None
 
     def add_call(self, service: str, handler: CallHandler) -> None:
         if service in self._calls:

@@ -5,6 +5,8 @@
     PeerError
     ├── PeerUnreachable        no connection, or it was lost            (temporary)
     │   ├── PeerUntrusted      a certificate or a fingerprint is wrong
+    │   ├── NameInUse          another daemon may have this node's identity
+    │   │   └── NodeDuplicated  that daemon has responded
     │   └── PeerIncompatible   no protocol version in common
     ├── PeerTimeout            no answer within the timeout             (temporary)
     ├── PeerRefusal            the peer refused the request, with a code and a message
@@ -38,6 +40,14 @@ class PeerUnreachable(PeerError):
 
 class PeerUntrusted(PeerUnreachable):
     """One of the two sides does not accept the other's certificate. Nothing was exchanged."""
+
+
+class NameInUse(PeerUnreachable):
+    """The peer refuses this daemon for now, because another one may be running with its identity."""
+
+
+class NodeDuplicated(NameInUse):
+    """The peer has reached another daemon with this one's identity."""
 
 
 class PeerIncompatible(PeerUnreachable):

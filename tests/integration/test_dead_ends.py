@@ -14,6 +14,7 @@ from hivemind.peer.identity import Identity
 from hivemind.recovery import offline
 from tests.support.cluster import PEER_PORT, Cluster
 from tests.support.leaders import wait_all_voting
+from tests.support.machine_clones import open_clone
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -88,6 +89,18 @@ def test_a_cluster_that_was_off_beyond_its_certificates(cluster):
         node.start()
     cluster.wait_ready([1, 2, 3])
     assert list_written(cluster, 3) == {"first"}
+
+
+def test_a_clone_that_is_to_replace_its_original(tmp_path):
+    with Cluster(nodes=1, data_dir=tmp_path / "cluster") as cluster, open_clone(cluster.node(1), tmp_path) as clone:
+        clone.start()
+        command = adapt("hivemind admin readmit --from /var/lib/hivemind", clone)
+        assert read_advice(clone) == [command]
+        cluster.node(1).sigterm()
+        carry_out(cluster, command)
+        cluster.nodes[0] = clone
+        clone.start()
+        cluster.wait_ready([1])
 
 
 def test_a_node_with_a_damaged_log(cluster):

@@ -79,6 +79,18 @@ class Node:
                     self.argv, clean_environment(), stdout=output, stderr=output, server=self.number
                 )
 
+    def move(self, address: str) -> None:
+        """Give the stopped node another address."""
+        self.argv = [address if each == self.address else each for each in self.argv]
+        self.address, self.url = address, f"http://{address}:{API_PORT}"
+
+    def set_seeds(self, *addresses: str) -> None:
+        """Replace the setting `join` of the stopped node."""
+        while "--join" in self.argv:
+            position = self.argv.index("--join")
+            del self.argv[position : position + 2]
+        self.argv += [word for address in addresses for word in ("--join", f"{address}:{PEER_PORT}")]
+
     def forget_earlier_crashes(self) -> None:
         if not self.counts_crashes and (record := self.data_dir / "crashes.json").exists():
             os.truncate(record, 0)

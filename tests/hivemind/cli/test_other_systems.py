@@ -65,6 +65,7 @@ NODE_COMMANDS = (
     "admin install-service --print",
     "admin recover --from .",
     "admin renew --from .",
+    "admin readmit --from .",
     "admin reset-password",
     "admin restore state.backup --data-dir new",
     "admin skip-entry 1 --from .",

@@ -176,7 +176,12 @@ async def test_a_wrong_clock_is_named_as_the_reason_for_an_expired_certificate(
     facts = NodeFacts(address="127.0.0.1", api_port=1, peer_port=2)
     with pytest.raises(StartupError, match=words):
         await obtain_identity(
-            config, facts, hash_password=Argon2Hasher().hash, announce=print, now_s=lambda: time.time() + days * DAY_S
+            config,
+            facts,
+            boot_id="b",
+            hash_password=Argon2Hasher().hash,
+            announce=print,
+            now_s=lambda: time.time() + days * DAY_S,
         )
 
 

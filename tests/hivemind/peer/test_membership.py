@@ -17,7 +17,8 @@ HERE, SECRET = Path("/data"), bytes(20)
 
 def met(authority: Any, *others: tuple[str, str]) -> dict[str, Met]:
     certificate = authority.identity("any").certificate
-    return {f"10.0.0.{number}:7946": Met(*other, certificate) for number, other in enumerate(others, 1)}
+    found = [Met(*other, certificate, (f"10.0.0.{number}", 7946)) for number, other in enumerate(others, 1)]
+    return {f"{each.address[0]}:7946": each for each in found}
 
 
 @pytest.mark.parametrize(

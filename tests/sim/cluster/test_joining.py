@@ -313,7 +313,8 @@ class TestWithAState:
         node = join(member, newcomer, member.join_token(), name=member.node(1).name)
         shutil.copytree(member.node(1).data_dir / "identity", node.data_dir / "identity")
         text = refused(node)
-        assert f"{seed(member)} is node {node.name!r}, and {node.data_dir} is a copy" in text
+        assert f"node {node.name} is running at {seed(member)}" in text
+        assert f"If {node.data_dir} is a copy, empty it" in text
 
     def test_the_same_settings_stay_in_place(
         self, member: SimulatedCluster, tmp_path: Path, newcomer: Newcomer
@@ -329,7 +330,7 @@ class TestWithAState:
         token.unlink()
         assert member.node(1).sigterm() == 0
         node.start()
-        assert "join, token_file" in logged(node, "settings_ignored")
+        assert "settings=token_file " in logged(node, "settings_ignored")
         member.node(1).start()
         wait_until(lambda: node.log.read_text().count("node_ready") == 2, 60, "it is back")
         member.wait_ready([1])

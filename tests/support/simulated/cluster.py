@@ -230,6 +230,12 @@ class SimulatedCluster(Cluster):
         self._attach(node)
         return node
 
+    def move(self, node: SimulatedNode, address: str) -> None:
+        """Give a stopped node's machine another address."""
+        node.move(address)
+        node.host.address = address
+        self._addresses.add(address)
+
     def replace_apply(self, command: type, function: Callable[..., Any]) -> None:
         """Let all nodes apply commands of this type by `function`, until the cluster is stopped."""
         self._stack.callback(apply.apply_function.cache_clear)

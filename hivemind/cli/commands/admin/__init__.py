@@ -7,7 +7,7 @@ doctor.py    ``hivemind doctor``
 files.py     ``hivemind admin backup | recover | inspect | ca``: commands for backup files and data directories
 linux.py     refuses node-only commands on macOS and Windows
 password.py  ``hivemind admin reset-password``
-repairs.py   ``hivemind admin skip-entry | drop-row | renew``: repairs of a stopped node that does not start
+repairs.py   ``hivemind admin skip-entry | drop-row | renew | readmit``: repairs of a node that does not start
 restore.py   ``hivemind admin restore``; wait_restored.py: ``hivemind admin wait-restored``
 service.py   ``hivemind admin install-service`` and ``uninstall-service``: the daemon under systemd
 unfence.py   ``hivemind admin unfence``: lets a writer serve while the cluster has no leader

@@ -1,4 +1,4 @@
-"""``hivemind admin skip-entry | drop-row | renew``: repairs of a stopped node whose daemon ends at every start."""
+"""``hivemind admin skip-entry | drop-row | renew | readmit``: repairs of a node whose daemon ends at every start."""
 
 from __future__ import annotations
 
@@ -84,6 +84,22 @@ def renew(data_dir: Path) -> None:
         identity = offline.renew_certificate(data_dir, time.time())
     until = identity.certificate.not_valid_after_utc
     click.echo(f"The certificate of node {identity.node_id} is valid until {until:%Y-%m-%d}. Start its daemon.")
+
+
+@click.command()
+@_FROM
+def readmit(data_dir: Path) -> None:
+    """Let a node that was refused as a clone start again.
+
+    Shut down the other machine with its identity first. If that one still responds, this one is refused again.
+    """
+    require_linux()
+    from hivemind.lifecycle import clones
+
+    with report_problems():
+        if not clones.readmit(data_dir):
+            raise ValueError(f"--from: expected the data directory of a node that was refused as a clone: {data_dir}")
+    click.echo("The node may rejoin its cluster. Start its daemon.")
 
 
 def _show(done: Repair) -> None:

@@ -35,6 +35,7 @@ export const REMEDIES = {
   "restore-failed": ["The volume may have only a part of a dump. Restore the dump again, or undo the restore.", "volumes"],
   "backup-unreadable": ["Repair the target, back the volume up now, and verify the new backup.", "volumes"],
   "target-shared": ["Shut down the cluster that is not in use, or give one of the two schedules another prefix or directory.", "volumes"],
+  "node-cloned": ["Shut the second machine down, or empty its data directory. Then acknowledge the alert.", "nodes"],
   "disk-reverted": ["Check the node's volumes, and restore kept copies or backups that have newer data. Then acknowledge the alert.", "volumes"],
   "clock-wrong": ["Set the machine's clock, and enable time synchronization (NTP).", "nodes"],
   "daemon-restarting": ["Read the daemon's log on the machine: journalctl -u hivemind. The alert resolves when the daemon has run for five minutes.", "nodes"],

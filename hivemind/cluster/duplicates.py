@@ -1,0 +1,151 @@
+"""Refuses a second daemon with the identity of a running node, such as a booted snapshot, and raises an alert.
+
+A certificate names a node, not a machine. So a hello also names the run of the daemon (its boot ID). If this node knows
+another run of that node, it checks whether that one still responds. `hivemind.lifecycle.clones` is the refused side.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+
+import structlog
+import trio
+from msgspec import Struct
+
+from consensus import clock
+from consensus.model.alert import AlertKind, Severity
+from consensus.queries.alerts import Problem, match_alert
+from consensus.replica.attempts import RETRY_S, try_commands
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import StateMachine
+from hivemind.cluster import gossip_meta
+from hivemind.cluster.addresses import AddressBook
+from hivemind.peer.channel import PeerChannel
+from hivemind.peer.messages import DUPLICATE, NAME_IN_USE, Claim, Refused
+from membership import Address, Member
+from runtime.peers.errors import PeerError, PeerRefusal
+
+log = structlog.get_logger()
+
+SERVICE = "node.boot"
+PROBE_TIMEOUT_S = 1.0
+"""Well below the timeout of the connection whose hello waits for the probe."""
+_SILENT_S = 10.0
+"""For this time, an address that has not responded is not probed again."""
+
+
+class _Probe(Struct, frozen=True):
+    """A probe that found no other daemon. `boot_id` is the claimed one; `is_same` says whether it responded there."""
+
+    boot_id: str
+    is_same: bool
+    until_s: float
+
+
+def describe_duplicate(node_id: str, running: Address, second: Address) -> str:
+    return (
+        f"node {node_id} is running at {running[0]}:{running[1]}, and a second machine with its identity has started"
+        f" at {second[0]}:{second[1]}"
+    )
+
+
+class DuplicateGuard:
+    """Checks the hellos of other nodes. `boot_id` names this run of the daemon, and `members` is gossip's live view."""
+
+    def __init__(
+        self,
+        boot_id: str,
+        channel: PeerChannel,
+        addresses: AddressBook,
+        members: Mapping[str, Member],
+        fsm: StateMachine,
+        proposer: Proposer,
+    ) -> None:
+        self._boot_id = boot_id
+        self._channel = channel
+        self._addresses = addresses
+        self._members = members
+        self._fsm = fsm
+        self._proposer = proposer
+        self._probes: dict[tuple[str, Address], _Probe] = {}
+        self._unreported: dict[str, str] = {}
+        self._found = trio.Event()
+        channel.serve(SERVICE, self._serve)
+        channel.refuse_duplicates(self.check, self._note)
+
+    async def _serve(self, peer: str, body: object) -> str:
+        return self._boot_id
+
+    async def check(self, node_id: str, claim: Claim, source: str) -> Refused | None:
+        """Return the refusal for a hello from the IP address `source`; None if it is accepted."""
+        others = self._list_other_runs(node_id, claim)
+        for address in others:
+            if await self._has_other_daemon(node_id, address, claim):
+                # A clone whose settings have a fixed `advertise` claims the address of its original.
+                second = (source, claim.port) if claim.address == address else claim.address
+                # If two running daemons meet after a partition, the one in the replicated state stays.
+                node = self._fsm.state.nodes.get(node_id)
+                is_recorded = node is not None and node.boot_id == claim.boot_id
+                return Refused(NAME_IN_USE if is_recorded else DUPLICATE, describe_duplicate(node_id, address, second))
+        member = self._members.get(node_id)
+        if member is None or not member.is_live or member.endpoint == claim.address:
+            return None
+        probe = self._probes.get((node_id, member.endpoint))
+        if member.endpoint not in others or (probe is not None and probe.is_same):
+            return None
+        # Its daemon may be slow. If the node has moved, gossip declares the old address dead within seconds.
+        return Refused(NAME_IN_USE, f"node {node_id} still counts as alive at {member.address}:{member.port}")
+
+    def _list_other_runs(self, node_id: str, claim: Claim) -> list[Address]:
+        """Return the addresses at which gossip or the replicated state has another run of the node's daemon."""
+        runs: list[tuple[Address | None, str]] = []
+        if (member := self._members.get(node_id)) is not None and member.is_live:
+            meta = gossip_meta.unpack(member.meta)
+            runs.append((member.endpoint, "" if meta is None else meta.boot_id))
+        node = self._fsm.state.nodes.get(node_id)
+        runs.append((self._addresses.find_stored(node_id), "" if node is None else node.boot_id))
+        return list(dict.fromkeys(address for address, boot_id in runs if address and boot_id != claim.boot_id))
+
+    async def _has_other_daemon(self, node_id: str, address: Address, claim: Claim) -> bool:
+        if node_id == self._channel.node_id:
+            return claim.boot_id != self._boot_id
+        known = self._probes.get((node_id, address))
+        if known is not None and known.boot_id == claim.boot_id and trio.current_time() < known.until_s:
+            return False
+        try:
+            boot_id = await self._channel.call_at(address, node_id, SERVICE, timeout_s=PROBE_TIMEOUT_S)
+        except PeerError as error:
+            # An older version lacks the service, and sends no claims either.
+            if isinstance(error, PeerRefusal) and error.code == "unknown_service":
+                return True
+            self._probes[node_id, address] = _Probe(claim.boot_id, False, trio.current_time() + _SILENT_S)
+            return False
+        if boot_id == claim.boot_id:
+            self._probes[node_id, address] = _Probe(claim.boot_id, True, math.inf)
+        return bool(boot_id != claim.boot_id)
+
+    def _note(self, node_id: str, fact: str) -> None:
+        self._unreported[node_id] = fact
+        self._found.set()
+
+    async def run(self) -> None:
+        """Raise the alerts, as soon as there is a leader. Runs until cancelled."""
+        while True:
+            await self._found.wait()
+            self._found = trio.Event()
+            for node_id, fact in list(self._unreported.items()):
+                if await self._raise_alert(node_id, fact):
+                    del self._unreported[node_id]
+                else:
+                    self._found.set()
+            await trio.sleep(RETRY_S)
+
+    async def _raise_alert(self, node_id: str, fact: str) -> bool:
+        kind = AlertKind.NODE_CLONED
+        message = (
+            f"{fact}. The second one was refused, and stays out. Shut it down or empty its data directory, and run"
+            f" `hivemind alert ack {kind.id_of(node_id)}`. To keep it instead, see `hivemind help recovery`"
+        )
+        problem = Problem(Severity.WARNING, f"node/{node_id}", message)
+        return await try_commands(self._proposer, match_alert(self._fsm.state, kind, node_id, problem, clock.now_s()))

@@ -1,0 +1,135 @@
+"""Keeps a daemon out of its cluster if another machine is running with the same identity.
+
+The members detect that in the hello of each connection (`hivemind.cluster.duplicates`). A starting daemon greets them
+and its own former address before it listens, votes or starts a container. A file records the refusal, so that a clone
+does not replace its original when that one restarts.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Mapping
+from pathlib import Path
+from typing import NoReturn
+
+import structlog
+import trio
+
+from consensus import durable
+from hivemind.cluster.duplicates import PROBE_TIMEOUT_S, describe_duplicate
+from hivemind.lifecycle.errors import StartupError
+from hivemind.peer.client import greet
+from hivemind.peer.identity import Identity
+from hivemind.peer.join import meet
+from hivemind.peer.messages import Claim
+from hivemind.peer.trust import Trust
+from membership import Address
+from runtime.peers.errors import NameInUse, NodeDuplicated, PeerError, PeerUntrusted
+
+log = structlog.get_logger()
+
+FILE = Path("membership/duplicate")
+_MAX_MEMBERS = 5
+_MOVED_TIMEOUT_S = PROBE_TIMEOUT_S + 2.0
+_UNMOVED_TIMEOUT_S = 1.0
+"""Short, because a restarted daemon must renew its leases. The members check its later connections too."""
+_OTHERS_S = 0.1
+"""How long a daemon at its usual address waits for the others once a member has accepted it."""
+_RETRY_S = 1.0
+
+
+async def refuse_clone(identity: Identity, claim: Claim, data_dir: Path, nodes: Mapping[str, Address]) -> None:
+    """Return if no other daemon of this node is found, and none was before. Call it before this daemon listens.
+
+    Args:
+        nodes: the members to ask, the best ones first, and this node's last known address.
+
+    Raises:
+        StartupError: this daemon must stay out.
+    """
+    recorded = await trio.to_thread.run_sync(_read_refusal, data_dir)
+    while True:
+        # A known clone asks too, so that the alert is raised again while it exists.
+        refusal = await _ask(identity, claim, nodes)
+        if isinstance(refusal, NodeDuplicated):
+            await stay_out(data_dir, refusal.reason)
+        if recorded is not None:
+            raise StartupError(_explain(data_dir, f"at an earlier start, this daemon was refused: {recorded}"))
+        if refusal is None:
+            return
+        log.warning("name_in_use", reason=refusal.reason, action="waiting until the other address is found dead")
+        await trio.sleep(_RETRY_S)
+
+
+async def _ask(identity: Identity, claim: Claim, nodes: Mapping[str, Address]) -> NameInUse | None:
+    """Return the most definite refusal of the nodes; None if there is none."""
+    refusals: list[NameInUse] = []
+    trust, former = Trust(identity), nodes.get(identity.node_id)
+    has_moved = former != claim.address
+
+    async def ask(node_id: str, address: Address) -> None:
+        try:
+            await greet(trust, node_id, address, claim)
+            is_original = node_id == identity.node_id  # An older version accepts its clone.
+        except NameInUse as refusal:
+            refusals.append(refusal)
+            return
+        except PeerUntrusted:
+            is_original = node_id == identity.node_id and await _has_same_key(identity, address)
+        except PeerError:
+            return
+        else:
+            if not has_moved:
+                scope.deadline = min(scope.deadline, trio.current_time() + _OTHERS_S)
+        if is_original:
+            refusals.append(NodeDuplicated(node_id, describe_duplicate(node_id, address, claim.address)))
+
+    members = [each for each in nodes if each != identity.node_id][:_MAX_MEMBERS]
+    with trio.move_on_after(_MOVED_TIMEOUT_S if has_moved else _UNMOVED_TIMEOUT_S) as scope:
+        async with trio.open_nursery() as nursery:
+            for node_id in members if former is None else [identity.node_id, *members]:
+                nursery.start_soon(ask, node_id, nodes[node_id])
+    return max(refusals, key=lambda each: isinstance(each, NodeDuplicated), default=None)
+
+
+async def _has_same_key(identity: Identity, address: Address) -> bool:
+    """Recognise the original of an old snapshot, whose certificate has expired. TLS proves that it has the key."""
+    try:
+        met = await meet(address, node_id=identity.node_id)
+    except PeerError:
+        return False
+    return met.certificate.public_key() == identity.certificate.public_key()
+
+
+async def stay_out(data_dir: Path, fact: str) -> NoReturn:
+    """Record that this daemon was refused as a duplicate, and raise StartupError."""
+    await trio.to_thread.run_sync(_write_refusal, data_dir, fact)
+    raise StartupError(_explain(data_dir, fact))
+
+
+def _explain(data_dir: Path, fact: str) -> str:
+    return (
+        f"{fact}. If {data_dir} is a copy, empty it to join as a new node. To use this machine instead, shut the other"
+        f" one down for good, and run `hivemind admin readmit --from {shlex.quote(str(data_dir))}`"
+    )
+
+
+def _read_refusal(data_dir: Path) -> str | None:
+    try:
+        return (data_dir / FILE).read_text(errors="replace").strip()
+    except FileNotFoundError:
+        return None
+
+
+def _write_refusal(data_dir: Path, fact: str) -> None:
+    if _read_refusal(data_dir) != fact:
+        (data_dir / FILE).parent.mkdir(mode=0o700, exist_ok=True)
+        durable.write(data_dir / FILE, f"{fact}\n".encode())
+
+
+def readmit(data_dir: Path) -> bool:
+    """Let the next daemon try again. Returns False if it was not kept out. Blocks. Raises OSError."""
+    if _read_refusal(data_dir) is None:
+        return False
+    (data_dir / FILE).unlink()
+    return True

@@ -1,0 +1,30 @@
+"""Renews the expired certificate of a cluster's only member, which no other node could admit again."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import structlog
+
+from hivemind.cluster import known_peers
+from hivemind.peer.identity import Identity
+from hivemind.recovery import backup_file, offline
+from runtime.peers.errors import IdentityBroken, IdentityMissing
+
+log = structlog.get_logger()
+
+
+def renew_if_expired(data_dir: Path, now_s: float) -> None:
+    """Blocks. If this fails, `obtain_identity` tells the user what to do."""
+    try:
+        identity = Identity.load(data_dir)
+    except (IdentityBroken, IdentityMissing):
+        return
+    if not identity.expired(now_s) or any(name != identity.node_id for name, _, _ in known_peers.load(data_dir)):
+        return
+    try:
+        if offline.replay(data_dir / "raft").state.nodes.keys() == {identity.node_id}:
+            offline.renew_certificate(data_dir, now_s)
+            log.warning("certificate_expired", node=identity.node_id, action="renewed, because this is the only node")
+    except backup_file.PROBLEMS as error:
+        log.warning("certificate_not_renewed", reason=str(error))
