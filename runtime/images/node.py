@@ -36,7 +36,7 @@ PROGRESS = Service("image.progress", NOTHING, list[PullUnderWay])
 PULL = Service("image.pull", PullRequest, PulledImage, timeout_s=3600.0)
 ENSURE = Service("image.ensure", ImageRequest, NOTHING, timeout_s=3600.0)
 """Gets an image as a container would, so that its start cannot fail for lack of it."""
-FIND = Service("image.find", ImageRequest, bool, timeout_s=20.0)
+FIND = Service("image.available", ImageRequest, bool, timeout_s=20.0)
 """Returns whether the node or the registry has an image."""
 PRUNE = Service("image.prune", PruneRequest, list[RemovedImage], timeout_s=600.0)
 
