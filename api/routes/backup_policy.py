@@ -17,8 +17,9 @@ from api.views.backup import S3Body, describe_target
 from api.views.fields import same_fields
 from api.views.stack_backup import BackupPolicyDetail, view_policy
 from consensus.commands import DeleteBackupPolicy, SetBackupPolicy, UpdateBackupPolicy
+from consensus.log.features import GUARDED_BACKUPS
 from consensus.model.backup import DirectoryTarget, S3Place, S3Target, Target
-from consensus.model.backup_policy import BackupPolicy, PolicySettings, Schedule, TimeZone
+from consensus.model.backup_policy import NEW_KEEP_HOURS, BackupPolicy, Hours, PolicySettings, Schedule, TimeZone
 from consensus.model.recovery_point import PointRetention, RepositoryAccess
 from consensus.queries.stack_backups import NO_POLICY, explain_suspension
 from consensus.rights.access import Access
@@ -40,12 +41,14 @@ class BackupPolicyChange(Struct, frozen=True, kw_only=True, forbid_unknown_field
         schedule: a cron expression, or ``off``; at first ``0 3 * * *``.
         time_zone: the IANA time zone of all schedules; at first UTC.
         verify_schedule: when restores are tested: a cron expression, or ``off``; at first ``0 5 * * 0``.
+        keep_hours: for how many hours all recovery points are kept, in addition to those of `keep`; at first 48.
     """
 
     schedule: Schedule | None = None
     time_zone: TimeZone | None = None
     keep: PointRetention | None = None
     verify_schedule: Schedule | None = None
+    keep_hours: Hours | None = None
 
 
 class BackupPolicyBody(BackupPolicyChange, frozen=True, kw_only=True):
@@ -70,7 +73,8 @@ def _require_policy(call: Call) -> BackupPolicy:
 def _merge_settings(call: Call, change: BackupPolicyChange) -> PolicySettings:
     known = call.state.backup_policy
     given = {name: value for name, value in same_fields(BackupPolicyChange, change).items() if value is not None}
-    settings = replace(PolicySettings() if known is None else known.settings, **given)
+    new = PolicySettings(keep_hours=NEW_KEEP_HOURS if call.state.feature_level >= GUARDED_BACKUPS else 0)
+    settings = replace(new if known is None else known.settings, **given)
     refuse_problems(settings.problems())
     return settings
 

@@ -37,6 +37,7 @@ class BackupPolicyDetail(Struct, frozen=True, kw_only=True):
     schedule: str
     time_zone: str
     keep: PointRetention
+    keep_hours: int = 0
     verify_schedule: str
     created_at: str
     state_stored_at: str | None
@@ -135,6 +136,7 @@ def view_policy(policy: BackupPolicy, warnings: Iterable[str] = ()) -> BackupPol
         schedule=settings.schedule,
         time_zone=settings.time_zone,
         keep=settings.keep,
+        keep_hours=settings.keep_hours,
         verify_schedule=settings.verify_schedule,
         created_at=format_utc(policy.created_at_s),
         state_stored_at=time_or_none(uploads.stored_at_s),

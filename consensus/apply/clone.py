@@ -9,8 +9,10 @@ from msgspec.structs import replace
 from consensus.apply import alert, preview, restore
 from consensus.apply.draft import Draft
 from consensus.commands import BeginRestoreTest, CreateClone, DeleteTestClone, EndRestoreTest, RequestRestoreTests
+from consensus.log.features import GUARDED_BACKUPS
 from consensus.model.alert import AlertKind, Severity
-from consensus.model.clone import Clone
+from consensus.model.backup_policy import StackBackup
+from consensus.model.clone import Clone, RestoreTestResult
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, not_found
 from consensus.queries.clones import has_ended, is_in_use, is_occupied
 from consensus.queries.previews import has_objects
@@ -19,6 +21,9 @@ from consensus.store.tables import find_namespace, list_keys
 
 _OCCUPYING = frozenset({"apps", "jobs", "volumes", "tasks"})
 _LONGEST_STEM = 45
+_MOST_SKIPS = 14
+_PASS_COUNTS_S = 90 * 86400.0
+"""A stack that has come to need the internet never passes again, so its alert must end."""
 
 
 def create(draft: Draft, command: CreateClone) -> AnyOutcome:
@@ -75,15 +80,31 @@ def end_test(draft: Draft, command: EndRestoreTest) -> AnyOutcome:
         return conflict(f"this restore test of stack {stack!r} has already ended")
     passed_at_s = draft.time_s if result.status == "passed" else tests.passed_at_s
     _update_tests(draft, stack, namespace="", last=result, ended_at_s=draft.time_s, passed_at_s=passed_at_s)
-    if result.status == "failed":
-        message = (
-            f"the restore test of stack {stack} failed: {result.message}. `hivemind backup run {stack}` uploads all"
-            f" data again, and `hivemind backup verify {stack}` repeats the test"
-        )
+    if draft.state.feature_level >= GUARDED_BACKUPS:
+        _update_tests(draft, stack, skips=tests.skips + 1 if result.status == "skipped" else 0)
+    if message := _describe_problem(get_stack_backup(draft.state, stack), result, draft.time_s):
         alert.raise_kind(draft, kind, stack, Severity.WARNING, f"stack-backup/{stack}", message)
     elif result.status != "skipped":
         alert.resolve_kind(draft, kind, stack)
     return Done()
+
+
+def _describe_problem(row: StackBackup, result: RestoreTestResult, now_s: float) -> str:
+    stack, passed_at_s = row.stack, row.tests.passed_at_s
+    repeat = f"`hivemind backup verify {stack}` repeats the test"
+    if result.status == "failed":
+        return (
+            f"the restore test of stack {stack} failed: {result.message}. `hivemind backup run {stack}` uploads all"
+            f" data again, and {repeat}"
+        )
+    if result.has_failed_start and passed_at_s is not None and now_s < passed_at_s + _PASS_COUNTS_S:
+        return (
+            f"stack {stack} started in an earlier restore test, and no longer does: {result.message}. Check its data"
+            f" with `hivemind stack clone {stack} {stack}-check`; {repeat}"
+        )
+    if row.tests.skips >= _MOST_SKIPS:
+        return f"the last {row.tests.skips} restore tests of stack {stack} were skipped: {result.message}. {repeat}"
+    return ""
 
 
 def _update_tests(draft: Draft, stack: str, **changes: Any) -> None:

@@ -224,8 +224,9 @@ from consensus.model.alert_receiver import AlertReceiver, EmailTarget, Silence
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.audit import AuditNote
 from consensus.model.backup import BackupSpec, S3Target
+from consensus.model.backup_policy import PolicySettings
 from consensus.model.certificate import Certificate
-from consensus.model.clone import Clone
+from consensus.model.clone import Clone, RestoreTestResult
 from consensus.model.cloud_machine import CloudMachine
 from consensus.model.cluster import Cluster
 from consensus.model.cluster_image import ImageVersion
@@ -408,6 +409,8 @@ PARTIAL_UNDO = 7
 """Outside the pool, a deploy of a folder keeps only the files that it replaces."""
 STARTABLE_SUCCESSORS = 7
 """From this level on, no operation stops a serving replica whose successor could not start."""
+GUARDED_BACKUPS = 7
+"""From this level on, a policy keeps all recent points, and restore tests that prove nothing raise an alert."""
 SAFE_RESTARTS = 7
 """From this level on, no move stops a replica that is initializing its data, and such replicas keep their hostname."""
 SYNC_INTERVALS = 7
@@ -625,6 +628,8 @@ _REPLICA = (
 FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (Ownership, "chosen_by"): INPUT_AUTHORS,
     (StackDeploy, "adoption"): ADOPTIONS,
+    (PolicySettings, "keep_hours"): GUARDED_BACKUPS,
+    (RestoreTestResult, "has_failed_start"): GUARDED_BACKUPS,
     (Restore, "obstacle"): STARTABLE_SUCCESSORS,
     (StackDeploy, "follows_restore"): OPERATIONS,
     (Restore, "has_stopped"): OPERATIONS,

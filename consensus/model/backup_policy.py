@@ -20,20 +20,24 @@ POLICY_ARCHIVE = "@policy"
 """Names the WAL archive in the repository among those of backup schedules, which cannot have such a name."""
 OFF = "off"
 """In place of a schedule: no automatic backups."""
+NEW_KEEP_HOURS = 48
+"""The `keep_hours` of a new policy."""
 _LONGEST_FREEZE_S = 60.0
 
+Hours = Annotated[int, Meta(ge=0, le=100_000)]
 Schedule = Annotated[str, Meta(min_length=1, max_length=200)]
 TimeZone = Annotated[str, Meta(min_length=1, max_length=64)]
 Exclusions = Annotated[tuple[Annotated[str, Meta(min_length=1, max_length=4096)], ...], Meta(max_length=1000)]
 
 
 class PolicySettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """When backups are made and tested, and which are kept."""
+    """When backups are made and tested, and which are kept. `keep_hours`: for how long all points are kept."""
 
     schedule: Schedule = "0 3 * * *"
     time_zone: TimeZone = "UTC"
     keep: PointRetention = PointRetention()
     verify_schedule: Schedule = "0 5 * * 0"
+    keep_hours: Hours = 0
 
     def problems(self) -> Iterator[tuple[str, str]]:
         yield from schedule_problems("@daily" if self.schedule == OFF else self.schedule, self.time_zone)

@@ -30,11 +30,17 @@ class Clone(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class RestoreTestResult(Struct, frozen=True, omit_defaults=True):
-    """`point`: the id of the tested recovery point, if one was found."""
+    """The result of a restore test.
+
+    Attributes:
+        point: the id of the tested recovery point, if one was found.
+        has_failed_start: whether the services were started on the restored data, and did not become healthy.
+    """
 
     status: RestoreTestStatus
     message: str = ""
     point: str = ""
+    has_failed_start: bool = False
 
 
 class RestoreTests(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -44,6 +50,7 @@ class RestoreTests(Struct, frozen=True, kw_only=True, omit_defaults=True):
         wanted_point: selects the recovery point of the requested test; None for the newest.
         namespace: that of the running test; "" if none runs.
         ended_at_s: the time of `last`.
+        skips: the number of consecutive tests that were skipped. Each is repeated after a day.
     """
 
     is_requested: bool = False
@@ -52,3 +59,4 @@ class RestoreTests(Struct, frozen=True, kw_only=True, omit_defaults=True):
     last: RestoreTestResult | None = None
     ended_at_s: float | None = None
     passed_at_s: float | None = None
+    skips: int = 0

@@ -3,10 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from itertools import pairwise
 
+from consensus.model.quantity import size_text
 from consensus.model.recovery_point import RecoveryPoint
 
-REPLACED_KEPT_S = 30 * 86400.0
+REPLACED_KEPT_DAYS = 30
+REPLACED_KEPT_S = REPLACED_KEPT_DAYS * 86400.0
+_LEAST_DROP_BYTES = 64 << 10
+"""Temporary files come and go in small volumes."""
 
 
 def list_last_of_replaced(newest_first: Sequence[RecoveryPoint], now_s: float) -> Iterator[str]:
@@ -22,3 +27,41 @@ def list_last_of_replaced(newest_first: Sequence[RecoveryPoint], now_s: float) -
         seen |= lines
         if point.at_s < now_s - REPLACED_KEPT_S:
             return
+
+
+def list_recent(newest_first: Sequence[RecoveryPoint], hours: int) -> Iterator[str]:
+    """Yield the ids of the points of the last hours with backups, so that neither a pause nor a clock expires them."""
+    left_s = hours * 3600.0
+    for point, older in pairwise(newest_first):
+        # One gap counts for at most half, so a clock that has jumped ahead leaves the rest.
+        left_s -= min(max(0.0, point.at_s - older.at_s), hours * 1800.0)
+        if left_s <= 0:
+            return
+        yield older.id
+
+
+def list_before_drops(newest_first: Sequence[RecoveryPoint], now_s: float) -> Iterator[str]:
+    """Yield the id of each complete point after which a volume shrank sharply, unless that was long ago."""
+    for point, older in pairwise(each for each in newest_first if each.complete):
+        if point.at_s >= now_s - REPLACED_KEPT_S and any(_describe_drops(point, older)):
+            yield older.id
+
+
+def warn_of_drop(newest_first: Sequence[RecoveryPoint]) -> str:
+    """Return a warning if the newest point has much less data than the complete one before it; else ""."""
+    older = next((each for each in newest_first[1:] if each.complete), None)
+    if older is None or not newest_first[0].complete or not (drops := list(_describe_drops(newest_first[0], older))):
+        return ""
+    return (
+        f"{', '.join(drops)}. The recovery point from before is kept for {REPLACED_KEPT_DAYS} days:"
+        f" `hivemind backup restore {older.name} --point {older.id}` restores it"
+    )
+
+
+def _describe_drops(point: RecoveryPoint, older: RecoveryPoint) -> Iterator[str]:
+    """A dump is no measure for files. Data that was replaced is protected by `list_last_of_replaced`."""
+    sizes = {(each.name, each.line, bool(each.dump)): each.data.size_bytes for each in older.volumes}
+    for each in point.volumes:
+        before, now = sizes.get((each.name, each.line, bool(each.dump)), 0), each.data.size_bytes
+        if before > 2 * now and (not now or before - now >= _LEAST_DROP_BYTES):
+            yield f"volume {each.name} shrank from {size_text(before)} to {size_text(now)}"

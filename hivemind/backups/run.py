@@ -29,7 +29,7 @@ from consensus.store.state import State
 from consensus.store.tables import list_keys
 from hivemind.backups.consistency import StackCapture
 from hivemind.backups.presets import find_dump
-from hivemind.backups.retention import list_last_of_replaced
+from hivemind.backups.retention import list_before_drops, list_last_of_replaced, list_recent, warn_of_drop
 from runtime.backups.opening import Repositories
 from runtime.backups.repository.repository import Repository
 from runtime.peers.nodes import Nodes
@@ -74,17 +74,22 @@ class StackRun:
         """Delete expired recovery points, and the remains of earlier failed backups. Returns a warning, or ""."""
         fsm, stack, began_s = self._deps.fsm, self._stack, self._run.started_at_s
         policy, is_covered = fsm.state.backup_policy, stack_backups.is_covered(fsm.state, stack)
-        if policy is None or not is_covered or not may_prune(fsm.state, stack, clock.now_s()):
+        if policy is None or not is_covered:
             return ""
+        drop = ""
         try:
             repository = self._deps.repositories.open()
             points = (await repository.list_points(stack, repository.incarnation)).points
+            drop = warn_of_drop(points) if points and points[0].id == self._run.point else ""
+            if not may_prune(fsm.state, stack, clock.now_s()):
+                return drop
             protect = {*list_last_of_replaced(points, began_s), *stack_backups.list_points_in_use(fsm.state)}
             protect.update(list_fallback_points(fsm.state, stack, points, began_s))
+            protect.update(list_recent(points, policy.settings.keep_hours), list_before_drops(points, began_s))
             await repository.prune(stack, policy.settings.keep, before_s=began_s, protect=protect)
         except StoreError as error:
-            return f"expired recovery points were not deleted: {error}"
-        return ""
+            return "; ".join(filter(None, (drop, f"expired recovery points were not deleted: {error}")))
+        return drop
 
     async def _make(self) -> PointReport:
         fsm, stack, repository = self._deps.fsm, self._stack, self._deps.repositories.open()

@@ -11,6 +11,7 @@ from api.restores.calls import make_system_call
 from api.restores.selection import has_same_owner
 from api.restores.submission import FoundPoint, begin_restore, make_restore, read_point
 from consensus.commands import CreateClone
+from consensus.log.features import GUARDED_BACKUPS
 from consensus.model.clone import Clone, RestoreTestResult
 from consensus.model.namespace import short
 from consensus.model.restore import Restore, RestoreStatus
@@ -145,7 +146,8 @@ class VerifyRun:
                     return RestoreTestResult("failed", f"database {dump.app} cannot be read completely: {damage}")
             except VolumeError as error:
                 gaps.append(f"database {dump.app} was not checked: {error}")
-        return RestoreTestResult("data_verified" if gaps else "passed", "; ".join(gaps))
+        has_failed = row.status is not RestoreStatus.SUCCEEDED and self._fsm.state.feature_level >= GUARDED_BACKUPS
+        return RestoreTestResult("data_verified" if gaps else "passed", "; ".join(gaps), has_failed_start=has_failed)
 
     def _has_failed_database(self, row: Restore) -> bool:
         """Any other service may fail because it needs the internet. A failure without replicas found no node."""

@@ -14,10 +14,11 @@ from consensus.model.setting import kinds
 
 HARMLESS = {
     "counts recovery points, of which the newest always stays": """PointRetention.last PointRetention.daily
-        PointRetention.weekly PointRetention.monthly""",
+        PointRetention.weekly PointRetention.monthly keep_hours""",
     "is at most a minute, and a backup reports one that is too short": "max_freeze",
     "names something": """container_port host_port service_port target_port terminal_port port port_min port_max status
-        uid gid fs_group group_add version pinned revision approve to value chat_id TemplateInstallBody.ports""",
+        uid gid fs_group group_add version pinned revision approve StackUndoBody.number
+        to value chat_id TemplateInstallBody.ports""",
     "is an order that the next one takes back": """replicas min max gpus cpu memory Resources.cpu_limit
         Defaults.cpu_limit memswap_limit oom_score_adj ulimits soft hard weight weights percentage steps completions
         parallelism disk_size_gb monthly_cost_limit hourly_price sample_rate uses limit cpu_target tolerance hsts

@@ -35,7 +35,20 @@ class Site(Owner):
         self.rng, self.round, self.moments = rng, 0, Counter()
         for folder in ("log", "project"):
             (home / folder).mkdir()
-        self.init("--schedule", "off", "--keep-last", 2, "--keep-daily", 0, "--keep-weekly", 0, "--keep-monthly", 0)
+        self.init(
+            "--schedule",
+            "off",
+            "--keep-last",
+            2,
+            "--keep-hours",
+            0,
+            "--keep-daily",
+            0,
+            "--keep-weekly",
+            0,
+            "--keep-monthly",
+            0,
+        )
         self.repository = trio.run(Repository.unlock, DirectoryLocation(self.target), "correct horse")
 
     def shell(self, script):

@@ -27,6 +27,7 @@ class AsyncBackupPolicyMethods(AsyncOperations):
         time_zone: str | None = None,
         keep: Mapping[str, Any] | None = None,
         verify_schedule: str | None = None,
+        keep_hours: int | None = None,
     ) -> models.BackupPolicyDetail:
         """Create or open a repository, test it from all nodes, and back up everything to it from now on."""
         body = given(
@@ -37,6 +38,7 @@ class AsyncBackupPolicyMethods(AsyncOperations):
                 "time_zone": time_zone,
                 "keep": keep,
                 "verify_schedule": verify_schedule,
+                "keep_hours": keep_hours,
             }
         )
         return typed(await self.put("/backups/policy", body), models.BackupPolicyDetail)
@@ -48,9 +50,18 @@ class AsyncBackupPolicyMethods(AsyncOperations):
         time_zone: str | None = None,
         keep: Mapping[str, Any] | None = None,
         verify_schedule: str | None = None,
+        keep_hours: int | None = None,
     ) -> models.BackupPolicyDetail:
         """Change the schedule or the retention of all backups."""
-        body = given({"schedule": schedule, "time_zone": time_zone, "keep": keep, "verify_schedule": verify_schedule})
+        body = given(
+            {
+                "schedule": schedule,
+                "time_zone": time_zone,
+                "keep": keep,
+                "verify_schedule": verify_schedule,
+                "keep_hours": keep_hours,
+            }
+        )
         return typed(await self.patch("/backups/policy", body), models.BackupPolicyDetail)
 
     async def delete_backup_policy(self) -> models.Done:

@@ -23,6 +23,7 @@ class BackupPolicyDetail(Struct, frozen=True, kw_only=True):
     schedule: str
     time_zone: str
     keep: dict[str, Any]
+    keep_hours: int = 0
     verify_schedule: str
     created_at: datetime
     state_stored_at: datetime | None

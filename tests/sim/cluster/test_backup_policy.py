@@ -78,7 +78,9 @@ def test_one_policy_covers_all_stacks_and_reports_what_it_cannot(simulate, tmp_p
     assert "schedule: expected" in owner.init("--schedule", "often", fails=True)
     assert not list(owner.target.iterdir())
 
-    assert "--restore" in owner.init("--keep-last", 2, "--keep-daily", 0, "--keep-weekly", 0, "--keep-monthly", 0)
+    assert "--restore" in owner.init(
+        "--keep-last", 2, "--keep-hours", 0, "--keep-daily", 0, "--keep-weekly", 0, "--keep-monthly", 0
+    )
     assert "(cache, uploads)" in owner.run("backup", "set", "shop", "--exclude", "cahce", fails=True)
     owner.run("backup", "set", "shop", "--exclude", "cache")
     made = [owner.read("backup", "run")[0]["point"] for _ in range(3)]

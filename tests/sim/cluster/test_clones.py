@@ -150,7 +150,9 @@ def test_without_snapshots_a_rollback_uses_the_last_backup_before_the_deploy(sho
     shop.back_up()
     shop.release("2")
     shop.find_rows().write_text("migrated")
-    shop.run("backup", "set", "--keep-last", 1, "--keep-daily", 0, "--keep-weekly", 0, "--keep-monthly", 0)
+    shop.run(
+        "backup", "set", "--keep-last", 1, "--keep-hours", 0, "--keep-daily", 0, "--keep-weekly", 0, "--keep-monthly", 0
+    )
     shop.run("backup", "run")
     assert "Writes to rows since" in shop.run("stack", "rollback", "shop", "--with-data")
     assert (shop.find_rows().read_text(), shop.state.apps["shop/web"].spec.env["VERSION"]) == ("monday", "1")

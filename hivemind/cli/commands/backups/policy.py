@@ -30,6 +30,7 @@ _policy_options = combine_options(
         click.option("--verify-schedule", help='Cron expression for restore tests, or off (initially: "0 5 * * 0").'),
         click.option("--time-zone", help="Time zone of all schedules, such as Europe/Berlin (initially: UTC)."),
         click.option("--keep-last", type=click.IntRange(min=1), help="Newest recovery points to keep (initially: 3)."),
+        click.option("--keep-hours", type=click.IntRange(min=0), help="Hours to keep all points (initially: 48)."),
         click.option("--keep-daily", type=click.IntRange(min=0), help="Daily points to keep (initially: 7)."),
         click.option("--keep-weekly", type=click.IntRange(min=0), help="Weekly points to keep (initially: 4)."),
         click.option("--keep-monthly", type=click.IntRange(min=0), help="Monthly points to keep (initially: 6)."),
@@ -38,7 +39,7 @@ _policy_options = combine_options(
 
 
 async def _make_change(client: AsyncRequests, options: dict[str, Any]) -> dict[str, Any]:
-    change = pick_given(options, ("schedule", "time_zone", "verify_schedule"))
+    change = pick_given(options, ("schedule", "time_zone", "verify_schedule", "keep_hours"))
     if keep := pick_given(options, _PERIODS, prefix="keep_"):
         change["keep"] = (await fetch_policy(client) or {}).get("keep", {}) | keep
     return change

@@ -43,11 +43,12 @@ async def fetch_policy(client: AsyncRequests) -> dict[str, Any] | None:
 
 
 def describe_policy(policy: Mapping[str, Any]) -> dict[str, Any]:
+    recent = f", and all of the last {hours} hours" if (hours := policy.get("keep_hours")) else ""
     return {
         "location": policy["location"],
         "schedule": f"{policy['schedule']} ({policy['time_zone']})",
         "verify_schedule": policy["verify_schedule"],
-        "retention": ", ".join(f"{count} {period}" for period, count in policy["keep"].items()),
+        "retention": ", ".join(f"{count} {period}" for period, count in policy["keep"].items()) + recent,
     }
 
 

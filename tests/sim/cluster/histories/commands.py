@@ -267,7 +267,11 @@ async def _set_up_backups(call: Call) -> None:
 
 
 _add_request("backup-disable", "DELETE /backups/policy")
-_add_request("backup-keep-one", "PATCH /backups/policy", {"keep": {"last": 1, "daily": 0, "weekly": 0, "monthly": 0}})
+_add_request(
+    "backup-keep-one",
+    "PATCH /backups/policy",
+    {"keep": {"last": 1, "daily": 0, "weekly": 0, "monthly": 0}, "keep_hours": 0},
+)
 _add_request("backup-passphrase", "POST /backups/passphrase", {"passphrase": PASSPHRASE})
 _add_request("backup-set", f"PUT /backups{_STACK}", {"max_freeze": "5s"})
 

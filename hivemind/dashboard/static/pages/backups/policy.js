@@ -27,7 +27,7 @@ export function Policy() {
     <${Facts} rows=${[
       ["Location", html`<code>${policy.location}</code>`],
       ["Schedule", html`<code>${policy.schedule}</code> ${policy.time_zone}`],
-      ["Retention", PERIODS.map((period) => `${period} ${policy.keep[period]}`).join(", ")],
+      ["Retention", PERIODS.map((period) => `${period} ${policy.keep[period]}`).join(", ") + (policy.keep_hours ? `, and all of the last ${policy.keep_hours} hours` : "")],
       ["Restore tests", html`<code>${policy.verify_schedule}</code>`],
       ["Cluster state backed up", policy.state_stored_at ? html`<${Ago} at=${policy.state_stored_at} />` : "not yet"],
       ["Last upload", policy.state_error && html`<${Status} of="failed" why=${policy.state_error} />`],
@@ -63,15 +63,16 @@ function Passphrase() {
 
 /** @param {{policy: any}} props */
 function Edit({ policy }) {
-  const { values: form, field, reset } = useFields({ schedule: policy.schedule, zone: policy.time_zone, verify: policy.verify_schedule, ...policy.keep });
+  const { values: form, field, reset } = useFields({ schedule: policy.schedule, zone: policy.time_zone, verify: policy.verify_schedule, hours: policy.keep_hours, ...policy.keep });
   const keep = Object.fromEntries(PERIODS.map((period) => [period, Number(form[period])]));
-  const command = ["backup", "set", "--schedule", form.schedule, "--time-zone", form.zone, "--verify-schedule", form.verify, ...PERIODS.flatMap((period) => [`--keep-${period}`, form[period]])];
+  const command = ["backup", "set", "--schedule", form.schedule, "--time-zone", form.zone, "--verify-schedule", form.verify, "--keep-hours", form.hours, ...PERIODS.flatMap((period) => [`--keep-${period}`, form[period]])];
   return html`<${Action} needs="PATCH /backups/policy" label="Edit" title="Edit the backup policy" wide opened=${() => reset()} command=${command} done="Policy saved"
-    run=${() => patch(PATH, { schedule: form.schedule.trim(), time_zone: form.zone.trim(), verify_schedule: form.verify.trim(), keep })}>
-    ${PERIODS.some((period) => keep[period] < policy.keep[period]) && html`<p class="caution" role="note">The next backup deletes the recovery points beyond the shorter retention.</p>`}
+    run=${() => patch(PATH, { schedule: form.schedule.trim(), time_zone: form.zone.trim(), verify_schedule: form.verify.trim(), keep, keep_hours: Number(form.hours) })}>
+    ${(Number(form.hours) < policy.keep_hours || PERIODS.some((period) => keep[period] < policy.keep[period])) && html`<p class="caution" role="note">The next backup deletes the recovery points beyond the shorter retention.</p>`}
     <div class="pair">
       ${field("schedule", "Schedule", { required: true, hint: "A cron expression such as @hourly, or off." })} ${field("zone", "Time zone", { required: true })}
       ${PERIODS.map((period) => field(period, `Keep ${period}`, { type: "number", required: true, more: { min: 0 } }))}
+      ${field("hours", "Hours to keep all", { type: "number", required: true, more: { min: 0 } })}
       ${field("verify", "Restore tests", { required: true, hint: "A cron expression, or off." })}
     </div>
   <//>`;

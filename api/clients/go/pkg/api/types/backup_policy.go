@@ -11,6 +11,7 @@ type BackupPolicyDetail struct {
 	Schedule       string         `json:"schedule"`
 	TimeZone       string         `json:"time_zone"`
 	Keep           PointRetention `json:"keep"`
+	KeepHours      int            `json:"keep_hours"`
 	VerifySchedule string         `json:"verify_schedule"`
 	CreatedAt      time.Time      `json:"created_at"`
 	// StateStoredAt: when the cluster state was last uploaded.
@@ -44,6 +45,7 @@ type BackupPolicy struct {
 	TimeZone       string          `json:"time_zone,omitempty"`
 	Keep           *PointRetention `json:"keep,omitempty"`
 	VerifySchedule string          `json:"verify_schedule,omitempty"`
+	KeepHours      *int            `json:"keep_hours,omitempty"`
 	Target         BackupTarget    `json:"target"`
 	Passphrase     string          `json:"passphrase"`
 }
@@ -58,4 +60,6 @@ type BackupPolicyChange struct {
 	Keep     *PointRetention `json:"keep,omitempty"`
 	// VerifySchedule: when restores are tested: a cron expression, or off; at first 0 5 * * 0.
 	VerifySchedule string `json:"verify_schedule,omitempty"`
+	// KeepHours: for how many hours all recovery points are kept, in addition to those of Keep; at first 48.
+	KeepHours *int `json:"keep_hours,omitempty"`
 }
