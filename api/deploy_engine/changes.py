@@ -196,7 +196,7 @@ def _plan_app(state: State, app: App, wanted: Wanted, *, is_renewed: bool) -> Pl
     def is_wanted(present: AppSpec) -> bool:
         if wanted.pins:
             sized = replace(spec, replicas=present.replicas) if is_unsized else spec
-            return _is_same(name_old_versions(state, as_written(state, present, pins=True)), sized)
+            return not is_renewed and _is_same(name_old_versions(state, as_written(state, present, pins=True)), sized)
         has_contents = not (is_renewed or any(_list_outdated_mounts(state, present)))
         return has_contents and is_present(state, present, spec, is_unsized=is_unsized)
 

@@ -14,7 +14,7 @@ from api.views.stack import find_files_secret
 from consensus.apply.naming import as_written
 from consensus.commands import SetStackCheckpoint
 from consensus.model.stack_checkpoint import ReplacedObjects, StackCheckpoint
-from consensus.queries.stack_deploys import find_row, is_down
+from consensus.queries.stack_deploys import find_row, find_settings_version, is_down
 from consensus.queries.stack_drift import list_members
 from consensus.store.state import State
 
@@ -90,6 +90,7 @@ def note_objects(state: State, stack: str, names: Names) -> ReplacedObjects:
         policies={name: state.network_policies.get(name) for name in names["network-policy"]},
         down=[name for name, app in apps.items() if app is not None and is_down(state, app)],
         files_version=0 if files is None else files.version,
+        settings_version=find_settings_version(state, stack),
     )
 
 

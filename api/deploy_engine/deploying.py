@@ -20,8 +20,11 @@ from api.deploy_engine.notes import Note
 from api.deploy_engine.older_mounts import downgrade_mounts
 from api.deploy_engine.outdated_jobs import note_outdated_jobs
 from api.deploy_engine.previews import adapt_to_preview
+from api.deploy_engine.reverts import warn_of_reverts
 from api.deploy_engine.second_writers import check_writers
 from api.deploy_engine.secret_rows import find_secret
+from api.deploy_engine.settings_merge import merge_services_and_routes, merge_values
+from api.deploy_engine.settings_store import load_settings, plan_settings, rely_on_settings
 from api.deploy_engine.stages import Plan
 from api.deploy_engine.submission import UNRECORDED, Submission, must_queue, submit
 from api.deploy_engine.substitutions import Variables, conceal
@@ -47,6 +50,7 @@ from consensus.log.features import (
     NAMES_PER_NAMESPACE,
     PROJECT_MOUNTS,
     SECRET_REFERENCES,
+    STACK_SETTINGS,
     WHOLE_DEPLOYS,
 )
 from consensus.model.anonymous_volume import downgraded
@@ -55,6 +59,7 @@ from consensus.model.secret import SecretUnavailable
 from consensus.model.secret_references import VARIABLES_SECRET
 from consensus.outcomes import refuse_level
 from consensus.queries.namespaces import map_namespaces
+from consensus.queries.stack_deploys import find_newest_deploy, find_settings_version
 from consensus.queries.unresolved_references import describe
 from consensus.rights.access import SEE_ENV, Access, Need
 from consensus.store.names import find_or_make_key
@@ -99,6 +104,7 @@ async def deploy(
         submission=submission,
     )
     state, wanted, planned = whole.state, whole.wanted, whole.changes
+    more = {**_plan_stored_settings(call, namespace, wanted), **more}
     if dry_run:
         # First, because a caller may only want to know whether the user has the permissions.
         await rehearse_plan(call, planned, more, applied=not (follows_hooks or must_queue(whole, submission)))
@@ -123,7 +129,18 @@ async def deploy(
     of_images = [*image_warnings, *call.image_warnings]
     outdated = note_outdated_jobs(state, namespace, planned, call.identity.reach(get_read_need("jobs")).holds)
     notes = [*note_takeovers(namespace, planned), *wanted.notes, *outdated]
-    return replace(done, warnings=[*map(str, notes), *of_writers, *done.warnings, *of_images, *ignored])
+    is_of_stack = _is_of_stack(call, owner)
+    reverts = await trio.to_thread.run_sync(warn_of_reverts, state, namespace, planned, wanted) if is_of_stack else []
+    return replace(done, warnings=[*reverts, *map(str, notes), *of_writers, *done.warnings, *of_images, *ignored])
+
+
+def _plan_stored_settings(call: Call, namespace: str, wanted: Wanted) -> dict[str, Operation]:
+    """Files change only the record of hidden values, which a user who may not write secrets can leave as it is."""
+    needs = (Need(Access.OPERATE, f"secrets:{verb}") for verb in ("create", "update"))
+    may_write = all(call.identity.reach(need).holds(namespace) for need in needs)
+    if wanted.settings is None or namespace in call.state.previews or (wanted.from_files and not may_write):
+        return {}
+    return plan_settings(call, namespace, wanted.settings)
 
 
 def _is_of_stack(call: Call, owner: Owner | None) -> bool:
@@ -148,13 +165,24 @@ async def prepare(
     call.identity.authorise_in(SEE_ENV, namespace)
     stage = submission.stage
     submission.check(call.state)
+    settings_version = find_settings_version(call.state, namespace)
+    if wanted.from_files and call.state.feature_level >= STACK_SETTINGS:
+        settings = wanted.settings or load_settings(call, namespace)
+        rely_on_settings(call, namespace, settings)
+        # Hooks, one-off containers and manifests that are applied manually are only a part of a stack.
+        is_whole = owner is not None and (prune or (owner.label == STACK_LABEL and submission.is_recorded))
+        labels = {owner.label: owner.name} if owner is not None and is_whole else None
+        wanted = replace(wanted, settings=settings)
+        wanted = await trio.to_thread.run_sync(merge_services_and_routes, namespace, wanted, labels)
     wanted = adapt_to_clone(call.state, namespace, adapt_to_preview(call.state, namespace, wanted))
     if wanted.unnumbered_ports:
         wanted = await trio.to_thread.run_sync(assign_free_ports, call.state, namespace, wanted)
     if refusals := [*wanted.refusals, *await trio.to_thread.run_sync(note_ciphertext, wanted)]:
         raise InvalidRequest("; ".join(map(str, refusals)))
 
-    wanted = await _conceal(call, namespace, wanted, secret_variables)
+    wanted = await conceal_variables(call, namespace, wanted, secret_variables)
+    if wanted.from_files:
+        wanted = await trio.to_thread.run_sync(merge_values, namespace, wanted)
     if _is_of_stack(call, owner):
         wanted = wanted.label_contents({STACK_LABEL: namespace})
     await trio.to_thread.run_sync(refuse_unresolved, call.state, namespace, wanted)
@@ -184,6 +212,10 @@ async def prepare(
     same_secrets = await _find_same_secrets(call, namespace, wanted)
     dismisses = call.state.feature_level >= ENDING_APPS and call.identity.reach(DISMISS).holds(namespace)
     state = call.state
+    newest = find_newest_deploy(state, namespace)
+    is_outdated = submission.follows not in (None, 0 if newest is None else newest.number)
+    if is_outdated or find_settings_version(state, namespace) != settings_version:
+        raise Conflict(f"another deploy of stack {namespace!r} has changed it meanwhile")
 
     def plan(wanted: Wanted) -> list[Planned]:
         try:
@@ -204,7 +236,7 @@ async def prepare(
     return Plan(state, namespace, wanted, planned, lambda wanted: complete(plan(wanted))), pinned.warnings
 
 
-async def _conceal(call: Call, namespace: str, wanted: Wanted, variables: Variables) -> Wanted:
+async def conceal_variables(call: Call, namespace: str, wanted: Wanted, variables: Variables) -> Wanted:
     """Return `wanted` without the values of secret variables, or with a note on why it keeps them."""
     if not variables:
         return wanted

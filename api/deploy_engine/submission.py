@@ -55,6 +55,7 @@ class Submission(Struct, frozen=True, kw_only=True):
         is_chart: whether a run deploys the objects of a chart. That is atomic, but has no stages and cannot be queued,
             because the hooks after it expect the final objects.
         adoption: the compose project that the deploy takes over. It is queued until the data is copied.
+        follows: if the wanted objects derive from the running ones, the number of the newest deploy at that time.
     """
 
     atomic: bool = False
@@ -65,6 +66,7 @@ class Submission(Struct, frozen=True, kw_only=True):
     is_recorded: bool = True
     is_chart: bool = False
     adoption: Adoption | None = None
+    follows: int | None = None
 
     @property
     def mode(self) -> DeployMode:

@@ -74,7 +74,7 @@ def conceal(wanted: Wanted, variables: Variables) -> Wanted:
         return replace(content, content=expand(content.content or "", values)) if is_text else content
 
     configs = {name: fill(content) for name, content in wanted.configs.items()}
-    moved = {name: _name_secret("config", name) for name, each in configs.items() if _holds(each, names)}
+    moved = {name: name_secret("config", name) for name, each in configs.items() if _holds(each, names)}
     used: set[str] = set()
 
     def convert(container: C) -> C:
@@ -87,7 +87,7 @@ def conceal(wanted: Wanted, variables: Variables) -> Wanted:
 
         container = _map_texts(container, refer)
         used.update(referred)
-        mounts = [DataMount(name=_name_secret("variable", name), env=name) for name in sorted(referred)]
+        mounts = [DataMount(name=name_secret("variable", name), env=name) for name in sorted(referred)]
         mounts += [_move(mount, moved[mount.name]) for mount in container.configs if mount.name in moved]
         left = [mount for mount in container.configs if mount.name not in moved]
         return replace(container, secrets=[*container.secrets, *mounts], configs=left) if mounts else container
@@ -98,7 +98,7 @@ def conceal(wanted: Wanted, variables: Variables) -> Wanted:
     apps, jobs = convert_all(wanted.apps), convert_all(wanted.jobs)
     secrets = {
         **{name: fill(content) for name, content in wanted.secrets.items()},
-        **{_name_secret("variable", name): ComposeContent(content=values[name]) for name in sorted(used)},
+        **{name_secret("variable", name): ComposeContent(content=values[name]) for name in sorted(used)},
         **{secret: replace(configs[name], name=None) for name, secret in moved.items()},
     }
     notes = [note for spec in (*apps.values(), *jobs.values()) for note in _note_shown(spec, values)]
@@ -146,7 +146,7 @@ def _holds(content: ComposeContent, names: Mapping[str, str]) -> bool:
     return content.encoding == "text" and any(value in (content.content or "") for value in names)
 
 
-def _name_secret(kind: str, name: str) -> str:
+def name_secret(kind: str, name: str) -> str:
     """Return a valid name of a secret. The hash tells names apart that differ only in case, or at their ends."""
     word = re.sub(r"[^a-z0-9]+", "-", name.removeprefix(PREFIX).lower())[:40].strip("-")
     return f"{kind}.{word}-{hashlib.sha256(name.encode()).hexdigest()[:6]}"

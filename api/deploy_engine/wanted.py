@@ -16,6 +16,7 @@ from consensus.model.certificate import PemBundle
 from consensus.model.job import JobSpec
 from consensus.model.network_policy import NetworkPolicy
 from consensus.model.pattern_words import reword_pattern
+from consensus.model.stack_settings import StackSettings
 from consensus.model.volume import Volume
 from consensus.model.volume_group import PolicyRequest
 from consensus.model.workload import WorkloadSpec
@@ -86,6 +87,8 @@ class Wanted(Struct, frozen=True, kw_only=True):
         spared: the kinds and names of apps, jobs and network policies that are not wanted, but must not be deleted.
         project: all services of a compose project, also those that the deploy leaves alone; None for other formats.
         suggestions: what the file could add. Only a dry run tells them, since each deploy would repeat them.
+        from_files: false if the specs derive from the running ones, which have the stack's settings and their images.
+        settings: those of the stack, to be stored with the deploy. By default, files get the stored ones.
     """
 
     apps: Mapping[str, AppSpec]
@@ -109,6 +112,8 @@ class Wanted(Struct, frozen=True, kw_only=True):
     project: MountPaths | None = None
     notes: tuple[Note, ...]
     suggestions: tuple[Note, ...] = ()
+    from_files: bool = True
+    settings: StackSettings | None = None
 
     def set_owner(self, owner: Owner) -> Wanted:
         """Return a copy with the label of `owner` on all apps, jobs and network policies."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import TypeVar
 
+import msgspec
 from msgspec.structs import replace
 
 from api.deploy_engine import clones
@@ -18,7 +19,8 @@ from consensus.model.node import name_nodes
 from consensus.model.operation import Step
 from consensus.model.restore import Restore, RestoreSource, VolumeRestore
 from consensus.model.service import Service
-from consensus.model.stack_contents import StackContents
+from consensus.model.stack_contents import SavedData, StackContents
+from consensus.model.stack_settings import SETTINGS_SECRET, decode_settings, encode_settings
 from consensus.model.volume import Volume
 from consensus.model.volume_group import VolumePolicy
 from consensus.model.workload import WorkloadSpec
@@ -83,7 +85,10 @@ def isolate_contents(contents: StackContents, target: str) -> tuple[StackContent
             for name, each in volumes.items()
             if each.type == "local"
         },
-        secrets={name: replace(saved, labels=relabel(saved.labels)) for name, saved in contents.secrets.items()},
+        secrets={
+            name: replace(_drop_domains(name, saved), labels=relabel(saved.labels))
+            for name, saved in contents.secrets.items()
+        },
         configs={name: replace(saved, labels=relabel(saved.labels)) for name, saved in contents.configs.items()},
         services={name: _isolate_service(service, target) for name, service in contents.services.items()},
         images=contents.images,
@@ -102,6 +107,18 @@ def isolate_contents(contents: StackContents, target: str) -> tuple[StackContent
         f"the external endpoints of service {name}" for name, each in contents.services.items() if each.endpoints
     )
     return isolated, [*map(str, notes), *([f"not cloned: {', '.join(omitted)}"] if omitted else [])]
+
+
+def _drop_domains(name: str, saved: SavedData) -> SavedData:
+    """Otherwise the clone's next deploy would serve production's saved domains once production no longer does."""
+    if name != SETTINGS_SECRET:
+        return saved
+    try:
+        values = [encode_settings(decode_settings(each.value).without_routes()) for each in saved.versions]
+    except msgspec.DecodeError:
+        raise Conflict(f"secret {name} does not contain the stack's settings, so a clone cannot be isolated") from None
+    versions = (replace(each, value=value) for each, value in zip(saved.versions, values, strict=True))
+    return replace(saved, versions=tuple(versions))
 
 
 def _isolate_service(service: Service, target: str) -> Service:

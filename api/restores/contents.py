@@ -16,6 +16,7 @@ from consensus.model.certificate import CertificateUnavailable
 from consensus.model.secret import Secret, SecretUnavailable
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_contents import SavedData, SavedVersion, StackContents
+from consensus.model.stack_settings import SETTINGS_SECRET
 from consensus.model.versions import Versioned, version_id
 from consensus.queries.authors import find_author_rights
 from consensus.queries.data_uses import list_data_mounts
@@ -48,6 +49,7 @@ def collect_contents(
     """
     contents = collect_objects(state, namespace, objects)
     omitted = list(contents.omitted)
+    records = {STACK_LABEL: objects.files_version, SETTINGS_SECRET: objects.settings_version} if objects else {}
 
     def save_all(noun: str, rows: Mapping[str, R], save: Callable[[str, R], T]) -> dict[str, T]:
         saved = {}
@@ -63,18 +65,20 @@ def collect_contents(
     def save_data(table: str, name: str, row: Versioned) -> SavedData:
         mounts = (mount for spec in contents.workloads for mount in list_data_mounts(spec, table))
         used = {mount.used_version for mount in mounts if mount.name == name}
-        is_files = (table, name) == ("secrets", STACK_LABEL)
-        newest = (
-            objects.files_version if objects and is_files and objects.files_version in row.versions else row.version
-        )
+        deployed = records.get(name, 0) if table == "secrets" else 0
+        newest = deployed if deployed in row.versions else row.version
         return _save_data(keys, state, row, [*sorted(used.intersection(row.versions) - {newest}), newest])
 
     rows = partial(map_rows, state, namespace=namespace)
+    secrets = rows("secrets")
+    if records.get(SETTINGS_SECRET) == 0:
+        # That deploy is older than the stack's first settings.
+        secrets.pop(SETTINGS_SECRET, None)
     issued = {name: row.issued for name, row in rows("certificates").items() if row.source == "uploaded" and row.issued}
     options = {name: row.mount_options_sealed for name, row in rows("volumes").items() if row.mount_options_sealed}
     return replace(
         contents,
-        secrets=save_all("secret", rows("secrets"), partial(save_data, "secrets")),
+        secrets=save_all("secret", secrets, partial(save_data, "secrets")),
         configs=save_all("config file", rows("config_files"), partial(save_data, "config_files")),
         certificates=save_all("certificate", issued, lambda _, each: keys.certificates.open(state, each)),
         mount_options=save_all("the password of volume", options, lambda _, each: keys.unseal(each).decode()),

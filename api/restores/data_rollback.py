@@ -9,8 +9,10 @@ from msgspec.structs import replace
 
 from api.dispatch.call import Call
 from api.formats.compose.rollbacks import add_deletions, rely_on_mounted_data
+from api.formats.compose.settings_rollback import restore_settings
 from api.http.errors import Conflict, NotFound
 from api.restores.submission import make_restore, read_local_contents, read_point
+from api.restores.values import put_settings
 from consensus.encoding.timestamp import format_utc
 from consensus.model.restore import Restore, RestoreSource, VolumeRestore, make_restore_id
 from consensus.model.stack_contents import StackContents
@@ -79,7 +81,10 @@ async def prepare_from_backup(call: Call, stack: str, point: str) -> Restore:
 async def _prepare_local(call: Call, stack: str, local: LocalPoint) -> Restore:
     objects = add_deletions(call.state, stack, local.objects)
     rely_on_mounted_data(call, stack, objects)
-    contents = await read_local_contents(call, stack, objects)
+    restored = await restore_settings(call, stack, objects, is_requested=True)
+    contents = await read_local_contents(call, stack, restored.objects)
+    if restored.settings is not None:
+        contents = put_settings(contents, restored.settings, call.author.rights)
     # Other apps and jobs of the namespace keep running.
     apps = {name: spec for name, spec in contents.apps.items() if name in objects.apps}
     jobs = {name: spec for name, spec in contents.jobs.items() if name in objects.jobs}
@@ -90,7 +95,7 @@ async def _prepare_local(call: Call, stack: str, local: LocalPoint) -> Restore:
         source=RestoreSource(stack=stack, at_s=local.at_s),
         contents=contents,
         volumes=[VolumeRestore(name=name, source="snapshot", origin=key) for name, key in local.snapshots.items()],
-        warnings=list(_warn(call.state, contents, local)),
+        warnings=[*restored.warnings, *_warn(call.state, contents, local)],
     )
 
 

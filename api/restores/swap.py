@@ -14,6 +14,7 @@ from nacl.exceptions import CryptoError
 
 from api.deploy_engine.changes import Planned, plan_changes
 from api.deploy_engine.execution import list_steps
+from api.deploy_engine.reverts import warn_of_lost_routes
 from api.deploy_engine.second_writers import check_writers
 from api.deploy_engine.wanted import Wanted
 from api.deps import CertificateRefused
@@ -22,7 +23,7 @@ from api.dispatch.call import Call
 from api.http.errors import Conflict, translate_refusal
 from api.restores.contents import collect_contents
 from api.restores.objects import list_omitted, list_services, map_rows
-from api.restores.values import ValuePlan
+from api.restores.values import ValuePlan, put_settings
 from consensus.apply import apply_command
 from consensus.apply.draft import Draft
 from consensus.commands import AnyCommand, BeginSwap, DeleteApp, DeleteJob, FinishSwap
@@ -33,9 +34,10 @@ from consensus.model.network_policy import NetworkPolicy
 from consensus.model.restore import Restore
 from consensus.model.service import Service, ServiceChange
 from consensus.model.stack_contents import StackContents, seal_contents, unseal_contents
+from consensus.model.stack_settings import SETTINGS_SECRET, StackSettings
 from consensus.outcomes import Refusal
 from consensus.queries.restores import is_finished, list_removed
-from consensus.queries.stack_deploys import find_row
+from consensus.queries.stack_deploys import find_row, find_settings_version
 from consensus.rights.access import Access, Need
 from consensus.store.state import State
 
@@ -80,6 +82,10 @@ async def _plan(call: Call, row: Restore, first: Sequence[AnyCommand]) -> SwapPl
         contents = unseal_contents(row.contents, call.deps.unseal)
     except CryptoError as error:
         raise Conflict("the secrets of the restore were encrypted with a key that this node lacks") from error
+    has_saved = SETTINGS_SECRET in contents.secrets or f"secret {SETTINGS_SECRET}" in contents.omitted
+    if not has_saved and find_settings_version(call.state, row.stack):
+        # Otherwise the stack would have settings that its restored services lack.
+        contents = put_settings(contents, StackSettings(), call.author.rights)
     certificates, warnings = {}, []
     for name, pem in contents.certificates.items():
         # A certificate that exists may have been renewed since.
@@ -133,6 +139,7 @@ class _Planner:
         changes = [*deletions, *self._plan_volumes(), *values.changes, *self._plan_own_services()]
         planned = list(plan_changes(self._state, self._stack, wanted))
         self._warnings += check_writers(self._call.state, self._stack, [*deletions, *planned])
+        self._warnings += warn_of_lost_routes(self._call.state, self._stack, [*deletions, *planned], "restore")
         for each in planned:
             if (each.kind, each.verb) == ("app", "none") and values.renews(wanted.apps[each.name]):
                 update = self._request("PUT", f"/apps/{each.name}", wanted.apps[each.name])

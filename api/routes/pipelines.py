@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from api.auth.identity import RunScope
 from api.auth.run_identity import advise_adoption, find_owner_identity
+from api.deploy_engine.settings_store import load_settings, rely_on_settings
 from api.dispatch.call import Call, refuse_problems
 from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.formats import pull_request_hooks, push_hooks
@@ -225,12 +226,24 @@ async def create(call: Call) -> Response:
     spec = _spec(call, body, body.namespace)
     if spec.stack_config is not None and short(body.name) != body.namespace:
         raise InvalidRequest(f"namespace: expected {short(body.name)!r}: with stack_config, it is the stack's name")
+    spec = _add_stack_variables(call, body.namespace, spec)
     row = Pipeline(
         name=body.name, namespace=body.namespace, spec=spec, author_rights=_rights(call), owner=_owner(call, spec)
     )
     await call.propose(CreatePipeline(row))
     warnings = [reason] if (reason := obstacle(call.state, body.namespace)) else []
     return Response(PipelineAnswer(body.name, body.name, "Pipeline created successfully", warnings), status=201)
+
+
+def _add_stack_variables(call: Call, stack: str, spec: PipelineSpec) -> PipelineSpec:
+    """A stack that begins to follow a repository keeps its variables, which its pipeline holds from now on."""
+    config = spec.stack_config
+    if config is None or not call.identity.reach(SEE_ENV).holds(stack):
+        return spec
+    settings, given = load_settings(call, stack), {*config.variables, *config.secret_variables}
+    if kept := {name: text for name, text in settings.plain_variables.items() if name not in given}:
+        rely_on_settings(call, stack, settings)
+    return replace(spec, stack_config=replace(config, variables=kept | config.variables))
 
 
 async def update(call: Call) -> Response:

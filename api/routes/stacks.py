@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
 
 import msgspec
 import trio
@@ -13,6 +14,7 @@ from api.containers.app_logs import LogSource
 from api.deploy_engine.changes import Planned
 from api.deploy_engine.execution import DeployedObject
 from api.deploy_engine.removal import Removal
+from api.deploy_engine.settings_store import load_settings
 from api.deploy_engine.stack_jobs import plan_job_starts, plan_job_stops
 from api.deploy_engine.submission import replanning
 from api.deploy_engine.substitutions import name_references
@@ -23,6 +25,8 @@ from api.formats.compose.deploying import StackAnswer, StackBody, authorise_sour
 from api.formats.compose.files import ComposeAnswer, ComposeFiles
 from api.formats.compose.reading import read_project
 from api.formats.compose.rollbacks import undo_last_deploy
+from api.formats.compose.settings_change import describe_running
+from api.formats.compose.settings_export import add_settings
 from api.formats.compose.stack_variables import list_secret_variables
 from api.formats.compose.stored_files import load_files, plan_storage
 from api.formats.helm.releases import find_release_secret
@@ -157,8 +161,12 @@ async def read_compose_file(call: Call) -> Response:
     body = await call.decode_body(ComposeFiles)
     name = parse_stack_name(call.path["stack_name"])
     # Only those who may deploy the stack learn what it has.
-    present = list_present(call.state, name) if call.identity.reach(SEE_ENV).holds(name) else {}
-    return Response(await trio.to_thread.run_sync(read_project, name, body, present))
+    may_see = call.identity.reach(SEE_ENV).holds(name)
+    present = list_present(call.state, name) if may_see else {}
+    variables = load_settings(call, name).file_variables if may_see else {}
+    return Response(
+        await trio.to_thread.run_sync(partial(read_project, name, body, present, stack_variables=variables))
+    )
 
 
 async def get_stack_file(call: Call) -> Response:
@@ -174,7 +182,11 @@ async def get_stack_file(call: Call) -> Response:
         value: f"$({each})" for each, value in reversed(name_references(list_secret_variables(call, name)).items())
     }
     environment = {key: references.get(value, value) for key, value in files.environment.items()}
-    return Response(replace(files, environment=environment))
+    files = replace(files, environment=environment)
+    if call.query.boolean("settings"):
+        running = await trio.to_thread.run_sync(describe_running, call.state, name)
+        files = await trio.to_thread.run_sync(add_settings, files, load_settings(call, name), running)
+    return Response(files)
 
 
 async def delete_stack(call: Call) -> Response:
@@ -358,6 +370,7 @@ ROUTES = (
         path="/stacks/{stack_name}/file",
         access=Access.SELF,
         handler=get_stack_file,
+        parameters=(Parameter("settings", Kind.BOOLEAN, "include the stack's settings, except secret values"),),
         answer=ComposeFiles,
     ),
     Route(

@@ -42,6 +42,7 @@ class StackDeploySource(Struct, frozen=True, kw_only=True):
     Attributes:
         run_id: the run of the stack's pipeline that submitted it.
         rollback_to: the deploy that a rollback restores; null if it undoes the one before.
+        settings: the settings that it changes, such as ``variable DEBUG``. It then deploys the code that runs.
     """
 
     kind: SourceKind
@@ -49,6 +50,7 @@ class StackDeploySource(Struct, frozen=True, kw_only=True):
     run_id: str | None
     template: str | None
     rollback_to: int | None
+    settings: list[str] = []
 
 
 class StackDeployChange(Struct, frozen=True, kw_only=True):
@@ -211,6 +213,7 @@ def _make_item(state: State, row: StackDeploy, services: Sequence[ServiceProgres
             run_id=source.run_id or None,
             template=source.template or None,
             rollback_to=source.restores or None,
+            settings=list(source.settings),
         ),
         changes=[_describe_change(each) for each in row.changes],
         warnings=list(row.warnings),

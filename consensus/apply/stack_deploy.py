@@ -30,7 +30,14 @@ from consensus.queries.deploy_points import find_point_holder, is_continuation, 
 from consensus.queries.endings import is_stopped
 from consensus.queries.operations import describe_wait, explain_refusal, find_conflict
 from consensus.queries.restores import find_open_restore, starts_from_restore
-from consensus.queries.stack_deploys import find_newest_deploy, find_open_deploy, find_row, is_down, list_deploys
+from consensus.queries.stack_deploys import (
+    find_newest_deploy,
+    find_open_deploy,
+    find_row,
+    find_settings_version,
+    is_down,
+    list_deploys,
+)
 from consensus.queries.stack_state import find_current_deploy
 from consensus.store import lookups
 from consensus.store.state import State
@@ -209,6 +216,7 @@ def _capture(state: State, stack: str, pending: ReplacedObjects) -> ReplacedObje
         jobs=_overlay({short(spec.name): as_written(state, spec) for spec in jobs}, pending.jobs),
         policies=_overlay({row.name: row for row in _list_members(state, "network_policies", stack)}, pending.policies),
         files_version=0 if files is None else files.version,
+        settings_version=find_settings_version(state, stack),
     )
 
 

@@ -255,7 +255,8 @@ from consensus.model.restore import Restore
 from consensus.model.schedule import has_added_form
 from consensus.model.service import ServiceCheck, ServicePort
 from consensus.model.side_container import SideContainer
-from consensus.model.stack_deploy import StackDeploy
+from consensus.model.stack_checkpoint import ReplacedObjects
+from consensus.model.stack_deploy import DeploySource, StackDeploy
 from consensus.model.strategy import Variant
 from consensus.model.task import TaskStatus
 from consensus.model.tenant import Tenant
@@ -379,6 +380,8 @@ STACK_DEPLOYS = 6
 """From this level on, each deploy of a stack is a row, which the leader finishes or rolls back."""
 STACK_STATES = 7
 """From this level on, a stack has a row with its current deploy, and migrations belong to their deploy."""
+STACK_SETTINGS = 7
+"""From this level on, a stack has settings, which every deploy merges into its files."""
 ADOPTIONS = 7
 """From this level on, a deploy can adopt a running compose project."""
 STORED_RESPONSES = 6
@@ -633,6 +636,8 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (Restore, "obstacle"): STARTABLE_SUCCESSORS,
     (StackDeploy, "follows_restore"): OPERATIONS,
     (Restore, "has_stopped"): OPERATIONS,
+    (DeploySource, "settings"): STACK_SETTINGS,
+    (ReplacedObjects, "settings_version"): STACK_SETTINGS,
     (CreateSecret, "author_rights"): INPUT_AUTHORS,
     (UpdateSecret, "author_rights"): INPUT_AUTHORS,
     (CreateConfigFile, "author_rights"): INPUT_AUTHORS,

@@ -42,6 +42,7 @@ ownership.py         the owner on whose behalf an object acts
 pipeline.py          pipelines; pipeline_trigger.py: which pushes begin a run; pipeline_step.py: their commands
 pipeline_stack.py    a stack as the target of a pipeline
 stack_deploy.py      the deploys of stacks
+stack_settings.py    what users have set for a stack outside of its files
 stack_state.py       the current deploy of a stack
 adoption.py          the adoption of a compose project by a deploy
 stack_checkpoint.py  what the last deploy of a stack has replaced

@@ -304,6 +304,12 @@ def route_fields(text: str) -> dict[str, Any]:
     }
 
 
+def matches_route(text: str, domain: str, path: str) -> bool:
+    """Whether `text`, which is ``DOMAIN/PATH``, or ``DOMAIN`` for all its paths, names this route."""
+    name, slash, rest = text.partition("/")
+    return domain == ascii_domain(name) and (not slash or path.strip("/") == rest.strip("/"))
+
+
 def wildcard_of(domain: str) -> str:
     """The wildcard that also covers `domain`: ``*.example.com`` for ``shop.example.com``."""
     return WILDCARD + domain.partition(".")[2]

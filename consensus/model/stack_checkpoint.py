@@ -19,6 +19,7 @@ class ReplacedObjects(Struct, frozen=True, kw_only=True, omit_defaults=True):
     Attributes:
         down: the apps among them that had no serving replica.
         files_version: the version of the secret with the stack's compose files; 0 if there was none.
+        settings_version: likewise, of the secret with its settings.
     """
 
     apps: dict[str, AppSpec | None] = field(default_factory=dict)
@@ -26,6 +27,7 @@ class ReplacedObjects(Struct, frozen=True, kw_only=True, omit_defaults=True):
     policies: dict[str, NetworkPolicy | None] = field(default_factory=dict)
     down: list[str] = field(default_factory=list)
     files_version: int = 0
+    settings_version: int = 0
 
     def has_broken(self, failed: Iterable[str]) -> bool:
         """Return whether the deploy has changed one of the `failed` apps and jobs, which was not down before."""

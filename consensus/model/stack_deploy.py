@@ -54,6 +54,7 @@ class DeploySource(Struct, frozen=True, kw_only=True, omit_defaults=True):
     Attributes:
         pipeline: with `run_id`, the key of the pipeline whose run has submitted the deploy.
         restores: the number of the deploy that a rollback restores; 0 for the state before the last one.
+        settings: for a change of settings, their names. The other fields are then those of the code that runs.
     """
 
     kind: SourceKind = "files"
@@ -62,6 +63,7 @@ class DeploySource(Struct, frozen=True, kw_only=True, omit_defaults=True):
     run_id: str = ""
     template: str = ""
     restores: int = 0
+    settings: tuple[str, ...] = ()
 
 
 class DeployAuthor(Struct, frozen=True, kw_only=True):

@@ -14,6 +14,7 @@ from consensus.model.mounts import DataMount
 from consensus.model.namespace import DEFAULT, short, split
 from consensus.model.observability_settings import LoggingSettings, TracingSettings
 from consensus.model.setting import section_of
+from consensus.model.stack_settings import SETTINGS_SECRET
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.namespaces import map_namespaces
 from consensus.queries.stack_deploys import list_retained_objects, list_retained_specs
@@ -103,6 +104,8 @@ def list_used_versions(state: State, table: str, key: str) -> frozenset[int]:
         used.update(mount.used_version for mount in list_data_mounts(spec, table) if mount.name == name)
     if (table, name) == ("secrets", STACK_LABEL):
         used.update(objects.files_version for objects in list_retained_objects(state, stack))
+    if (table, name) == ("secrets", SETTINGS_SECRET):
+        used.update(objects.settings_version for objects in list_retained_objects(state, stack))
     return frozenset(filter(None, used))
 
 

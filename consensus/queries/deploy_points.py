@@ -85,7 +85,7 @@ def list_undone_deploys(state: State, stack: str, to: int | None = None) -> list
     for as long as it ran.
     """
     rows = list_deploys(state, stack)
-    changes = [row for row in rows if not row.changes_nothing]
+    changes = [row for row in rows if not (row.changes_nothing or _only_reconfigures(row))]
     if to is None:
         first = max((row.first_attempt for row in changes if row.source.kind != "rollback"), default=0)
     else:
@@ -94,6 +94,13 @@ def list_undone_deploys(state: State, stack: str, to: int | None = None) -> list
         first = next(lasting, max(outcomes, default=0))
     undone = [row for row in rows if row.first_attempt == first]
     return undone if undone and undone[0].number == first else []
+
+
+def _only_reconfigures(row: StackDeploy) -> bool:
+    """A change of domains or replica counts runs no new code, so it has no effect on the data to undo."""
+    return bool(row.source.settings) and all(
+        {*each.fields} <= {"routes", "ports", "replicas"} and each.change != "create" for each in row.changes
+    )
 
 
 def is_continuation(earlier: StackDeploy, later: StackDeploy) -> bool:

@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
+from consensus.log.features import STACK_SETTINGS
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.job import JobSpec
 from consensus.model.stack_checkpoint import ReplacedObjects, StackCheckpoint
 from consensus.model.stack_deploy import StackDeploy
+from consensus.model.stack_settings import SETTINGS_SECRET
 from consensus.model.task import Task
 from consensus.queries.endings import must_complete
 from consensus.queries.namespaces import map_namespaces
@@ -58,6 +60,12 @@ def find_row(state: State, table: str, stack: str, name: str) -> Any:
     """Return the row of `table` with a bare name in the stack's namespace, or None."""
     key = find_key(map_namespaces(state, table), stack, name)
     return None if key is None else getattr(state, table)[key]
+
+
+def find_settings_version(state: State, stack: str) -> int:
+    """Return the newest version of the stack's settings; 0 if it has none."""
+    row = find_row(state, "secrets", stack, SETTINGS_SECRET) if state.feature_level >= STACK_SETTINGS else None
+    return 0 if row is None else int(row.version)
 
 
 def list_replicas(state: State, app: App) -> list[Task]:

@@ -37,6 +37,7 @@ PLACES: Mapping[str, Mapping[str, str]] = {
     FILES: {
         "deploy": "app deploy",
         "stack": "commands.stacks.stack:stack",
+        "env": "commands.stacks.env:env",
         "catalog": "commands.stacks.catalog:catalog",
         "apply": "commands.stacks.apply:apply",
         "delete": "commands.stacks.apply:delete",
@@ -123,6 +124,7 @@ SUMMARIES = {
     "rm": "Delete an app and its containers.",
     "deploy": "Deploy an app.",
     "stack": "Deploy and manage compose projects.",
+    "env": "Manage a stack's variables, which every deploy keeps.",
     "catalog": "Install apps from templates.",
     "apply": "Create or update resources from Kubernetes manifests.",
     "delete": "Delete the resources in Kubernetes manifests.",

@@ -54,10 +54,10 @@ def resolve_stack(name: str) -> str:
     if "." not in name:
         return name
     from api.formats.compose.loader.errors import ComposeError
-    from api.formats.compose.loader.loading import load
+    from api.formats.compose.loader.loading import find_name
 
     try:
         files = find_default_files(os.environ) if name == "." else [Path(name)]
-        return load(files, read=read, environment=os.environ).name
+        return find_name(files, read=read, environment=os.environ)
     except ComposeError as error:
         raise InvalidInput(str(error)) from None

@@ -168,6 +168,7 @@ def _put(
     body |= {"decrypted": project.decrypted} if project.decrypted else {}
     body |= ({} if prune is None else {"prune": prune}) | ({"pull": True} if pull else {})
     body |= {"adopt": True} if adopt else {}
+    body |= {"variables": project.stack_variables} if project.stack_variables else {}
     answer = connection.ask(lambda client: put_stack(client, f"/stacks/{path_part(project.name)}", body, report))
     for warning in answer["warnings"]:
         report(DeployWarning(warning))

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 from msgspec.structs import replace
 
 from hivemind.client.address import path_part
+from hivemind.client.errors import ApiError
 from hivemind.deploying.compose_files import find_default_files
 from hivemind.deploying.connection import Connection, fetch_all_rows
 from hivemind.deploying.errors import InvalidInput
@@ -38,13 +39,14 @@ def read_project(
 ) -> tuple[Project, dict[str, Any]]:
     """Return the project with the contents of its local files, and its files as they are written.
 
-    With `connection`, mounted paths stay in the volumes that the stack has. `check` gets the project and its folder
+    With `connection`, the files get the stack's variables, and mounted paths stay in the volumes that it has.
+    `check` gets the project and its folder
     before the files that it mounts are read, and returns the project. `keyring` is by default that of `environment`.
     `target` is a service whose profiles are chosen, too. Raises InvalidInput.
     """
     from api.formats.compose.loader.build_secrets import drop_build_secrets, make_secret_readers
     from api.formats.compose.loader.errors import ComposeError
-    from api.formats.compose.loader.loading import load
+    from api.formats.compose.loader.loading import find_name, load
     from api.formats.compose.loader.local_files import embed_local_files
     from api.formats.compose.loader.mount_layout import list_local_mounts
     from api.formats.compose.loader.sources import collect_sources
@@ -56,11 +58,16 @@ def read_project(
     decrypt = keyring.open
 
     def remembered(path: Path) -> bytes:
-        contents[path] = decrypt(path, read_file(path))
+        if path not in contents:
+            contents[path] = decrypt(path, read_file(path))
         return contents[path]
 
     try:
         chosen = list(files) or find_default_files(environment)
+        stack_variables = {}
+        if connection is not None:
+            stack = name or find_name(chosen, read=remembered, environment=environment, env_files=env_files or None)
+            stack_variables = fetch_stack_variables(connection, stack)
         project = load(
             chosen,
             read=remembered,
@@ -69,6 +76,7 @@ def read_project(
             name=name,
             profiles=profiles,
             target=target,
+            stack_variables=stack_variables,
         )
         folder, volumes = Path(os.path.abspath(chosen[0])).parent, []
         project = check(add_decrypted(project, folder, contents, keyring), folder)
@@ -100,6 +108,17 @@ def _mounts_node_paths(connection: Connection, stack: str, folder: Path) -> bool
 
     names = [app["name"] for app in fetch_all_rows(own, "/apps", "apps")]
     return any(Path(bind["host_path"]).is_relative_to(folder) for bind in own.ask(lambda c: fetch_binds(c, names)))
+
+
+def fetch_stack_variables(connection: Connection, stack: str) -> dict[str, str]:
+    """Return the variables in a stack's settings, secret ones as references. Raises ClientError."""
+    try:
+        return dict(connection.ask(lambda client: client.get(f"/stacks/{path_part(stack)}/variables"))["variables"])
+    except ApiError as error:
+        # Older nodes lack the route. The deploy itself reports an invalid name or a missing permission.
+        if error.status in (400, 403, 404):
+            return {}
+        raise
 
 
 def fetch_volumes(connection: Connection, stack: str) -> list[dict[str, Any]]:

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import click
+from msgspec.structs import replace
 
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.loading import FILE_NAMES, read_project_variables
@@ -19,7 +20,7 @@ from hivemind.deploying.connection import fetch_all_rows
 from hivemind.deploying.errors import DeployError, InvalidInput
 from hivemind.deploying.manifests import MANIFEST_ENDINGS, limit_files, read_documents
 from hivemind.deploying.project import deploy_project
-from hivemind.deploying.project_files import read_project
+from hivemind.deploying.project_files import fetch_stack_variables, read_project
 from hivemind.deploying.sops import KEY_VARIABLE, Keyring
 from hivemind.deploying.stack_deploy import make_deploys_path
 from hivemind.deploying.submission import DeployMode, Submission, submit
@@ -68,6 +69,8 @@ def _deploy_folder(connection: OutputConnection, request: DeployRequest, checkou
             " its services: bring the files back, or confirm with"
             f" `hivemind stack deploy {request.stack} --type {kind}`"
         )
+    if kind != "compose":
+        request = replace(request, variables=request.variables | fetch_stack_variables(connection, request.stack))
     match kind:
         case "compose":
             files = files or _find_compose_files(checkout, folder, request)

@@ -255,6 +255,7 @@ _CASES = {
         {"checkpoint": "$checkpoint"},
         before=[("PUT", "/stacks/shop", {"compose": {"services": {"front": {"image": "web:2"}}}})],
     ),
+    "PATCH /stacks/{stack_name}/settings": Case({"services": {"front": {"variables": {"MODE": "fast"}}}}),
     "POST /stacks/{stack_name}/deploys/{number}/redeploy": Case({"timeout": 60}),
     "POST /stacks/{stack_name}/deploys/{number}/cancel": Case(name="demo"),
     "PUT /stacks/{stack_name}/source": Case(SOURCE, "new"),

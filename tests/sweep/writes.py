@@ -265,6 +265,17 @@ def _documents(scene: Scene) -> dict[str, Any]:
         "POST /stacks/{stack_name}/deploys/{number}/cancel": of_deploy(None),
         "POST /stacks/{stack_name}/deploys/{number}/redeploy": of_deploy({"timeout": 60}),
         "POST /stacks/{stack_name}/compose": compose_file,
+        "PATCH /stacks/{stack_name}/settings": _after(
+            scene,
+            lambda name: ("PUT", f"/stacks/{name}", stack(name).body),
+            lambda name, _: Write(
+                {
+                    "variables": {"GREETING": "hello"},
+                    "services": {"web": {"variables": {"KEY": {"value": "hunter2", "secret": True}}, "replicas": 1}},
+                },
+                [name],
+            ),
+        ),
         "POST /stacks/{stack_name}/prepare-run": lambda name: Write(
             {"compose": stack(name).body["compose"], "service": "web"}, [name]
         ),

@@ -14,6 +14,7 @@ from consensus.model.catalog_source import TEMPLATE_SECRET
 from consensus.model.namespace import short
 from consensus.model.secret import RELEASE_PREFIX, Secret
 from consensus.model.secret_references import VARIABLES_SECRET
+from consensus.model.stack_settings import SETTINGS_SECRET
 from consensus.model.versions import Versioned
 from consensus.model.workload import WorkloadSpec
 from consensus.queries import data_uses
@@ -26,7 +27,7 @@ from consensus.store import lookups
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 
-STACK_RECORDS = (STACK_LABEL, TEMPLATE_SECRET, VARIABLES_SECRET)
+STACK_RECORDS = (STACK_LABEL, TEMPLATE_SECRET, VARIABLES_SECRET, SETTINGS_SECRET)
 """The secrets from which a stack is deployed again."""
 
 
@@ -127,7 +128,7 @@ def _authorise_cluster_readers(state: State, author: Author, row: Versioned, fie
 def _authorise_record(state: State, author: Author, row: Secret, field: str) -> None:
     """A record that is written directly would avoid the checks of the deploy that it claims to be from."""
     name = short(row.name)
-    is_record = name in (STACK_LABEL, TEMPLATE_SECRET) or name.startswith(RELEASE_PREFIX)
+    is_record = name in (STACK_LABEL, TEMPLATE_SECRET, SETTINGS_SECRET) or name.startswith(RELEASE_PREFIX)
     if is_record and not (author.writes_record or author.may_change_nodes):
         raise PermissionDenied(
             f"{field}: deploys keep their records in secret {name!r}, so writing it directly needs permission"

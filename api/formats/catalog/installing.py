@@ -15,6 +15,7 @@ from msgspec.structs import asdict, replace
 from api.admission.host_access.data import STACK_RECORDS
 from api.deploy_engine.clones import adapt_to_clone
 from api.deploy_engine.secret_rows import find_secret
+from api.deploy_engine.settings_store import load_settings
 from api.deploy_engine.wanted import Wanted
 from api.dispatch.call import Call
 from api.formats.catalog.adapting import adapt
@@ -142,7 +143,14 @@ async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
     if own is not None and base is not None:
         files, conflicts = await trio.to_thread.run_sync(merge_files, base.files, own, new)
         notes += conflicts
-    project = await trio.to_thread.run_sync(_read, state, stack, files, list_present(state, stack))
+    settings = load_settings(call, stack)
+    # A template's value and the stack variable of that name are one setting, so the later one replaces the other.
+    settings = replace(
+        settings, variables={key: each for key, each in settings.variables.items() if key not in body.values}
+    )
+    project = await trio.to_thread.run_sync(
+        _read, state, stack, files, list_present(state, stack), settings.file_variables
+    )
     # Neither what the user has corrected nor what the user has added is a problem of the template.
     problems = await trio.to_thread.run_sync(list_problems, upstream, values, layout.hints)
     left = set(await trio.to_thread.run_sync(list_problems, project.wanted, values, layout.hints))
@@ -166,13 +174,22 @@ async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
     order = StackBody(
         compose=project.read.compose,
         source=project.read.source,
+        variables=settings.file_variables,
         dry_run=body.dry_run,
         stage=body.stage,
         atomic=body.atomic,
         timeout=body.timeout,
     )
     with _suggesting_ports(state, stack, project.wanted):
-        done = await deploy_project(call, stack, order, list(values.secret.items()), more, template=template.item.id)
+        done = await deploy_project(
+            call,
+            stack,
+            order,
+            list(values.secret.items()),
+            more,
+            template=template.item.id,
+            settings=settings if body.values else None,
+        )
     # The values of a plan for a new stack are thrown away.
     known = Values(stack, domain, call.now_s, secret=stored if body.dry_run else values.secret)
     routes = [route for app in adapt_to_clone(state, stack, project.wanted).apps.values() for route in app.routes]
@@ -348,8 +365,10 @@ def _render(state: State, template: Template, values: Values) -> tuple[Layout, W
         return layout, _read(state, values.stack, layout.write(), {}).wanted
 
 
-def _read(state: State, stack: str, files: ComposeFiles, present: Mapping[str, set[str]]) -> _Project:
-    read = read_project(stack, files, present, is_whole=True)
+def _read(
+    state: State, stack: str, files: ComposeFiles, present: Mapping[str, set[str]], variables: Mapping[str, str] = {}
+) -> _Project:
+    read = read_project(stack, files, present, is_whole=True, stack_variables=variables)
     return _Project(read, translate_stack(state, read.compose, stack))
 
 

@@ -127,7 +127,9 @@ async def _upgrade_once(call: Call, body: TemplateUpgradeBody) -> TemplateUpgrad
     found, services = {each.image: lookup.found[each.image] for each in images}, {each.service for each in images}
     written = (name_old_versions(call.state, as_written(call.state, spec, pins=True)) for spec in specs)
     apps = {spec.name: replace_digests(spec, found) for spec in written if spec.name in services}
-    wanted = Wanted(apps=apps, volumes={}, secrets={}, configs={}, unsized=frozenset(apps), notes=(), pins=True)
+    wanted = Wanted(
+        apps=apps, volumes={}, secrets={}, configs={}, unsized=frozenset(apps), notes=(), pins=True, from_files=False
+    )
     owner = Owner(STACK_LABEL, stack)
     submission = Submission(atomic=body.atomic, timeout_s=body.timeout or 0.0, source=DeploySource(kind="upgrade"))
     done = await deploy(

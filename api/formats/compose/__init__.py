@@ -23,10 +23,15 @@ reading.py           reads a compose file that a client sent as text, with the f
 redirect_regex.py    reads the middleware RedirectRegex of Traefik as redirects of routes
 durable_responses.py  `durable_responses` in `x-hivemind`, as the default of routes
 progress_deadline.py  `progress_deadline` in `x-hivemind` of services
+rereading.py         applies changed stack variables to a project that is already interpolated
 rollbacks.py         rolls a stack back, with its stored files
 routes.py            the routes of services: those in `x-hivemind`, or else what labels of Traefik ask for
 schedules.py         services with a schedule, which become jobs
 service.py           turns a service of a compose file into an app
+settings_change.py   changes a stack's settings by a deploy of what runs; settings_patch.py: its request
+settings_export.py   adds the settings to the exported files
+settings_rollback.py  what a rollback does with the settings
+settings_view.py     the settings as the API shows them, each with its source
 shared_network.py    joins services that share one network
 shared_volumes.py    warnings about volumes that projects would share under docker compose
 stack_variables.py   the variables that the files of a stack get from git's settings and from secrets

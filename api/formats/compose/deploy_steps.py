@@ -24,6 +24,7 @@ from api.deploy_engine.stages import FirstStage, Plan, hold_back_traffic
 from api.deploy_engine.submission import split_stages
 from api.dispatch.call import Call, Services
 from api.formats.compose.rollbacks import add_deletions, prepare_rollback
+from api.formats.compose.settings_rollback import restore_settings
 from api.formats.compose.stored_files import plan_earlier_files
 from api.http.errors import Conflict
 from api.http.query import Query
@@ -58,6 +59,9 @@ async def _start_after_restore(call: Call, row: StackDeploy) -> None:
     """A restore has replaced all objects, secrets and files since the request, so all of them are deployed."""
     state, stack = call.state, row.stack
     objects = omit_objects(add_deletions(state, stack, row.objects), row.overridden)
+    # A deploy that knew no settings keeps the domains and the added services that the restore has brought.
+    settings = await restore_settings(call, stack, objects, is_requested=not objects.settings_version)
+    objects = settings.objects
     apps = {name: spec and name_old_versions(state, spec) for name, spec in objects.apps.items()}
     repeated = frozenset(each.name for each in row.changes if (each.kind, each.change) == ("job", "create"))
     make_plan = partial(plan_objects, state, stack, replace(objects, apps=apps), pins=True, repeated=repeated)
@@ -67,7 +71,7 @@ async def _start_after_restore(call: Call, row: StackDeploy) -> None:
     checkpoint = await trio.to_thread.run_sync(record) if row.checkpoint else None
     records: list[AnyCommand] = [*plan_checkpoint(state, stack, checkpoint and replace(checkpoint, id=row.checkpoint))]
     applied = await trio.to_thread.run_sync(describe_changes, state, plan.changes, first.deferred if first else ())
-    files = await plan_earlier_files(call, stack, row.objects.files_version)
+    files = {**await plan_earlier_files(call, stack, row.objects.files_version), **settings.operations}
     await execute(call, now, files, [*records, _advance(row, StackDeployStatus.APPLYING, applied)])
 
 
@@ -123,7 +127,7 @@ def _plan_start(state: State, row: StackDeploy, dismisses: bool) -> Plan:
         row.stack,
         replace(objects, apps=apps),
         dismisses=dismisses,
-        starts=row.source.kind not in ("rollback", "upgrade"),
+        starts=row.source.kind not in ("rollback", "upgrade") and not row.source.settings,
         restarts=frozenset(each.name for each in row.changes if each.change == "restart"),
         repeated=frozenset(each.name for each in row.changes if (each.kind, each.change) == ("job", "create")),
         unsized=set(row.unsized) - scaled,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Mapping
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -16,6 +17,7 @@ from api.admission.secret_references import refuse_any_reference
 from api.deploy_engine.decrypted import DecryptedValues
 from api.deploy_engine.deploying import deploy
 from api.deploy_engine.execution import DeployedObject
+from api.deploy_engine.settings_store import load_settings
 from api.deploy_engine.stages import Stage
 from api.deploy_engine.submission import Submission, Timeout, find_own_deploy, replanning
 from api.deploy_engine.substitutions import Variables
@@ -31,6 +33,7 @@ from api.formats.compose.networks import check_isolation
 from api.formats.compose.node_paths import warn_of_node_paths
 from api.formats.compose.project import translate_project
 from api.formats.compose.reading import read_project
+from api.formats.compose.rereading import apply_difference, reread
 from api.formats.compose.schedules import check_level
 from api.formats.compose.shared_volumes import note_namesakes
 from api.formats.compose.stored_files import plan_storage
@@ -47,6 +50,7 @@ from consensus.log.features import ROUTE_RULES
 from consensus.model.namespace import short
 from consensus.model.published_port import PublishedPort
 from consensus.model.stack_deploy import DeploySource
+from consensus.model.stack_settings import StackSettings
 from consensus.queries.adoptions import explain_adopting
 from consensus.queries.data_uses import list_data_mounts
 from consensus.queries.git_stacks import find_stack_pipeline
@@ -65,6 +69,8 @@ class StackBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         compose: the project in the form that ``docker compose config --format json`` prints.
         source: the files that it was read from. The cluster keeps them for the next change, encrypted.
         decrypted: the values in `compose` that came from encrypted files.
+        variables: the stack variables that `compose` was read with, from `GET /stacks/NAME/variables`. If they are
+            missing or outdated, the cluster reads `source` again.
         prune: whether to delete the apps that are not in the project any more. By default they are deleted, unless the
             project has none of the stack's services, and so is probably another one.
         pull: whether to look up all tags again, so that services with a new image are updated.
@@ -82,6 +88,7 @@ class StackBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     compose: dict[str, Any]
     source: ComposeFiles | None = None
     decrypted: DecryptedValues = []
+    variables: dict[str, str] = {}
     prune: bool | None = None
     pull: bool = False
     dry_run: bool = False
@@ -122,8 +129,12 @@ async def deploy_project(
     more: Mapping[str, Operation] = {},
     *,
     template: str = "",
+    settings: StackSettings | None = None,
 ) -> StackAnswer:
-    """Deploy the stack `name`. `secret_variables` and `more` are those of `deploy`. Raises ApiError."""
+    """Deploy the stack `name`. `secret_variables` and `more` are those of `deploy`. Raises ApiError.
+
+    `settings` replace the stored ones.
+    """
     if body.adopt and not (body.atomic or body.dry_run):
         raise InvalidRequest("adopt: `atomic` is required, because a failed adoption is rolled back")
     submission = Submission(
@@ -135,7 +146,9 @@ async def deploy_project(
     )
     if not body.dry_run and (own := find_own_deploy(call, name, submission)) is not None:
         return StackAnswer(name=name, message="The deploy was submitted before", **asdict(own))
-    return await replanning(call, name, lambda: _deploy_once(call, name, body, secret_variables, more, submission))
+    return await replanning(
+        call, name, lambda: _deploy_once(call, name, body, secret_variables, more, submission, settings)
+    )
 
 
 async def _deploy_once(
@@ -145,9 +158,14 @@ async def _deploy_once(
     secret_variables: Variables,
     more: Mapping[str, Operation],
     submission: Submission,
+    settings: StackSettings | None,
 ) -> StackAnswer:
     if adopting := explain_adopting(call.state, name):
         raise Conflict(adopting)
+    call.identity.authorise_in(SEE_ENV, name)
+    settings = settings or load_settings(call, name)
+    secret_variables = list(dict.fromkeys([*settings.secret_variables, *secret_variables]))
+    body, of_variables = await _apply_stack_variables(call.state, name, body, settings.file_variables)
     # In a thread, because hundreds of services take longer than the event loop may be held.
     objects = await trio.to_thread.run_sync(translate_stack, call.state, body.compose, name)
     if not (objects.workloads or objects.refusals):
@@ -160,7 +178,7 @@ async def _deploy_once(
     restarts = frozenset(service.lower() for service in body.restart)
     if unknown := sorted(restarts - {service.lower() for service in body.compose.get("services", ())}):
         raise InvalidRequest(f"restart: expected services of the project, got {unknown[0][:80]!r}")
-    objects = replace(objects, starts=True, restarts=restarts, pulls=body.pull)
+    objects = replace(objects, starts=True, restarts=restarts, pulls=body.pull, settings=settings)
     objects, strangers = spare_strangers(call.state, name, objects, is_asked=body.prune is None)
     backups = plan_backup_settings(
         call.state, name, body.compose, [key.lower() for key in body.compose.get("volumes") or ()]
@@ -204,7 +222,7 @@ async def _deploy_once(
         )
     message = "Stack deploy started" if body.atomic else "Stack deployed successfully"
     message = "Nothing was changed" if body.dry_run else message
-    done = replace(done, warnings=[*rivals, *done.warnings, *warnings])
+    done = replace(done, warnings=[*of_variables, *rivals, *done.warnings, *warnings])
     plan = None if submission.adoption is None else describe_plan(objects, submission.adoption)
     return StackAnswer(name=name, message=message, adoption=plan, **asdict(done))
 
@@ -218,6 +236,36 @@ def _list_external(wanted: Wanted) -> set[str]:
         for mount in list_data_mounts(spec, table)
         if mount.name not in defined
     }
+
+
+async def _apply_stack_variables(
+    state: State, stack: str, body: StackBody, variables: Mapping[str, str]
+) -> tuple[StackBody, list[str]]:
+    """Return the request of a client that has not filled in the stack's variables as if it had, and warnings."""
+    if body.variables == variables:
+        return body, []
+    found, present = None, list_present(state, stack)
+    if body.source is not None:
+        found = await trio.to_thread.run_sync(
+            reread, stack, present, (body.source, body.variables), (body.source, variables)
+        )
+    if found is not None:
+        warnings = [f"{name} was built without the stack's variables" for name in found.rebuilt]
+        return replace(body, compose=apply_difference(body.compose, found.old, found.new)), warnings
+    if body.source is not None and await trio.to_thread.run_sync(_is_read_with, stack, body, present, variables):
+        return body, []
+    names = ", ".join(sorted(name for name, text in variables.items() if body.variables.get(name) != text))
+    advice = "deploy with version 0.7.0 or later of the command line, or send `source`"
+    return body, [f"the files were read without the stack variables {names}; {advice}"] * bool(names)
+
+
+def _is_read_with(stack: str, body: StackBody, present: Mapping[str, set[str]], variables: Mapping[str, str]) -> bool:
+    """Return whether `compose` is what the node makes of `source`, as for the dashboard. This blocks."""
+    assert body.source is not None
+    try:
+        return read_project(stack, body.source, present, stack_variables=variables).compose == body.compose
+    except InvalidRequest:
+        return False
 
 
 def _traefik(state: State, stack: str) -> str:
@@ -282,13 +330,20 @@ async def authorise_source(call: Call, name: str, body: StackBody, secret_variab
     # In the form in which they are stored: with references in place of ciphertext.
     _, source = await separate_decrypted(trial, name, body.compose, body.source, body.decrypted)
     try:
-        read = await trio.to_thread.run_sync(read_project, name, source or body.source, list_present(call.state, name))
+        variables = load_settings(call, name).file_variables
+        read = await trio.to_thread.run_sync(
+            partial(
+                read_project, name, source or body.source, list_present(call.state, name), stack_variables=variables
+            )
+        )
         if read.compose != body.compose:
             _use_clients_home(call.state, name, read.compose)
             await deploy_project(
                 trial,
                 name,
-                StackBody(compose=read.compose, decrypted=body.decrypted, prune=False, dry_run=True),
+                StackBody(
+                    compose=read.compose, decrypted=body.decrypted, variables=variables, prune=False, dry_run=True
+                ),
                 secret_variables,
             )
     except* PermissionDenied as errors:

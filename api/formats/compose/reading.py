@@ -25,13 +25,18 @@ _WAY_OUT = "`hivemind stack deploy` sends the files of its folder, too"
 
 
 def read_project(
-    name: str, files: ComposeFiles, present: Mapping[str, Collection[str]] = {}, *, is_whole: bool = False
+    name: str,
+    files: ComposeFiles,
+    present: Mapping[str, Collection[str]] = {},
+    *,
+    is_whole: bool = False,
+    stack_variables: Mapping[str, str] = {},
 ) -> ComposeAnswer:
     """Return the project in `files`. This blocks, so call it in a worker thread. Raises InvalidRequest.
 
     `present` has the names of the `secrets`, `volumes` and `images` that the stack has. Their files are not needed
     again. Its `folders` are the volumes that began as copies of the project's files. `is_whole`: whether the project
-    has no files besides these.
+    has no files besides these. `stack_variables`: as for `load`.
     """
     # A folder of its own, so that no path of the file leads to files of this node.
     with tempfile.TemporaryDirectory(prefix="hivemind-compose-") as folder:
@@ -51,7 +56,7 @@ def read_project(
 
         try:
             chosen = [root / path for path in (files.main, *files.overrides)]
-            loaded = load(chosen, read=read, environment=files.environment, name=name)
+            loaded = load(chosen, read=read, environment=files.environment, name=name, stack_variables=stack_variables)
             project = _add_present(drop_build_secrets(loaded), given, present)
             volumes = {each: each in present.get("folders", ()) for each in present.get("volumes", ())}
             missing = list(_find_missing_files(project, root, given, volumes))

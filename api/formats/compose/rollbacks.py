@@ -14,10 +14,12 @@ from api.deploy_engine.deploy_rows import MEMBER_KINDS, make_row, plan_begin
 from api.deploy_engine.execution import Deployed, execute
 from api.deploy_engine.outdated_jobs import note_outdated_jobs
 from api.deploy_engine.restoring import omit_objects, plan_rollback
+from api.deploy_engine.reverts import warn_of_lost_routes
 from api.deploy_engine.stages import Plan
 from api.deploy_engine.submission import Submission, submit
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
+from api.formats.compose.settings_rollback import restore_settings
 from api.formats.compose.stored_files import plan_earlier_files
 from api.http.errors import Conflict
 from api.resources.names import get_read_need
@@ -42,7 +44,7 @@ class Rollback(Struct, frozen=True):
 
     Attributes:
         warnings: what they cannot undo.
-        files: the operations that store the earlier files again.
+        files: the operations that store the earlier files and settings again.
         record: the command that stores the next checkpoint.
     """
 
@@ -62,9 +64,20 @@ async def prepare_rollback(
     """
     state, stack = call.state, known.stack
     replaced = known.before if row is None else omit_objects(known.before, row.overridden)
+    settings = await restore_settings(call, stack, replaced, is_requested=failed is None)
     plan, warnings = await trio.to_thread.run_sync(
-        partial(plan_rollback, state, stack, replaced, is_requested=failed is None, unsized=row.scaled if row else ())
+        partial(
+            plan_rollback,
+            state,
+            stack,
+            settings.objects,
+            is_requested=failed is None,
+            unsized=row.scaled if row else (),
+        )
     )
+    warnings += settings.warnings
+    if failed is None:
+        warnings += await trio.to_thread.run_sync(list, warn_of_lost_routes(state, stack, plan.changes))
     before = note_objects(state, stack, list_names(plan.changes)) if failed is None else known.earlier
     checkpoint = None if before is None else StackCheckpoint(stack=stack, id=make_id(), before=before)
     # The status of a stack from a repository has its failed run.
@@ -73,7 +86,7 @@ async def prepare_rollback(
         failure = FailedDeploy(names=list(failed), began_at_s=0.0 if secret is None else secret.updated_at_s)
         checkpoint = StackCheckpoint(stack=stack, id=make_id(), before=before or ReplacedObjects(), failure=failure)
     files = await plan_earlier_files(call, stack, known.before.files_version)
-    return Rollback(plan, warnings, files, SetStackCheckpoint(stack, checkpoint))
+    return Rollback(plan, warnings, {**files, **settings.operations}, SetStackCheckpoint(stack, checkpoint))
 
 
 async def undo_last_deploy(call: Call, stack: str, checkpoint: str | None, failed: list[str] | None) -> Deployed | None:
@@ -112,19 +125,25 @@ async def return_to_deploy(call: Call, row: StackDeploy, timeout_s: float) -> De
     call.identity.authorise_in(SEE_ENV, stack)
     submission = Submission(atomic=True, timeout_s=timeout_s, source=source)
     rely_on_mounted_data(call, stack, row.objects)
+    settings = await restore_settings(call, stack, add_deletions(state, stack, row.objects), is_requested=True)
     plan, warnings = await trio.to_thread.run_sync(
         partial(
             plan_rollback,
             state,
             stack,
-            add_deletions(state, stack, row.objects),
+            settings.objects,
             is_requested=True,
-            unsized=row.unsized,
+            unsized=set(row.unsized) - settings.sized,
         )
     )
     if all(each.verb == "none" for each in plan.changes):
         warnings.append(f"no service changes: they already have the images, specs and variables of deploy {row.number}")
-    done = await submit(call, plan, submission, await plan_earlier_files(call, stack, row.objects.files_version))
+    warnings += [
+        *settings.warnings,
+        *await trio.to_thread.run_sync(list, warn_of_lost_routes(state, stack, plan.changes)),
+    ]
+    files = await plan_earlier_files(call, stack, row.objects.files_version)
+    done = await submit(call, plan, submission, {**files, **settings.operations})
     return replace(done, warnings=[*warnings, *done.warnings, *_warn_of_jobs(call, plan)])
 
 

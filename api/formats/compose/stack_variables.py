@@ -8,6 +8,7 @@ from functools import partial
 
 from msgspec import Struct
 
+from api.deploy_engine.settings_store import load_settings
 from api.dispatch.call import Call
 from api.formats.compose.loader.env_file import parse_env_variables
 from api.formats.compose.loader.errors import ComposeError
@@ -63,6 +64,11 @@ def read_variables(config: PipelineStack, open_secret: Callable[[str], bytes]) -
 
 def list_secret_variables(call: Call, namespace: str) -> list[tuple[str, str]]:
     """Return the names and values of a stack's secret variables; nothing for other namespaces. Raises ApiError."""
+    return [*load_settings(call, namespace).secret_variables, *list_other_secret_variables(call, namespace)]
+
+
+def list_other_secret_variables(call: Call, namespace: str) -> list[tuple[str, str]]:
+    """Return the secret variables that are not settings. Raises ApiError."""
     return [*_list_pipeline_variables(call, namespace), *load_variables(call, namespace).items()]
 
 

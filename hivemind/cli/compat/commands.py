@@ -261,7 +261,6 @@ ANSWERS = {
     "browse|dashboard|open|ui|url ...": "the dashboard is at / of every node: `hivemind context ls` shows the address",
     "node restart ...": "`hivemind node reboot NODE` reboots a machine, and `systemctl restart hivemind` its daemon",
     "node rename ...": "a node keeps its name; `hivemind node label NODE KEY=VALUE` describes it",
-    "domain rm|remove|delete ...": "`hivemind app update APP --domain DOMAIN` sets the domains that an app keeps",
     "plan ...": "`hivemind app plan -f FILE`",
     "log ...": "`hivemind logs {app}`",
     **dict.fromkeys(
@@ -299,8 +298,14 @@ class Meaning(NamedTuple):
     warnings: Sequence[str] = ()
 
 
+_OWN_COMMANDS = {("env", verb) for verb in ("ls", "list", "set", "unset", "import")}
+"""In these, the second word is no app."""
+
+
 def translate_habit(words: Sequence[str]) -> Meaning | None:
     """Return what the words of another tool mean here; None for words that no rule knows."""
+    if tuple(words[:2]) in _OWN_COMMANDS:
+        return None
     for pattern, target in MEANINGS.items():
         if (found := _match(pattern, words)) is not None:
             return Meaning(words=_substitute(target, *found))

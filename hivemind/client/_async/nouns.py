@@ -40,6 +40,7 @@ from hivemind.client._async.services import AsyncServiceMethods
 from hivemind.client._async.stack_deploys import AsyncStackDeployMethods
 from hivemind.client._async.stack_history import AsyncStackHistoryMethods
 from hivemind.client._async.stack_runs import AsyncStackRunMethods
+from hivemind.client._async.stack_settings import AsyncStackSettingMethods
 from hivemind.client._async.stacks import AsyncStackMethods
 from hivemind.client._async.survival import AsyncSurvivalMethods
 from hivemind.client._async.tenants import AsyncTenantMethods
@@ -55,6 +56,7 @@ class AsyncNounMethods(
     AsyncCloneMethods,
     AsyncStackDeployMethods,
     AsyncStackHistoryMethods,
+    AsyncStackSettingMethods,
     AsyncManifestMethods,
     AsyncHelmMethods,
     AsyncClusterMethods,

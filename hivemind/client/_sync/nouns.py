@@ -40,6 +40,7 @@ from hivemind.client._sync.services import SyncServiceMethods
 from hivemind.client._sync.stack_deploys import SyncStackDeployMethods
 from hivemind.client._sync.stack_history import SyncStackHistoryMethods
 from hivemind.client._sync.stack_runs import SyncStackRunMethods
+from hivemind.client._sync.stack_settings import SyncStackSettingMethods
 from hivemind.client._sync.stacks import SyncStackMethods
 from hivemind.client._sync.survival import SyncSurvivalMethods
 from hivemind.client._sync.tenants import SyncTenantMethods
@@ -55,6 +56,7 @@ class SyncNounMethods(
     SyncCloneMethods,
     SyncStackDeployMethods,
     SyncStackHistoryMethods,
+    SyncStackSettingMethods,
     SyncManifestMethods,
     SyncHelmMethods,
     SyncClusterMethods,

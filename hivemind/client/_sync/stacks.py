@@ -31,6 +31,7 @@ class SyncStackMethods(SyncOperations):
         *,
         source: models.ComposeFiles | None = None,
         decrypted: Sequence[Mapping[str, Any]] | None = None,
+        variables: Mapping[str, str] | None = None,
         prune: bool | None = None,
         pull: bool | None = None,
         dry_run: bool | None = None,
@@ -51,6 +52,7 @@ class SyncStackMethods(SyncOperations):
                 "compose": compose,
                 "source": source,
                 "decrypted": decrypted,
+                "variables": variables,
                 "prune": prune,
                 "pull": pull,
                 "dry_run": dry_run,
@@ -107,9 +109,9 @@ class SyncStackMethods(SyncOperations):
         """Replace the replicas of all apps of a stack, and start the apps and schedules that were stopped."""
         return typed(self.post(f"/stacks/{path_part(name)}/restart"), models.Stack)
 
-    def stack_file(self, name: str) -> models.ComposeFiles:
+    def stack_file(self, name: str, *, settings: bool = False) -> models.ComposeFiles:
         """Get the compose file of a stack's last deploy, with the files and variables that came with it."""
-        return typed(self.get(f"/stacks/{path_part(name)}/file"), models.ComposeFiles)
+        return typed(self.get(f"/stacks/{path_part(name)}/file", settings=settings), models.ComposeFiles)
 
     def delete_stack(self, name: str, *, volumes: bool = False, secrets: bool = False) -> models.Done:
         """Delete the apps and jobs of a stack, and its stored compose file. By default, its other objects stay.

@@ -39,6 +39,7 @@ secrets        secrets
 security       scans of images, and security policies
 stack_history  stack history
 stack_runs     stack runs
+stack_settings stack settings
 stacks         stacks
 survival       survival
 tenants        tenants
@@ -350,6 +351,13 @@ from hivemind.client.models.stack_history import (
 from hivemind.client.models.stack_runs import (
     OneOff,
 )
+from hivemind.client.models.stack_settings import (
+    StackRoute,
+    StackServiceSettings,
+    StackSettings,
+    StackVariable,
+    StackVariables,
+)
 from hivemind.client.models.stacks import (
     AdoptionCopy,
     AdoptionPlan,
@@ -609,9 +617,14 @@ __all__ = [
     "StackDetail",
     "StackHistoryEntry",
     "StackHistoryLog",
+    "StackRoute",
     "StackRun",
+    "StackServiceSettings",
+    "StackSettings",
     "StackSource",
     "StackSummary",
+    "StackVariable",
+    "StackVariables",
     "Stats",
     "StoredBackup",
     "Survival",

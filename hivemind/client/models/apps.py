@@ -428,6 +428,7 @@ class StackDeploySource(Struct, frozen=True, kw_only=True):
     Attributes:
         run_id: the run of the stack's pipeline that submitted it.
         rollback_to: the deploy that a rollback restores; null if it undoes the one before.
+        settings: the settings that it changes, such as ``variable DEBUG``. It then deploys the code that runs.
     """
 
     kind: str
@@ -435,6 +436,7 @@ class StackDeploySource(Struct, frozen=True, kw_only=True):
     run_id: str | None
     template: str | None
     rollback_to: int | None
+    settings: list[str] = field(default_factory=list)
 
 
 class StackDeploy(Struct, frozen=True, kw_only=True):

@@ -135,6 +135,11 @@ LIMITED: dict[str, tuple[list[Request], list[Request], Request]] = {
         install(bind=True),
     ),
     "variables that files refer to": (DATA, [create_secret("hivemind.variables")], REFERRING),
+    "settings of a stack": (
+        [],
+        [("PATCH", "/stacks/shop/settings", {"services": {"agent": {"variables": {"LD_PRELOAD": "/x.so"}}}})],
+        deploy_stack(agent={"image": "agent:1", "privileged": True}),
+    ),
     "values of a template": ([install()], [install(TITLE="mine")], install(bind=True)),
     "values of a release": ([], [install_chart(image="mine")], upgrade_chart(PRIVILEGED, reuse_values=True)),
     "secrets that a release has left": (

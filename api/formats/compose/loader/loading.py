@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from pathlib import Path
@@ -65,6 +66,7 @@ class Project(Struct, frozen=True, kw_only=True):
         interpolated: the places and original texts of the values that use variables.
         decrypted: the field of that name for its deploy.
         build_secrets: by name, a function that reads the value; None for an unset variable. It raises ComposeError.
+        stack_variables: those of the stack's settings that it was read with.
     """
 
     name: str
@@ -79,6 +81,7 @@ class Project(Struct, frozen=True, kw_only=True):
     interpolated: frozenset[tuple[str, str]] = frozenset()
     decrypted: tuple[Mapping[str, Any], ...] = ()
     build_secrets: Mapping[str, Callable[[], bytes | None]] = {}
+    stack_variables: Mapping[str, str] = {}
 
     @property
     def deployed_document(self) -> dict[str, Any]:
@@ -103,6 +106,7 @@ def load(
     name: str | None = None,
     profiles: Collection[str] = (),
     target: str = "",
+    stack_variables: Mapping[str, str] = {},
 ) -> Project:
     """Return the project of `files`, of which later ones override earlier ones.
 
@@ -111,13 +115,16 @@ def load(
         env_files: by default ``.env`` beside the first file, if it exists.
         profiles: the services of these profiles run, too; ``*`` means all.
         target: the service that a command names. Its own profiles are chosen, too.
+        stack_variables: take precedence over all others. They are also part of ``.env`` where a service names that
+            as its `env_file`, even if the file is missing.
 
     Raises:
         ComposeError: a file cannot be read or is invalid, or the project exceeds the limits of
             `consensus.model.expansion`. The message names the file and the place in it.
     """
     try:
-        project = _load(files, _Loader(read), environment, env_files, name, profiles, target)
+        loader = _Loader(read, files[0].absolute().parent / ".env", stack_variables)
+        project = _load(files, loader, environment, env_files, name, profiles, target)
         # Services may share long texts, such as variables that they only name.
         Allowance(GROWTH).spend_tree(project.document)
     except TooLarge as error:
@@ -135,14 +142,18 @@ def _load(
     target: str,
 ) -> Project:
     folder = files[0].absolute().parent
-    variables = {**read_project_variables(folder, env_files, loader.read, environment, loader.allowance), **environment}
+    settings = loader.stack_variables
+    given = read_project_variables(folder, env_files, loader.read, {**environment, **settings}, loader.allowance)
+    given |= environment
+    variables = {**given, **settings}
+    loader.warnings += [
+        f"the stack variable {each} overrides the value in {'the environment' if each in environment else '.env'}"
+        for each in sorted(settings)
+        if given.get(each, settings[each]) != settings[each]
+    ]
     document = loader.files(files, _Scope(folder=folder, variables=variables))
     project_name = name or variables.get("COMPOSE_PROJECT_NAME") or document.get("name") or _derive_name(folder)
-    if not re.fullmatch(r"[a-z0-9][a-z0-9_-]*", project_name):
-        raise ComposeError(
-            f"name: expected lowercase letters, digits, dashes and underscores, beginning with a letter or a digit, "
-            f"got {project_name!r}"
-        )
+    _check_name(project_name)
     chosen = set(profiles) or set(filter(None, variables.get("COMPOSE_PROFILES", "").split(",")))
     chosen.update(document.get("services", {}).get(target, {}).get("profiles", ()))
     services = _select_active(document.get("services", {}), chosen)
@@ -155,6 +166,7 @@ def _load(
         document={**document, "name": project_name, "services": services},
         warnings=(*unset, *loader.warnings),
         variables=variables,
+        stack_variables=settings,
         beside=frozenset(loader.beside),
         files=frozenset(loader.loaded),
         interpolated=frozenset(loader.interpolated),
@@ -164,6 +176,37 @@ def _load(
             if name not in services
         },
     )
+
+
+def find_name(
+    files: Sequence[Path], *, read: Read, environment: Mapping[str, str], env_files: Sequence[Path] | None = None
+) -> str:
+    """Return the name that `load` gives the project, without the variables that its services need.
+
+    Raises ComposeError.
+    """
+    folder, name = files[0].absolute().parent, None
+    variables = {**read_project_variables(folder, env_files, read, environment), **environment}
+    for file in files:
+        try:
+            for document in parse_documents(read(file), Allowance(GROWTH)):
+                given = document.get("name")
+                given = given.value if isinstance(given, Override) else given
+                name = interpolate(given, variables) if isinstance(given, str) else name
+        except (ComposeError, TooLarge) as error:
+            raise ComposeError(f"{file}: {error}") from None
+        except OSError as error:
+            raise ComposeError(f"{file}: {error.strerror}") from None
+    return _check_name(variables.get("COMPOSE_PROJECT_NAME") or name or _derive_name(folder))
+
+
+def _check_name(name: str) -> str:
+    if not re.fullmatch(r"[a-z0-9][a-z0-9_-]*", name):
+        raise ComposeError(
+            f"name: expected lowercase letters, digits, dashes and underscores, beginning with a letter or a digit, "
+            f"got {name!r}"
+        )
+    return name
 
 
 def read_project_variables(
@@ -283,8 +326,8 @@ def _count_ports(document: Mapping[str, Any]) -> int:
 class _Loader:
     """Methods raise ComposeError and TooLarge."""
 
-    def __init__(self, read: Read) -> None:
-        self._read = read
+    def __init__(self, read: Read, dot_env: Path, stack_variables: Mapping[str, str]) -> None:
+        self._read, self._dot_env, self.stack_variables = read, os.path.normpath(dot_env), stack_variables
         self._extended_files: dict[Path, tuple[Mapping[str, str], dict[str, Any]]] = {}
         self.allowance = Allowance(GROWTH)
         self.unset: set[str] = set()
@@ -418,15 +461,18 @@ class _Loader:
         environment: dict[str, str | None] = {}
         for file in service.get("env_file", ()):
             path = Path(file["path"])
+            settings = self.stack_variables if os.path.normpath(path) == self._dot_env else {}
+            self.allowance.spend(values=len(settings))
             try:
                 data = self.read(path)
             except FileNotFoundError:
-                if file["required"]:
+                if file["required"] and not settings:
                     raise ComposeError(f"{place}.env_file: {path}: no such file") from None
-                continue
+                data = b""
             except OSError as error:
                 raise ComposeError(f"{place}.env_file: {path}: {error.strerror}") from None
             environment |= _parse_variables(data, path, variables, self.allowance, raw=file.get("format") == "raw")
+            environment |= settings
         for name, value in service.get("environment", {}).items():
             environment[name] = variables.get(name) if value is None else value
         result = {key: value for key, value in service.items() if key not in ("env_file", "environment", "profiles")}

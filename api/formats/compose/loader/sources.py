@@ -45,7 +45,7 @@ def collect_sources(
     texts = {
         path: decode_file(data) for path, data in contents.items() if path.suffix in (".yaml", ".yml") or path == first
     }
-    named = {name for text in texts.values() for name in _find_names(text)} | {"COMPOSE_PROFILES"}
+    named = {name for text in texts.values() for name in find_names(text)} | {"COMPOSE_PROFILES"}
     variables = {
         **(read_project_variables(folder, env_files, lambda path: contents[_make_absolute(path)]) if env_files else {}),
         **{name: environment[name] for name in sorted(named & set(environment))},
@@ -93,7 +93,8 @@ def _make_absolute(path: Path) -> Path:
     return Path(os.path.abspath(path))
 
 
-def _find_names(text: str) -> Iterator[str]:
+def find_names(text: str) -> Iterator[str]:
+    """Yield the names of the variables that a file may use."""
     return (found[1] or found[2] for found in _NAMES.finditer(text))
 
 

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from codecs import BOM_UTF16_BE, BOM_UTF16_LE
+from functools import partial
 from pathlib import Path
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -12,7 +14,11 @@ from hivemind.cli.inputs.seconds import Seconds
 from hivemind.cli.templates.rows import Row
 from hivemind.cli.templates.verbs import add_list, add_request
 from hivemind.client.address import path_part
+from hivemind.client.errors import ApiError
 from hivemind.terminal.remarks import print_remark
+
+if TYPE_CHECKING:
+    from hivemind.client import Client
 
 _COLUMNS = {
     "DOMAIN": "name",
@@ -54,16 +60,18 @@ add_request(domain, "info", "GET", "/domains/{name}", "Show a domain with its ro
     metavar="GROUP",
     help="Require a cluster login and membership of this group (repeatable).",
 )
+@click.option("--save", is_flag=True, help="Save the domain in the stack's settings, so that every deploy keeps it.")
 @click.option("--detach", "-d", is_flag=True, help="Do not wait for the app's update.")
 @click.option("--timeout", type=Seconds(), default=300.0, show_default=True, help="Time to wait for the update.")
 @pass_session
-def add(session: Session, route: str, app: str, groups: tuple[str, ...], detach: bool, timeout: float) -> None:
+def add(
+    session: Session, route: str, app: str, groups: tuple[str, ...], save: bool, detach: bool, timeout: float
+) -> None:
     """Add a domain to APP. PORT is the container port.
 
-    Example: hivemind domain add www.example.com=80 web -n shop
+    Example: hivemind domain add www.example.com=80 web -n shop --save
     """
     # Imported here, because the flags of `app update` take long.
-    from consensus.model.app_spec import STACK_LABEL
     from hivemind.cli.commands.apps.update import roll_out
     from hivemind.cli.specs.route_forms import add_domains
 
@@ -73,11 +81,99 @@ def add(session: Session, route: str, app: str, groups: tuple[str, ...], detach:
     (new,) = spec["routes"]
     if groups:
         new["login"] = {"groups": list(groups)}
+    stack = _find_stack(spec)
+    if save and stack:
+        from hivemind.cli.commands.stacks.settings import change_settings
+
+        change_settings(session, stack, {"services": {spec["name"]: {"routes": [new]}}}, detach=detach, timeout=timeout)
+        return
     place = new["domain"], new.get("path", "/")
     spec["routes"] = [*(each for each in before if (each["domain"], each.get("path", "/")) != place), new]
-    if stack := (spec.get("labels") or {}).get(STACK_LABEL):
-        print_remark(f"warning: the next deploy of stack {stack} removes the domain, unless its compose file has it")
+    if stack:
+        print_remark(
+            f"warning: the next deploy of stack {stack} removes the domain, unless its compose file has it;"
+            " add --save to keep it"
+        )
     roll_out(session.narrow_to(spec), spec, detach, timeout)
+
+
+def _find_stack(spec: dict[str, Any]) -> str | None:
+    from consensus.model.app_spec import STACK_LABEL
+
+    stack: str | None = (spec.get("labels") or {}).get(STACK_LABEL)
+    return stack if stack == spec.get("namespace") else None
+
+
+@domain.command()
+@click.argument("route", metavar="DOMAIN[/PATH]")
+@click.argument("app", required=False)
+@click.option("--detach", "-d", is_flag=True, help="Do not wait for the app's update.")
+@click.option("--timeout", type=Seconds(), default=300.0, show_default=True, help="Time to wait for the update.")
+@pass_session
+def rm(session: Session, route: str, app: str | None, detach: bool, timeout: float) -> None:
+    """Remove a domain, or one of its paths, from APP and from its stack's settings.
+
+    APP defaults to the app that serves it. A domain in the stack's files returns with the next deploy.
+
+    Example: hivemind domain rm www.example.com
+    """
+    from consensus.model.http_route import matches_route
+    from hivemind.cli.commands.apps.update import roll_out
+    from hivemind.cli.commands.stacks.settings import change_settings
+
+    route = route.removeprefix("https://").removeprefix("http://")
+    for stack, name in _find_owners(session, route, app):
+        if stack is not None:
+            changes = {"services": {name: {"remove_routes": [route]}}}
+            change_settings(session, stack, changes, detach=detach, timeout=timeout)
+            continue
+        spec = session.run(partial(_fetch_spec, name))
+        routes = spec.get("routes") or []
+        spec["routes"] = [each for each in routes if not matches_route(route, each["domain"], each.get("path", "/"))]
+        if spec["routes"] == routes:
+            raise click.ClickException(f"app {name} has no domain {route}")
+        roll_out(session.narrow_to(spec), spec, detach, timeout)
+
+
+async def _fetch_spec(name: str, client: Client) -> dict[str, Any]:
+    return dict(await client.app_spec(name))
+
+
+def _find_owners(session: Session, route: str, app: str | None) -> list[tuple[str | None, str]]:
+    """Return the stack and the service that have a route; for an app outside of a stack, None and its name."""
+    from consensus.model.http_route import ascii_domain, matches_route
+    from hivemind.cli.commands.stacks.settings import fetch_settings
+
+    try:
+        if app is not None:
+            names = [app]
+        else:
+            path = f"/domains/{path_part(ascii_domain(route.partition('/')[0]))}"
+            found = session.ask(lambda client: client.get(path))
+            served = (
+                each
+                for each in found["routes"]
+                if matches_route(route, found["name"], each["settings"].get("path", "/"))
+            )
+            names = list(dict.fromkeys(f"{each['namespace']}/{each['app']}" for each in served))
+        specs = {name: session.run(partial(_fetch_spec, name)) for name in names}
+    except ApiError as error:
+        if error.status != 404 or session.namespace is None:
+            raise
+        # The setting outlives its service.
+        rows = fetch_settings(session, session.namespace)["routes"]
+        unused = (row for row in rows if row["unused"] and app in (None, row["service"]))
+        services = {
+            row["service"]
+            for row in unused
+            if matches_route(route, row["route"]["domain"], row["route"].get("path", "/"))
+        }
+        if not services:
+            raise
+        return [(session.namespace, service) for service in sorted(services)]
+    if not specs:
+        raise click.ClickException(f"no app serves {route}; `hivemind domain info` shows the paths of a domain")
+    return [(stack, spec["name"]) if (stack := _find_stack(spec)) else (None, name) for name, spec in specs.items()]
 
 
 def _read_page(file: Path) -> str:

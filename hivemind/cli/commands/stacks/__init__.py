@@ -3,9 +3,11 @@
 apply.py     ``hivemind apply`` and ``hivemind delete``: Kubernetes manifests
 catalog.py   ``hivemind catalog …``: stacks from templates
 deploys.py   ``hivemind stack wait``, ``cancel``, ``history`` and ``rollback``
+env.py       ``hivemind env …``: the variables in a stack's settings
 git.py       the flags and commands for stacks that follow a git repository
 previews.py  ``hivemind stack previews …``: copies of a stack for pull requests
 run.py       ``hivemind stack run`` and ``compose run``: a command in a new container of a service
 run_flags.py  the flags of these two, and the app that they make of a service
+settings.py  sends a change of a stack's settings, and waits for its deploy
 stack.py     ``hivemind stack …``
 """

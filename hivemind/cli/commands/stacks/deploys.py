@@ -218,6 +218,8 @@ def _summarise_changes(changes: Sequence[Row]) -> str:
 
 
 def _describe_source(source: Row) -> str:
+    if source.get("settings"):
+        return ", ".join(source["settings"])
     if source["kind"] == "rollback":
         return f"rollback to {source['rollback_to']}" if source["rollback_to"] else "rollback"
     return " ".join(filter(None, (source["kind"], source["template"], (source["commit"] or "")[:_SHORT_HASH])))

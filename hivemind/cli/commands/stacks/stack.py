@@ -25,6 +25,7 @@ from hivemind.client.address import path_part
 from hivemind.deploying.compose_files import resolve_stack
 from hivemind.deploying.conflict_choices import ConflictChoices, make_deploy_command
 from hivemind.deploying.connection import fetch_all_rows
+from hivemind.deploying.older_nodes import send_with_flag
 from hivemind.deploying.project import deploy_project, plan_project
 from hivemind.deploying.project_files import read_project
 from hivemind.deploying.submission import DeployMode
@@ -325,13 +326,14 @@ def info(session: Session, name: str | None) -> None:
 )
 @pass_session
 def export(session: Session, name: str, directory: Path | None) -> None:
-    """Show the compose file of a stack's last deploy."""
+    """Show the compose file of a stack's last deploy, with the stack's settings."""
     import msgspec
 
     from api.formats.compose.files import ComposeFiles
     from api.formats.compose.loader.sources import write
 
-    found = session.ask(lambda client: client.get(f"/stacks/{path_part(name)}/file"))
+    path = f"/stacks/{path_part(name)}/file"
+    found = send_with_flag(lambda **flag: session.ask(lambda client: client.get(path, **flag)), "settings")
     if directory is not None:
         try:
             click.echo("\n".join(map(str, write(msgspec.convert(found, ComposeFiles), directory))))

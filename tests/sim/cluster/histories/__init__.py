@@ -11,7 +11,7 @@
 | `site` | the programs of the containers, and their client |
 | `record` | what all of these have seen |
 | `versions` | the model: which version the stack may have |
-| `data`, `migrations`, `availability`, `settled` | the invariants |
+| `data`, `migrations`, `availability`, `settings`, `settled` | the invariants |
 | `known_faults` | the violations that are expected until the product is fixed |
 
 The model and the invariants import nothing from the product. To add an operation, add a command with its `Effect`.

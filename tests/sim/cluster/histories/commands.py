@@ -11,6 +11,7 @@ import trio
 from tests.sim.cluster.histories.migrations import check_backup
 from tests.sim.cluster.histories.project import STACK
 from tests.sim.cluster.histories.record import Effect, Operation
+from tests.sim.cluster.histories.settings import KINDS, make_change, make_value
 from tests.sim.cluster.histories.user import User
 
 CLONE = "staging"
@@ -155,6 +156,19 @@ async def _redeploy(call: Call) -> None:
     target = good[0] if call.arguments == ("first",) else good[-2:][0]
     call.operation.version = target.version
     await call.follow_deploy(await call.send(number=target.number))
+
+
+@_command("set", f"PATCH {_STACK}/settings", effect=Effect.DEPLOYS, choices=KINDS)
+async def _change_setting(call: Call) -> None:
+    user, operation = call.user, call.operation
+    operation.service = user.project.web
+    change = make_change(call.arguments[0], operation.service, make_value(user.record, operation))
+    response = await call.send(change)
+    if response["deploy"] is None:
+        # The stack has no services, so the setting waits for its next deploy.
+        operation.effect = Effect.NONE
+    else:
+        await call.follow_deploy(response)
 
 
 @_command("cancel", f"POST {_STACK}/deploys/{{number}}/cancel")

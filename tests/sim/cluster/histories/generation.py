@@ -12,6 +12,7 @@ from tests.sim.cluster.histories.project import EDITS, MIGRATION_S, Project
 
 _WEIGHTS = {"deploy": 30, "restore": 14, "undo": 16, "rollback": 8, "drain": 7, "backup": 4, "rollback-data": 6}
 _WEIGHTS |= {"cancel": 6, "move": 3, "redeploy": 4, "restart": 2, "cordon": 2, "reboot": 2, "stop": 3, "start": 6}
+_WEIGHTS |= {"set": 10}
 """Commands that start long operations, or undo them, are drawn more often. All others have the weight 1."""
 _EDIT_WEIGHTS = {"migration": 3, "slow-migration": 4, "bad-migration": 3, "broken": 2, "secret": 3, "db": 2}
 _RESTORES = ("restore", "rollback-data", "undo")
@@ -33,6 +34,7 @@ _THEMES: Mapping[str, Collection[str]] = {
     "deploys": ("deploy", "rollback", "cancel", "redeploy", "restart", "stop", "start", "secret-update"),
     "restores": ("deploy", "backup", *_RESTORES),
     "nodes": ("deploy", "restore", "drain", "cordon", "activate", "leave", "reboot", "move", "move-cancel"),
+    "settings": ("set", "deploy", "rollback", "redeploy", "cancel", "backup", *_RESTORES),
     "faults": ("deploy", "restore", "drain"),
     "volumes": [name for name, each in COMMANDS.items() if any("volume" in route for route in each.routes)]
     + ["stop", "start", "schedule", "kept-restore", "kept-rm"],

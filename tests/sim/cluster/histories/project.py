@@ -64,6 +64,7 @@ class Project:
         needs = {self.db: {"condition": "service_healthy"}}
         web = _make_server("web", self.version, "broken" if self.is_broken else "good")
         web |= {"depends_on": dict(needs), "deploy": {"replicas": self.replicas}}
+        web["environment"] = {"FLAVOR": "${FLAVOR:-}"}
         services = {self.db: db, self.web: web}
         if self.migration_s:
             migrate = _make_service("migrate", self.version, self.migration_s, int(self.migration_fails))

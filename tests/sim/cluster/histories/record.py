@@ -45,6 +45,7 @@ class Operation:
         status: `sent`, `refused`, `unknown` if the response was lost, `done`, or the status that the cluster reports.
         number: of its deploy or restore.
         version: the one that a deploy installs, if the user knows it.
+        service: the one whose setting it changes.
         data_at_s: the reported time of the data that it restores.
         is_applied: whether a restore has reported that it replaced the stack.
         allows_outage: whether the manual promises no recovery until this fault heals.
@@ -59,6 +60,7 @@ class Operation:
     warnings: list[str] = field(default_factory=list)
     number: int | None = None
     version: int | None = None
+    service: str = ""
     is_atomic: bool = True
     data_at_s: float | None = None
     is_applied: bool = False

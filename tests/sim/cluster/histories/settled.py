@@ -12,6 +12,7 @@ from consensus.store.tables import TABLES, find_namespace
 from tests.sim.cluster.histories.commands import CLONE
 from tests.sim.cluster.histories.project import STACK, Project
 from tests.sim.cluster.histories.record import Container, Effect, Operation, Record
+from tests.sim.cluster.histories.settings import find_lost_setting
 from tests.sim.cluster.histories.user import User
 from tests.sim.cluster.histories.versions import list_possible_versions, may_be_mixed
 
@@ -46,13 +47,13 @@ async def find_untruth(user: User) -> Complaint | None:
     deploys = [each for each in record.list_operations(Effect.DEPLOYS) if each.number in current]
     if deploys and deploys[-1].version not in (None, *matching):
         return "status-is-true", f"{deploys[-1]} of version {deploys[-1].version} is current, but it runs {described}"
-    return None
+    return await find_lost_setting(user, servers)
 
 
 def _find_promise(record: Record) -> Operation | None:
     """Return the last operation that has reported a serving stack, unless something may have stopped it since."""
     for operation in reversed(record.list_operations(Effect.DEPLOYS)):
-        if operation.status == "succeeded" and operation.name != "rollback":
+        if operation.status == "succeeded" and operation.name not in ("rollback", "set"):
             later = record.list_operations(Effect.STOPS | Effect.RESTORES | Effect.DEPLOYS, operation.began_s)
             faults = record.list_operations(Effect.LOSES_NODE | Effect.RESTARTS, operation.began_s)
             return operation if later == [operation] and not faults else None

@@ -12,6 +12,7 @@ from tests.sim.cluster.histories.runner import Result, run_history
 pytestmark = pytest.mark.slow
 
 REGRESSIONS = [
+    "1 pooled+; set variable; settle; deploy; settle; set domain; settle; rollback-data; settle; restore",
     "1 plain; deploy rename rename-db",
     "3 copies; isolate data; wait 15",
     "1 plain; cordon data; restore",

@@ -50,6 +50,8 @@ def _list_targets(record: Record, operation: Operation) -> set[int]:
 def _list_source_times(record: Record, operation: Operation) -> list[float]:
     """Return the times to whose state a rollback or a restore may return; none if they are unknown."""
     before_s = operation.began_s - _JUST_BEFORE_S
+    if operation.name == "set":
+        return [before_s]
     if operation.name == "undo":
         earlier = record.list_operations(Effect.RESTORES, until_s=before_s)
         applied = [each for each in earlier if each.is_applied or each.ended_s > before_s]

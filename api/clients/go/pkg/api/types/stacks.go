@@ -39,6 +39,9 @@ type Stack struct {
 	Compose map[string]any `json:"compose"`
 	// Decrypted: the values in Compose that came from encrypted files.
 	Decrypted []DecryptedValue `json:"decrypted,omitempty"`
+	// Variables: the stack variables that Compose was read with, from GET /stacks/NAME/variables. If they are missing
+	// or outdated, the cluster reads Source again.
+	Variables map[string]string `json:"variables,omitempty"`
 	// Prune: whether to delete the apps that are not in the project any more. By default they are deleted, unless the
 	// project has none of the stack's services, and so is probably another one.
 	Prune *bool `json:"prune,omitempty"`

@@ -1,0 +1,77 @@
+"""Warnings about the domains, guards and manual changes that a stack's deploy removes. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from msgspec.structs import replace
+
+from api.deploy_engine.changes import Planned
+from api.deploy_engine.route_guards import find_serving, list_missing_guards, name_route
+from api.deploy_engine.wanted import Wanted
+from api.specs.image_pins import unpin
+from consensus.apply.naming import as_written
+from consensus.model.app_spec import AppSpec
+from consensus.model.namespace import short
+from consensus.model.stack_deploy import StackDeployStatus
+from consensus.queries import data_uses
+from consensus.queries.stack_deploys import find_newest_deploy
+from consensus.queries.stack_state import find_current_deploy
+from consensus.store.state import State
+from consensus.store.tables import list_keys
+
+
+def warn_of_reverts(state: State, stack: str, planned: Sequence[Planned], wanted: Wanted) -> list[str]:
+    # A change of settings reverts only what it names.
+    manual = _warn_of_manual_changes(state, stack, planned) if wanted.from_files else ()
+    return [*warn_of_lost_routes(state, stack, planned), *manual]
+
+
+def warn_of_lost_routes(state: State, stack: str, planned: Sequence[Planned], noun: str = "deploy") -> Iterator[str]:
+    changes = {each.name: each.after or each.spec for each in planned if each.kind == "app" and each.operation}
+    deleted = {each.name for each in planned if (each.kind, each.verb) == ("app", "delete") and not changes[each.name]}
+    if not changes:
+        return
+    running = {short(key): state.apps[key].spec for key in list_keys(state, "apps", stack)}
+    coming = running | {name: spec for name, spec in changes.items() if isinstance(spec, AppSpec)}
+    before = {route.key: route for spec in running.values() for route in spec.routes}
+    after = {route.key: route for name, spec in coming.items() if name not in deleted for route in spec.routes}
+    for route in (after | before).values():
+        old, new = find_serving(before, route), find_serving(after, route)
+        if new is None:
+            yield f"this {noun} removes the domain {name_route(route)}"
+        elif missing := list_missing_guards(new, old):
+            yield f"this {noun} removes guards from {name_route(route)}: {', '.join(missing)}"
+
+
+def _warn_of_manual_changes(state: State, stack: str, planned: Sequence[Planned]) -> Iterator[str]:
+    current, newest = find_current_deploy(state, stack), find_newest_deploy(state, stack)
+    # After any other result, the stack also differs by what that deploy has left.
+    settled = (StackDeployStatus.SUCCEEDED, StackDeployStatus.ROLLED_BACK)
+    if current is None or (newest is not None and newest.status not in settled):
+        return
+    for each in planned:
+        deployed = current.objects.apps.get(each.name) if each.kind == "app" else None
+        if deployed is None or not (isinstance(each.before, AppSpec) and isinstance(each.after, AppSpec)):
+            continue
+        specs = [_normalize(spec) for spec in (deployed, as_written(state, each.before), each.after)]
+        if fields := list(_list_reverted(*specs)):
+            yield (
+                f"{each.name}: this deploy reverts manual changes of {', '.join(fields)}; to keep a change, put it in"
+                " the files, or use `hivemind env set`, `hivemind domain add --save` or the dashboard"
+            )
+
+
+def _normalize(spec: AppSpec) -> AppSpec:
+    return data_uses.map_data_mounts(unpin(spec), lambda _, mount: replace(mount, pinned=0, version=None))
+
+
+def _list_reverted(deployed: AppSpec, running: AppSpec, wanted: AppSpec) -> Iterator[str]:
+    for name in running.__struct_fields__:
+        old, now, new = (getattr(spec, name) for spec in (deployed, running, wanted))
+        if name == "env":
+            yield from (f"env.{key}" for key in sorted({*old, *now}) if old.get(key) != now.get(key) != new.get(key))
+        elif name == "replicas" and (not now or running.autoscale is not None or running.is_global):
+            continue
+        elif old != now != new:
+            yield name

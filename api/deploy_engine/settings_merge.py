@@ -1,0 +1,266 @@
+"""Merges the settings of a stack into its specs, and removes them again. Pure.
+
+This works on specs, so it is the same for compose files, templates, manifests and charts, and for the specs that run.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterator, Mapping
+from typing import Any
+
+from msgspec.structs import replace
+
+from api.deploy_engine.notes import Note
+from api.deploy_engine.route_guards import find_serving, inherit_guards, list_missing_guards, name_route
+from api.deploy_engine.substitutions import name_secret
+from api.deploy_engine.wanted import ComposeContent, Wanted
+from consensus.model.app_spec import STACK_LABEL, AppSpec, Port
+from consensus.model.job import JobSpec
+from consensus.model.mounts import DataMount
+from consensus.model.stack_settings import FileValues, ServiceSettings, StackSettings
+from consensus.model.volume import Volume
+
+_PLAIN_NAME = re.compile(r"[\w.-]+")
+
+
+class SettingsMerge:
+    """The specs of `wanted`, to which `settings` are applied part by part.
+
+    Each `add_…` expects specs without that part, and records in `hidden` what it replaces. Each `remove_…` is its
+    inverse, and takes the settings that were applied.
+    """
+
+    def __init__(self, stack: str, wanted: Wanted, settings: StackSettings) -> None:
+        self.specs: dict[str, AppSpec | JobSpec] = {**wanted.apps, **wanted.jobs}
+        self.hidden = dict(settings.hidden)
+        self.notes: list[Note] = []
+        self._stack, self._wanted, self._settings = stack, wanted, settings
+        self._secrets, self._volumes, self._unsized = dict(wanted.secrets), dict(wanted.volumes), set(wanted.unsized)
+        # A service that shares another one's network is a sidecar of that one.
+        self._owners = {side.name: name for name, spec in self.specs.items() for side in spec.sidecars}
+
+    @property
+    def apps(self) -> dict[str, AppSpec]:
+        return {name: spec for name, spec in self.specs.items() if isinstance(spec, AppSpec)}
+
+    def has_service(self, name: str) -> bool:
+        return name in self.specs or name in self._owners
+
+    def finish(self) -> Wanted:
+        """Return the objects, with the settings to store for them."""
+        return replace(
+            self._wanted,
+            apps=self.apps,
+            jobs={name: spec for name, spec in self.specs.items() if isinstance(spec, JobSpec)},
+            secrets=self._secrets,
+            volumes=self._volumes,
+            unsized=frozenset(self._unsized),
+            notes=(*self._wanted.notes, *self.notes),
+            settings=replace(self._settings, hidden=self.hidden).compact(),
+        )
+
+    def add_service(self, name: str, labels: Mapping[str, str]) -> None:
+        """Create the added service `name`, with its volumes."""
+        spec = self._settings.services[name].spec
+        assert spec is not None
+        if isinstance(own := self.specs.get(name), AppSpec) and self._wanted.from_files:
+            self._note_hidden(name, "the added service")
+            # The files' routes may have guards.
+            known = {port.container_port for port in spec.ports}
+            spec = replace(spec, routes=own.routes, ports=[*spec.ports, *map(Port, sorted(own.routed_ports - known))])
+        labels = {**spec.labels, **labels, STACK_LABEL: self._stack}
+        self.specs[name] = replace(spec, name=name, namespace=self._stack, labels=labels)
+        self._unsized.discard(name)
+        for volume in (each.name for each in spec.all_volumes if _PLAIN_NAME.fullmatch(each.name)):
+            if volume not in self._volumes and volume not in self._wanted.external:
+                self._volumes[volume] = Volume(
+                    name=volume, namespace=self._stack, labels={STACK_LABEL: self._stack}, created_at_s=0.0
+                )
+
+    def add_routes(self) -> None:
+        """Add the saved routes. They inherit the guards of the routes whose requests they take over."""
+        apps = self.apps
+        given = {route.key: route for spec in apps.values() for route in spec.routes}
+        saved = {name: each.routes for name, each in self._settings.services.items()}
+        active = {route.key for name in saved.keys() & apps.keys() for route in saved[name]}
+        # After a service was renamed, the files may serve its domain from another one.
+        orphans = {route.key: route for name in sorted(saved.keys() - apps.keys()) for route in saved[name]}
+        for name, spec in apps.items():
+            routes, replaced = [], []
+            for route in spec.routes:
+                guarded = inherit_guards(route, find_serving(orphans, route))
+                replaced += [route] if route.key in active or guarded != route else []
+                routes += [] if route.key in active else [guarded]
+            for route in saved.get(name, ()):
+                other = find_serving(given, route)
+                routes.append(inherit_guards(route, other))
+                if missing := list_missing_guards(route, other):
+                    self.notes.append(Note(name, f"{name_route(route)} keeps its guards: {', '.join(missing)}"))
+                if given.get(route.key, routes[-1]) != routes[-1]:
+                    self._note_hidden(name, f"the setting for {name_route(route)}")
+            known = {port.container_port for port in spec.ports if port.protocol == "tcp"}
+            ports = sorted({each.port for each in saved.get(name, ()) if isinstance(each.port, int)} - known)
+            if ports and len(known) == 1:
+                # With a second port, routes must name theirs.
+                unnamed = [each for each in routes if each.port is None and each.redirect is None]
+                replaced += [given[each.key] for each in unnamed if each.key not in active and each == given[each.key]]
+                routes = [replace(each, port=min(known)) if each in unnamed else each for each in routes]
+            if routes != spec.routes or ports:
+                self.specs[name] = replace(spec, routes=routes, ports=[*spec.ports, *map(Port, ports)])
+            self._hide(name, routes=tuple(replaced), added_ports=tuple(ports))
+
+    def remove_routes(self, name: str, applied: StackSettings) -> None:
+        spec, hidden = self.specs.get(name), applied.hidden.get(name, FileValues())
+        if not isinstance(spec, AppSpec):
+            return
+        saved = {route.key for route in applied.get_service(name).routes}
+        routes = {route.key: route for route in spec.routes if route.key not in saved}
+        routes |= {route.key: route for route in hidden.routes}
+        added = set(map(Port, set(hidden.added_ports) - {route.port for route in routes.values()}))
+        ports = [port for port in spec.ports if port not in added]
+        # A manually added route may rely on the only port.
+        self.specs[name] = replace(spec, routes=list(routes.values()), ports=ports or (spec.ports if routes else []))
+
+    def add_variables(self, name: str) -> None:
+        variables, container = self._settings.get_service(name).variables, self._get(name)
+        mounts = []
+        for key, each in sorted(variables.items()):
+            if each.is_secret and each.value:
+                secret = name_secret("setting", f"{name}.{key}")
+                self._secrets[secret] = ComposeContent(content=each.value, labels={STACK_LABEL: self._stack})
+                mounts.append(DataMount(name=secret, env=key))
+        env = {key: text for key, text in container.env.items() if key in variables}
+        secrets, configs = (
+            tuple(each for each in given if each.env in variables) for given in (container.secrets, container.configs)
+        )
+        self._hide(name, env=env, secrets=secrets, configs=configs)
+        differing = [key for key, text in env.items() if text != variables[key].value]
+        for key in (*differing, *(each.env for each in (*secrets, *configs))):
+            self._note_hidden(name, f"the setting of {key}")
+        if variables:
+            plain = {key: each.value for key, each in variables.items() if not (each.is_secret and each.value)}
+            self._set(name, _without_variables(container, variables), env=plain, secrets=mounts)
+
+    def remove_variables(self, name: str, applied: StackSettings) -> None:
+        hidden, rest = applied.hidden.get(name, FileValues()), self._get(name)
+        rest = _without_variables(rest, applied.get_service(name).variables)
+        self._set(name, rest, env=hidden.env, secrets=hidden.secrets, configs=hidden.configs)
+
+    def add_resources(self, name: str) -> None:
+        amounts, container = self._settings.get_service(name).resources, self._get(name)
+        given = {key: getattr(container.resources, key) for key in amounts}
+        self._hide(name, resources=given)
+        for key in (key for key in amounts if given[key] and given[key] != amounts[key]):
+            self._note_hidden(name, f"the setting of {key}")
+        self._set_resources(name, amounts)
+
+    def remove_resources(self, name: str, applied: StackSettings) -> None:
+        self._set_resources(name, applied.hidden.get(name, FileValues()).resources)
+
+    def add_replicas(self, name: str) -> None:
+        replicas, spec = self._settings.get_service(name).replicas, self.specs.get(name)
+        if replicas is None:
+            self._hide(name, replicas=None)
+        elif not isinstance(spec, AppSpec) or spec.is_global or spec.autoscale is not None:
+            self.notes.append(Note(name, "the setting of replicas is unused: the service has no fixed number of them"))
+        else:
+            if name not in self._unsized and spec.replicas != replicas:
+                self._note_hidden(name, "the setting of replicas")
+            self._hide(name, replicas=spec.replicas)
+            self._unsized.discard(name)
+            self.specs[name] = replace(spec, replicas=replicas)
+
+    def remove_replicas(self, name: str, applied: StackSettings) -> None:
+        replicas = applied.hidden.get(name, FileValues()).replicas
+        if replicas is not None and isinstance(spec := self.specs.get(name), AppSpec):
+            self._unsized.discard(name)
+            self.specs[name] = replace(spec, replicas=replicas)
+
+    def note_unused(self, spared: Collection[str] = ()) -> None:
+        """Warn about the settings of services that are gone."""
+        for name, each in self._settings.services.items():
+            if not self.has_service(name) and name not in spared:
+                unused = ", ".join(describe_settings(each))
+                self.notes.append(Note(name, f"the stack has no such service, so its settings are unused: {unused}"))
+
+    def _get(self, name: str) -> Any:
+        if name in self.specs:
+            return self.specs[name]
+        return next(side for side in self.specs[self._owners[name]].sidecars if side.name == name)
+
+    def _put(self, name: str, container: Any) -> None:
+        if name in self.specs:
+            self.specs[name] = container
+            return
+        owner = self.specs[self._owners[name]]
+        sidecars = [container if side.name == name else side for side in owner.sidecars]
+        self.specs[self._owners[name]] = replace(owner, sidecars=sidecars)
+
+    def _set(
+        self,
+        name: str,
+        container: Any,
+        *,
+        env: Mapping[str, str],
+        secrets: Collection[DataMount],
+        configs: Collection[DataMount] = (),
+    ) -> None:
+        mounts = {"secrets": [*container.secrets, *secrets], "configs": [*container.configs, *configs]}
+        self._put(name, replace(container, env={**container.env, **env}, **mounts))
+
+    def _set_resources(self, name: str, amounts: Mapping[str, Any]) -> None:
+        if amounts:
+            container = self._get(name)
+            self._put(name, replace(container, resources=replace(container.resources, **amounts)))
+
+    def _hide(self, name: str, **values: Any) -> None:
+        self.hidden[name] = replace(self.hidden.get(name, FileValues()), **values)
+
+    def _note_hidden(self, name: str, what: str) -> None:
+        if self._wanted.from_files:
+            self.notes.append(Note(name, f"{what} overrides the value in the files"))
+
+
+def _without_variables(container: Any, names: Collection[str]) -> Any:
+    return replace(
+        container,
+        env={key: text for key, text in container.env.items() if key not in names},
+        secrets=[each for each in container.secrets if each.env not in names],
+        configs=[each for each in container.configs if each.env not in names],
+    )
+
+
+def describe_settings(settings: ServiceSettings) -> Iterator[str]:
+    yield from (f"domain {name_route(route)}" for route in settings.routes)
+    yield from (f"variable {name}" for name in settings.variables)
+    yield from settings.resources
+    yield from ["replicas"] * (settings.replicas is not None)
+
+
+def merge_services_and_routes(stack: str, wanted: Wanted, labels: Mapping[str, str] | None) -> Wanted:
+    """Merge the settings that previews and clones must adapt.
+
+    `labels`: those of the stack's members; None if `wanted` is only a part of the stack, such as a chart's hook.
+    """
+    if (settings := wanted.settings) is None or not (settings.services or settings.hidden):
+        return wanted
+    merge = SettingsMerge(stack, wanted, settings)
+    if labels is not None:
+        for name in (name for name, each in settings.services.items() if each.spec is not None):
+            merge.add_service(name, labels)
+        merge.note_unused({name for _, name in wanted.spared})
+    merge.add_routes()
+    return merge.finish()
+
+
+def merge_values(stack: str, wanted: Wanted) -> Wanted:
+    """Merge the other settings. Secret variables must be concealed by now, so that no hidden value contains one."""
+    if (settings := wanted.settings) is None or not settings.services:
+        return wanted
+    merge = SettingsMerge(stack, wanted, settings)
+    for name in filter(merge.has_service, settings.services):
+        merge.add_variables(name)
+        merge.add_resources(name)
+        merge.add_replicas(name)
+    return merge.finish()

@@ -1,0 +1,164 @@
+"""The request that changes the settings of a stack, and the settings that result from it. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from typing import Annotated
+
+import msgspec
+from msgspec import UNSET, Meta, Struct, UnsetType
+from msgspec.structs import replace
+
+from api.deploy_engine.submission import Timeout
+from consensus.model.app_spec import AppSpec
+from consensus.model.container import env_problems
+from consensus.model.http_route import HttpRoute, matches_route
+from consensus.model.namespace import Name
+from consensus.model.resources import Resources
+from consensus.model.stack_settings import Amount, ServiceSettings, StackSettings, Variable
+
+_STACK_VARIABLE = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]*")
+_SECRET_VARIABLE = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
+
+
+class VariableChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
+    """The new value of a variable. A string is short for `value`.
+
+    Attributes:
+        secret: whether to store it as a secret, which no response shows. By default, a secret variable stays secret.
+    """
+
+    value: str
+    secret: bool | None = None
+
+
+VariableChanges = dict[str, str | VariableChange | None]
+
+
+class ServiceChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
+    """Changes to the settings of one service. Null removes a setting, so that the value in the files applies again.
+
+    Attributes:
+        variables: environment variables of its containers.
+        routes: each replaces the route with the same domain and path, but keeps the guards in the files.
+        remove_routes: as ``DOMAIN/PATH``, or as ``DOMAIN`` for all its paths.
+        resources: `cpu`, `memory`, `cpu_limit` and `memory_limit`, as in an app.
+        spec: adds the service to the stack, or replaces an added one. Null deletes it, and keeps its volumes.
+    """
+
+    variables: VariableChanges = {}
+    routes: list[HttpRoute] = []
+    remove_routes: list[str] = []
+    resources: dict[str, Amount | None] = {}
+    replicas: Annotated[int, Meta(ge=0)] | UnsetType | None = UNSET
+    spec: AppSpec | UnsetType | None = UNSET
+
+    def removes(self, route: HttpRoute) -> bool:
+        return any(matches_route(text, route.domain, route.path) for text in self.remove_routes)
+
+
+class StackSettingsBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
+    """Changes to the settings of a stack. Settings that it does not name stay.
+
+    Attributes:
+        variables: fill ``${NAME}`` in the stack's files, and stand in for ``.env``. Null removes one.
+        services: by name.
+        dry_run: whether to return the changes without making them.
+        timeout: as for a deploy.
+    """
+
+    variables: VariableChanges = {}
+    services: dict[Name, ServiceChange] = {}
+    dry_run: bool = False
+    timeout: Timeout | None = None
+
+    def problems(self) -> Iterator[tuple[str, str]]:
+        """Yield the errors that the types cannot catch, as pairs of field path and message."""
+        if not (self.variables or any(each != ServiceChange() for each in self.services.values())):
+            yield "variables", "expected at least one change here or in `services`"
+        yield from env_problems("variables", _map_values(self.variables))
+        for name, given in self.variables.items():
+            is_secret = isinstance(given, VariableChange) and given.secret
+            if given is not None and not (_SECRET_VARIABLE if is_secret else _STACK_VARIABLE).fullmatch(name):
+                yield "variables", f"expected names of letters, digits and underscores, got {name[:80]!r}"
+        for name, change in self.services.items():
+            yield from ((f"services.{name}.{field}", text) for field, text in _list_problems(name, change))
+
+
+def _list_problems(name: str, change: ServiceChange) -> Iterator[tuple[str, str]]:
+    yield from env_problems("variables", _map_values(change.variables))
+    for i, route in enumerate(change.routes):
+        yield from ((f"routes[{i}].{field}", text) for field, text in route.problems())
+    if unknown := sorted(change.resources.keys() - set(Resources.__struct_fields__)):
+        yield "resources", f"expected cpu, memory, cpu_limit or memory_limit, got {unknown[0][:80]!r}"
+    else:
+        try:
+            given = msgspec.convert(
+                {key: each for key, each in change.resources.items() if each is not None}, Resources
+            )
+        except msgspec.ValidationError as error:
+            yield "resources", str(error)
+        else:
+            yield from ((f"resources.{field}", text) for field, text in given.problems())
+    if isinstance(change.spec, AppSpec) and change.spec.name != name:
+        yield "spec.name", f"expected {name!r}, got {change.spec.name!r}"
+
+
+def _map_values(changes: VariableChanges) -> dict[str, str]:
+    return {name: each.value if isinstance(each, VariableChange) else each or "" for name, each in changes.items()}
+
+
+def patch_settings(settings: StackSettings, body: StackSettingsBody) -> StackSettings:
+    # A domain and path belong to one service.
+    taken = {route.key for change in body.services.values() for route in _list_new_routes(change)}
+    services = {
+        name: replace(each, routes=tuple(route for route in each.routes if route.key not in taken))
+        for name, each in settings.services.items()
+    }
+    for name, change in body.services.items():
+        services[name] = _patch_service(services.get(name, ServiceSettings()), change)
+    return replace(
+        settings, variables=_patch_variables(settings.variables, body.variables), services=services
+    ).compact()
+
+
+def _list_new_routes(change: ServiceChange) -> list[HttpRoute]:
+    return [*(change.spec.routes if isinstance(change.spec, AppSpec) else ()), *change.routes]
+
+
+def _patch_service(settings: ServiceSettings, change: ServiceChange) -> ServiceSettings:
+    if change.spec is None:
+        return ServiceSettings()
+    routes = {route.key: route for route in settings.routes if not change.removes(route)}
+    resources = {key: each for key, each in {**settings.resources, **change.resources}.items() if each is not None}
+    return ServiceSettings(
+        variables=_patch_variables(settings.variables, change.variables),
+        routes=tuple((routes | {route.key: route for route in _list_new_routes(change)}).values()),
+        resources=resources,
+        replicas=settings.replicas if change.replicas is UNSET else change.replicas,
+        spec=settings.spec if change.spec is UNSET else replace(change.spec, routes=[]),
+    )
+
+
+def _patch_variables(variables: Mapping[str, Variable], changes: VariableChanges) -> dict[str, Variable]:
+    result = dict(variables)
+    for name, given in changes.items():
+        if given is None:
+            result.pop(name, None)
+            continue
+        change = VariableChange(value=given) if isinstance(given, str) else given
+        was_secret = name in variables and variables[name].is_secret
+        result[name] = Variable(change.value, was_secret if change.secret is None else change.secret)
+    return result
+
+
+def describe_changes(body: StackSettingsBody) -> Iterator[str]:
+    """Yield the changed settings for the stack's history, without values."""
+    yield from (f"variable {name}" for name in body.variables)
+    for service, change in body.services.items():
+        yield from [f"service {service}"] * (change.spec is not UNSET)
+        yield from (f"variable {name} of {service}" for name in change.variables)
+        yield from (f"domain {name}" for name in (*(each.domain for each in change.routes), *change.remove_routes))
+        yield from (f"{name} of {service}" for name in change.resources)
+        yield from [f"replicas of {service}"] * (change.replicas is not UNSET)

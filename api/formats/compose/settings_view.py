@@ -1,0 +1,204 @@
+"""The settings of a stack as the API shows them, each with its source."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from typing import Any, Literal
+
+import msgspec
+import trio
+from msgspec import Struct
+
+from api.deploy_engine.settings_merge import SettingsMerge
+from api.deploy_engine.settings_store import find_git_config, load_settings
+from api.deploy_engine.wanted import Wanted
+from api.dispatch.call import Call
+from api.formats.compose.files import ComposeFiles
+from api.formats.compose.loader.env_file import parse_env_variables
+from api.formats.compose.loader.errors import ComposeError
+from api.formats.compose.loader.sources import find_names
+from api.formats.compose.settings_change import describe_running
+from api.formats.compose.stack_variables import list_secret_variables
+from api.formats.compose.stored_files import load_files
+from consensus.model.app_spec import AppSpec
+from consensus.model.catalog_source import TEMPLATE_SECRET
+from consensus.model.expansion import TooLarge
+from consensus.model.http_route import HttpRoute
+from consensus.model.secret_references import PREFIX, REFERENCE, SHORTEST
+from consensus.model.stack_settings import Amount, FileValues, StackSettings, Variable
+from consensus.queries.stack_deploys import find_row
+from consensus.queries.stack_state import find_current_deploy
+
+Source = Literal["setting", "files", "template", "secret", "manual"]
+
+
+class StackVariable(Struct, frozen=True, kw_only=True):
+    """A variable of a stack or of one of its services.
+
+    Attributes:
+        service: null for a stack variable, which fills ``${NAME}`` in the files.
+        value: null if it is secret.
+        source: `secret` is a secret that the git settings name. The next deploy of the files reverts a `manual` one.
+        overrides: whether the setting hides a value in the files.
+        unused: whether its service is gone, or the files do not use it.
+    """
+
+    name: str
+    service: str | None = None
+    value: str | None
+    secret: bool
+    source: Source
+    overrides: bool = False
+    unused: bool = False
+
+
+class StackRoute(Struct, frozen=True, kw_only=True):
+    """A route of a service. `source` and `unused` are as for a variable."""
+
+    service: str
+    route: HttpRoute
+    source: Source
+    unused: bool = False
+
+
+class StackServiceSettings(Struct, frozen=True, kw_only=True):
+    """The other settings of a service.
+
+    Attributes:
+        replicas: null if the files decide.
+        resources: those that settings decide.
+        spec: that of an added service; null for a service in the files.
+    """
+
+    name: str
+    replicas: int | None
+    resources: dict[str, Amount]
+    spec: dict[str, Any] | None
+    unused: bool
+
+
+class StackSettingsAnswer(Struct, frozen=True, kw_only=True):
+    """The variables and routes of a stack, whatever their source, and its other settings."""
+
+    name: str
+    variables: list[StackVariable]
+    routes: list[StackRoute]
+    services: list[StackServiceSettings]
+
+
+async def describe_settings(call: Call, stack: str) -> StackSettingsAnswer:
+    """Raises ApiError."""
+    state, settings, files = call.state, load_settings(call, stack), await load_files(call, stack)
+    hidden = {value for _, value in list_secret_variables(call, stack) if len(value) >= SHORTEST}
+    config, current = find_git_config(state, stack), find_current_deploy(state, stack)
+    origin: Source = "files" if find_row(state, "secrets", stack, TEMPLATE_SECRET) is None else "template"
+    deployed = {} if current is None else current.objects.apps
+
+    def describe() -> StackSettingsAnswer:
+        running = describe_running(state, stack)
+        has_service = SettingsMerge(stack, running, settings).has_service
+        variables = _describe_stack_variables(settings, files, origin, hidden)
+        for name in config.secret_variables if config else ():
+            variables[name] = StackVariable(name=name, value=None, secret=True, source="secret")
+        return StackSettingsAnswer(
+            name=stack,
+            variables=[
+                *(variables[name] for name in sorted(variables)),
+                *_describe_service_variables(settings, running, deployed, origin),
+            ],
+            routes=list(_describe_routes(settings, running, deployed, origin)),
+            services=[
+                StackServiceSettings(
+                    name=name,
+                    replicas=each.replicas,
+                    resources=each.resources,
+                    spec=msgspec.to_builtins(each.spec),
+                    unused=not has_service(name),
+                )
+                for name, each in sorted(settings.services.items())
+            ],
+        )
+
+    return await trio.to_thread.run_sync(describe)
+
+
+def _describe_stack_variables(
+    settings: StackSettings, files: ComposeFiles | None, origin: Source, hidden: set[str]
+) -> dict[str, StackVariable]:
+    given, used = {}, None
+    if files is not None:
+        # A deploy has read this text, but `source` may come from any client.
+        with suppress(ComposeError, TooLarge):
+            given = parse_env_variables(files.variables, files.environment)
+        texts = [files.file, files.variables, *(each.content for each in files.files.values())]
+        if not any("env_file" in text and ".env" in text for text in texts):
+            used = {name for text in texts for name in find_names(text)} | {"COMPOSE_PROFILES", "COMPOSE_FILE"}
+    found = {}
+    for name, text in (given | (files.environment if files else {})).items():
+        is_secret = bool(REFERENCE.search(text)) or any(value in text for value in hidden)
+        found[name] = StackVariable(name=name, value=None if is_secret else text, secret=is_secret, source=origin)
+    for name, each in settings.variables.items():
+        is_unused = used is not None and name not in used
+        found[name] = _describe_setting(name, None, each, overrides=name in given, unused=is_unused)
+    return found
+
+
+def _describe_setting(
+    name: str, service: str | None, each: Variable, *, overrides: bool, unused: bool
+) -> StackVariable:
+    return StackVariable(
+        name=name,
+        service=service,
+        value=None if each.is_secret else each.value,
+        secret=each.is_secret,
+        source="setting",
+        overrides=overrides,
+        unused=unused,
+    )
+
+
+def _describe_service_variables(
+    settings: StackSettings, running: Wanted, deployed: Mapping[str, AppSpec | None], origin: Source
+) -> Iterator[StackVariable]:
+    containers = {each.name: each for spec in running.workloads for each in spec.sidecars}
+    for service, container in sorted(
+        (dict.fromkeys(settings.services) | containers | running.apps | running.jobs).items()
+    ):
+        own, hidden = settings.get_service(service), settings.hidden.get(service, FileValues())
+        source: Source = origin if own.spec is None else "setting"
+        replaced = {*hidden.env, *(each.env for each in (*hidden.secrets, *hidden.configs))}
+        found = {
+            name: _describe_setting(name, service, each, overrides=name in replaced, unused=container is None)
+            for name, each in own.variables.items()
+        }
+        for mount in (*container.secrets, *container.configs) if container else ():
+            if mount.env and mount.env not in found and not mount.env.startswith(PREFIX):
+                found[mount.env] = StackVariable(
+                    name=mount.env, service=service, value=None, secret=True, source=source
+                )
+        for name, text in container.env.items() if container else ():
+            is_manual = (spec := deployed.get(service)) is not None and spec.env.get(name) != text
+            if name not in found or (is_manual and text != own.variables[name].value):
+                is_secret = bool(REFERENCE.search(text))
+                found[name] = StackVariable(
+                    name=name,
+                    service=service,
+                    value=None if is_secret else text,
+                    secret=is_secret,
+                    source="manual" if is_manual else source,
+                )
+        yield from (found[name] for name in sorted(found))
+
+
+def _describe_routes(
+    settings: StackSettings, running: Wanted, deployed: Mapping[str, AppSpec | None], origin: Source
+) -> Iterator[StackRoute]:
+    for service in sorted({*settings.services, *running.apps}):
+        saved = {route.key: route for route in settings.get_service(service).routes}
+        app, spec = running.apps.get(service), deployed.get(service)
+        for route in saved.values():
+            yield StackRoute(service=service, route=route, source="setting", unused=app is None)
+        for route in (route for route in app.routes if route.key not in saved) if app else ():
+            is_manual = spec is not None and route.key not in spec.route_keys
+            yield StackRoute(service=service, route=route, source="manual" if is_manual else origin)

@@ -1,0 +1,80 @@
+"""The settings of a stack: get, change, and the variables for clients that read its files."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from api.deploy_engine.settings_store import load_settings
+from api.dispatch.call import Call, refuse_problems
+from api.formats.compose.deploying import StackAnswer
+from api.formats.compose.settings_change import change_settings
+from api.formats.compose.settings_patch import StackSettingsBody
+from api.formats.compose.settings_view import StackSettingsAnswer, describe_settings
+from api.http.responses import Response
+from api.resources.route import Route
+from api.routes.stacks import parse_stack_name, require_visible_apps
+from consensus.queries.stack_deploys import find_settings_version
+from consensus.rights.access import SEE_ENV, Access, Need
+
+
+class StackVariablesAnswer(Struct, frozen=True):
+    """The values with which a client fills in a stack's files. Secret ones are references, which nodes expand."""
+
+    variables: dict[str, str]
+
+
+async def get_stack_settings(call: Call) -> Response:
+    """Get the variables, routes and other settings of a stack, each with its source. Secret values are null."""
+    name = call.path["stack_name"]
+    if not (call.identity.reach(SEE_ENV).holds(name) and find_settings_version(call.state, name)):
+        require_visible_apps(call)
+    call.identity.authorise_in(SEE_ENV, name)
+    return Response(await describe_settings(call, name))
+
+
+async def update_stack_settings(call: Call) -> Response:
+    """Change the settings of a stack, which every later deploy keeps, and deploy them atomically.
+
+    The deploy has the running source and images. A stack that does not exist yet gets them with its first deploy.
+    """
+    body = await call.decode_body(StackSettingsBody)
+    name = parse_stack_name(call.path["stack_name"])
+    for need in (SEE_ENV, Need(Access.OPERATE, "apps:update")):
+        call.identity.authorise_in(need, name)
+    refuse_problems(body.problems())
+    return Response(await change_settings(call, name, body))
+
+
+async def get_stack_variables(call: Call) -> Response:
+    """Get the stack variables to apply to the files before a deploy; none for an unknown stack."""
+    name = parse_stack_name(call.path["stack_name"])
+    call.identity.authorise_in(SEE_ENV, name)
+    return Response(StackVariablesAnswer(load_settings(call, name).file_variables))
+
+
+ROUTES = (
+    Route(
+        method="GET",
+        path="/stacks/{stack_name}/settings",
+        access=Access.SELF,
+        handler=get_stack_settings,
+        answer=StackSettingsAnswer,
+    ),
+    Route(
+        method="PATCH",
+        path="/stacks/{stack_name}/settings",
+        access=Access.SELF,
+        handler=update_stack_settings,
+        body=StackSettingsBody,
+        answer=StackAnswer,
+        batchable=False,
+        replicated=False,
+    ),
+    Route(
+        method="GET",
+        path="/stacks/{stack_name}/variables",
+        access=Access.SELF,
+        handler=get_stack_variables,
+        answer=StackVariablesAnswer,
+    ),
+)

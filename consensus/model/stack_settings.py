@@ -1,0 +1,116 @@
+"""What users have set for a stack outside of its files. Every deploy merges it into them.
+
+The settings are one secret of the stack's namespace, so they are encrypted, versioned, backed up, and limited to their
+author's permissions. A deploy names the version that it used in `ReplacedObjects.settings_version`.
+"""
+
+from __future__ import annotations
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+from consensus.model.app_spec import AppSpec
+from consensus.model.http_route import HttpRoute
+from consensus.model.mounts import DataMount
+from consensus.model.secret_references import PREFIX, SHORTEST
+
+SETTINGS_SECRET = "hivemind.settings"
+Amount = int | float | str
+
+
+class Variable(Struct, frozen=True, omit_defaults=True):
+    value: str
+    is_secret: bool = False
+
+
+class ServiceSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The settings of one service. `resources` has fields of `Resources`. `spec` is set if the service was added."""
+
+    variables: dict[str, Variable] = {}
+    routes: tuple[HttpRoute, ...] = ()
+    resources: dict[str, Amount] = {}
+    replicas: int | None = None
+    spec: AppSpec | None = None
+
+
+class FileValues(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The values of a service that settings replace. Removing a setting restores them, without reading the files.
+
+    Attributes:
+        secrets, configs: the mounts that set one of the replaced variables.
+        routes: those that settings replace, or to which they add a guard.
+        added_ports: the container ports that only the routes of the settings need.
+    """
+
+    env: dict[str, str] = {}
+    secrets: tuple[DataMount, ...] = ()
+    configs: tuple[DataMount, ...] = ()
+    routes: tuple[HttpRoute, ...] = ()
+    added_ports: tuple[int, ...] = ()
+    resources: dict[str, Amount | None] = {}
+    replicas: int | None = None
+
+
+class StackSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The settings of a stack.
+
+    Attributes:
+        variables: fill ``${NAME}`` in the files, and stand in for ``.env``.
+        hidden: by service.
+        first_git_variables: those of a git stack when it got its first settings. Earlier deploys name no version.
+    """
+
+    variables: dict[str, Variable] = {}
+    services: dict[str, ServiceSettings] = {}
+    hidden: dict[str, FileValues] = {}
+    first_git_variables: dict[str, str] = {}
+
+    @property
+    def plain_variables(self) -> dict[str, str]:
+        return {name: each.value for name, each in self.variables.items() if not each.is_secret}
+
+    @property
+    def secret_variables(self) -> list[tuple[str, str]]:
+        return [(name, each.value) for name, each in self.variables.items() if each.is_secret]
+
+    @property
+    def file_variables(self) -> dict[str, str]:
+        """The variables as the files get them: secret ones as references, unless they are too short to be hidden."""
+        return {
+            name: f"$({PREFIX}{name})" if each.is_secret and len(each.value) >= SHORTEST else each.value
+            for name, each in self.variables.items()
+            # The key for encrypted files is never a variable of these files.
+            if name != "SOPS_AGE_KEY"
+        }
+
+    def get_service(self, name: str) -> ServiceSettings:
+        return self.services.get(name, _NO_SETTINGS)
+
+    def without_routes(self) -> StackSettings:
+        return replace(
+            self,
+            services={
+                name: replace(each, routes=(), spec=each.spec and replace(each.spec, routes=[]))
+                for name, each in self.services.items()
+            },
+            hidden={name: replace(each, routes=(), added_ports=()) for name, each in self.hidden.items()},
+        ).compact()
+
+    def compact(self) -> StackSettings:
+        """Return the settings without empty entries."""
+        services = {name: each for name, each in self.services.items() if each != _NO_SETTINGS}
+        hidden = {name: each for name, each in self.hidden.items() if each != FileValues()}
+        return replace(self, services=services, hidden=hidden)
+
+
+_NO_SETTINGS = ServiceSettings()
+
+
+def encode_settings(settings: StackSettings) -> bytes:
+    return msgspec.json.encode(settings.compact(), order="deterministic")
+
+
+def decode_settings(data: bytes) -> StackSettings:
+    """Raises msgspec.DecodeError."""
+    return msgspec.json.decode(data, type=StackSettings)

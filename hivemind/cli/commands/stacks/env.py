@@ -1,0 +1,141 @@
+"""``hivemind env …``."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+import click
+
+from hivemind.cli.commands.stacks.deploys import make_timeout_option
+from hivemind.cli.commands.stacks.settings import change_settings, fetch_settings
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.inputs.option_groups import combine_options
+from hivemind.cli.templates.rows import Row, list_options
+from hivemind.deploying.compose_files import list_default_files, resolve_stack
+
+_COLUMNS = {"NAME": "name", "SERVICE": "service", "VALUE": "value", "SOURCE": "source", "NOTE": "note"}
+_TARGET = (
+    click.option("--stack", metavar="NAME", help="Stack (default: --namespace, or the current compose project)."),
+    click.option("--service", metavar="NAME", help="Only this service's environment."),
+)
+_add_change_options = combine_options(
+    (*_TARGET, click.option("--detach", "-d", is_flag=True, help="Do not wait for the deploy."), make_timeout_option())
+)
+_add_secret_option = click.option(
+    "--secret/--no-secret", default=None, help="Store the values as secrets (default: secret ones stay secret)."
+)
+
+
+@click.group()
+def env() -> None:
+    """Manage a stack's variables, which every deploy keeps.
+
+    A stack variable fills ${NAME} in the stack's files, and stands in for .env. With --service, a variable goes
+    directly into that service's environment. A change redeploys the running version, without a build.
+
+    \b
+    hivemind env set -n shop --service web DEBUG=false
+    hivemind env import -n shop --secret .env
+    """
+
+
+def _choose_stack(session: Session, stack: str | None) -> str:
+    if stack is not None:
+        return resolve_stack(stack)
+    if not session.namespace_by_flag and list_default_files(os.environ):
+        return resolve_stack(".")
+    if session.namespace is None:
+        raise click.UsageError("this directory has no compose file; name the stack with --stack")
+    return session.namespace
+
+
+def _make_readable(row: Row) -> Row:
+    note = "unused" if row["unused"] else "overrides the files" if row["overrides"] else None
+    return {**row, "value": "(secret)" if row["secret"] else row["value"].replace("\n", "\\n"), "note": note}
+
+
+@env.command()
+@combine_options(_TARGET)
+@list_options(_COLUMNS, readable=_make_readable, optional=("NOTE",))
+def ls(session: Session, stack: str | None, service: str | None) -> list[Row]:
+    """List the variables of a stack and its services, with their sources."""
+    rows = fetch_settings(session, _choose_stack(session, stack))["variables"]
+    return [row for row in rows if service is None or row["service"] == service.lower()]
+
+
+def _change(
+    session: Session, variables: Mapping[str, object], *, stack: str | None, service: str | None, **options: Any
+) -> None:
+    changes = {"variables": variables}
+    body = changes if service is None else {"services": {service.lower(): changes}}
+    change_settings(session, _choose_stack(session, stack), body, **options)
+
+
+def _set(session: Session, values: Mapping[str, str], secret: bool | None, options: Mapping[str, Any]) -> None:
+    _change(session, {name: {"value": text, "secret": secret} for name, text in values.items()}, **options)
+
+
+@env.command("set")
+@click.argument("assignments", nargs=-1, required=True, metavar="NAME=VALUE...")
+@_add_secret_option
+@_add_change_options
+@pass_session
+def set_variables(session: Session, assignments: Sequence[str], secret: bool | None, **options: Any) -> None:
+    """Set variables, and deploy them.
+
+    With --secret and a single NAME without a value, the value is prompted for or read from standard input.
+    """
+    values = {}
+    for number, text in enumerate(assignments, 1):
+        name, has_value, value = text.partition("=")
+        if not has_value and not (secret and len(assignments) == 1):
+            # The word may be the second half of a password.
+            raise click.UsageError(f"argument {number}: expected NAME=VALUE; quote a value that contains spaces")
+        values[name] = value if has_value else _read_secret_value()
+    _set(session, values, secret, options)
+
+
+def _read_secret_value() -> str:
+    from api.formats.text_files import decode_file
+    from hivemind.cli.inputs.data_source import read_secret
+
+    try:
+        text = decode_file(read_secret(None, keep_newline=True))
+    except ValueError as error:
+        raise click.UsageError(f"standard input: {error}") from None
+    line = text.removesuffix("\n").removesuffix("\r")
+    return text if "\n" in line else line
+
+
+@env.command()
+@click.argument("names", nargs=-1, required=True, metavar="NAME...")
+@_add_change_options
+@pass_session
+def unset(session: Session, names: Sequence[str], **options: Any) -> None:
+    """Remove variables, so that the values in the stack's files apply again."""
+    _change(session, dict.fromkeys(names), **options)
+
+
+@env.command("import")
+@click.argument("file", default=".env", type=click.Path(path_type=Path, allow_dash=True))
+@_add_secret_option
+@_add_change_options
+@pass_session
+def import_variables(session: Session, file: Path, secret: bool | None, **options: Any) -> None:
+    """Set the variables in FILE (default: .env), or in standard input with -. Other variables stay."""
+    from api.formats.compose.loader.env_file import parse_env_variables
+    from api.formats.compose.loader.errors import ComposeError
+    from api.formats.text_files import decode_file
+    from consensus.model.expansion import TooLarge
+    from hivemind.cli.inputs.data_source import read_file
+
+    try:
+        values = parse_env_variables(decode_file(read_file(file)))
+    except (ComposeError, TooLarge, ValueError) as error:
+        raise click.UsageError(f"{file}: {error}") from None
+    if not values:
+        raise click.UsageError(f"{file}: expected lines such as NAME=value, found none")
+    _set(session, values, secret, options)

@@ -1,0 +1,59 @@
+"""Sends a change of a stack's settings, and waits for its deploy."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from hivemind.cli.commands.stacks import deploys
+from hivemind.cli.connection.session import Session
+from hivemind.client.address import path_part
+from hivemind.client.errors import ApiError
+from hivemind.deploying.submission import DeployMode, Submission
+from hivemind.terminal.remarks import print_remark, warn
+from hivemind.watching.changes import show_changes
+
+
+def fetch_settings(session: Session, stack: str) -> dict[str, Any]:
+    return dict(session.ask(lambda client: client.get(f"/stacks/{path_part(stack)}/settings")))
+
+
+def change_settings(session: Session, stack: str, changes: Mapping[str, Any], *, detach: bool, timeout: float) -> None:
+    """Exits unless the deploy succeeds. Without `detach`, an unfinished deploy of the stack is awaited first."""
+    path, body = f"/stacks/{path_part(stack)}/settings", {**changes, "timeout": timeout}
+
+    def send() -> dict[str, Any]:
+        with deploys.explain_lost_response(session, stack):
+            return dict(session.ask(lambda client: client.patch(path, body)))
+
+    try:
+        response = send()
+    except ApiError as error:
+        if detach or error.status != 409 or not _wait_for_open_deploy(session, stack, timeout):
+            raise
+        response = send()
+    for text in response["warnings"]:
+        warn(text)
+    if response["deploy"] is not None:
+        mode = DeployMode(watched=not detach, timeout_s=timeout)
+        response = deploys.conclude(session, Submission(stack, response), mode)
+    if response["objects"] or session.output != "table":
+        show_changes(session, response)
+
+
+def _wait_for_open_deploy(session: Session, stack: str, timeout_s: float) -> bool:
+    """Return whether the stack had one."""
+    from hivemind.watching.stack_progress import exit_on_failure, follow_deploy
+
+    try:
+        deploy = session.ask(lambda client: client.get(f"/stacks/{path_part(stack)}")).get("last_deploy")
+    except ApiError as error:
+        if error.status == 404:
+            return False
+        raise
+    if deploy is None or deploy["status"] not in ("queued", "applying", "finishing", "rolling_back"):
+        return False
+    print_remark(f"Waiting for deploy {deploy['number']} of stack {stack} to end.")
+    with exit_on_failure():
+        follow_deploy(session.in_namespace(stack), stack, deploy["number"], timeout_s)
+    return True
