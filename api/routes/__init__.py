@@ -12,6 +12,7 @@ stacks.py            compose projects; git_stacks.py: their repositories; manife
 stack_deploys.py     a stack's deploys; stack_history.py: one list of them, its builds and its restores
 stack_settings.py    the variables, domains and other settings that a stack keeps across deploys
 clones.py            rollbacks with data, clones of stacks, and restore tests
+long_operations.py   the long operations in progress, and what they wait for
 restores.py          restores of whole stacks, and their undo
 stack_runs.py        one-off containers of a compose project's services
 catalog.py           the catalog: sources, templates, and the stacks installed from them

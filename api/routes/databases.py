@@ -41,7 +41,6 @@ from consensus.queries.namespaces import WORKLOADS, map_namespaces
 from consensus.queries.operations import explain_upgrade_refusal
 from consensus.queries.resumption import explain_no_restart
 from consensus.queries.undo import describe_keeping
-from consensus.queries.waits import describe_awaited_by_upgrade
 from consensus.rights.access import Access, Need
 from consensus.store.names import find_or_make_key
 from runtime.databases.services import RANGES, RESTORE, Restored, RestoreRequest
@@ -415,13 +414,12 @@ async def upgrade_database(call: Call) -> Response:
     pins = await image_pins.resolve(call, image_pins.list_unresolved_images(spec), spec.namespace)
     await call.propose(BeginMajorUpgrade(database.app, ServerImage(**image_fields(pins.pin_spec(spec))), body.check))
     begun = call.state.databases.get(database.app)
-    awaited = "" if begun is None else describe_awaited_by_upgrade(call.state, begun)
     answer = DatabaseUpgradeAnswer(
         name=short(database.app),
         namespace=database.namespace,
         id="" if begun is None or begun.upgrade is None else begun.upgrade.id,
         message="Check started" if body.check else "Upgrade started",
-        warnings=[*pins.warnings, *call.image_warnings, *([f"it is waiting for {awaited}"] if awaited else [])],
+        warnings=[*pins.warnings, *call.image_warnings],
     )
     return Response(answer, status=202)
 

@@ -42,6 +42,7 @@ from api.routes import (
     join_tokens,
     kept_copies,
     login_providers,
+    long_operations,
     manifests,
     namespaces,
     network_policies,
@@ -158,6 +159,7 @@ MODULES = (
     groups,
     roles,
     login_providers,
+    long_operations,
     single_sign_on,
     audit,
 )

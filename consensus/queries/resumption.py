@@ -39,7 +39,11 @@ def explain_no_restart(state: State, volume: str, node_id: str) -> str:
     """Return why the replicas that serve from a volume must not stop for data on the node; "" if they may."""
     if state.feature_level < STARTABLE_SUCCESSORS or not (reason := explain_closed(state, node_id)):
         return ""
-    serving = sorted({short(task.app) for task in list_active_users(state, volume) if state.serves(task)})
+    node = state.nodes[node_id]
+    # An operation that began before the drain finishes first.
+    resumed = node.interrupted if node.status is NodeStatus.READY and node.obstacle is None else {}
+    tasks = (task for task in list_active_users(state, volume) if resumed.get(task.app) != "")
+    serving = sorted({short(task.app) for task in tasks if state.serves(task)})
     return f"{', '.join(serving)} would stop and could not start again: {reason}" if serving else ""
 
 
@@ -60,15 +64,18 @@ def map_interrupted(state: State, node_id: str) -> dict[str, str]:
 
 
 def _list_stopped(state: State) -> Iterator[str]:
-    """Yield the apps that a restore or a major upgrade has stopped, and is going to start."""
+    """Yield the apps that a restore has stopped, or whose data an upgrade or a request is replacing."""
     for row in sorted(list_open_restores(state), key=lambda row: row.id):
         if row.status is not RestoreStatus.FETCHING:
             coming: Iterable[str] = () if row.contents is None else row.contents.objects.apps
             names = {*map(short, list_keys(state, "apps", row.stack)), *coming}.difference(row.spared)
             yield from (find_or_make_key(map_namespaces(state, *WORKLOADS), row.stack, name) for name in sorted(names))
     for app, database in sorted(state.databases.items()):
-        if database.upgrade is not None and database.upgrade.stage in ("converting", "starting"):
+        if database.upgrade is not None and database.upgrade.is_active and not database.upgrade.is_trial:
             yield app
+    for _, operation in sorted(state.operations.items()):
+        if operation.volume:
+            yield from (task.app for task in list_active_users(state, operation.volume))
 
 
 def _list_homes(state: State, task: Task) -> set[str]:

@@ -83,7 +83,7 @@ def _list_claimants(state: State, stack: str, now_s: float) -> Iterator[tuple[st
     """Yield the operations whose next step is due, each with what keeps it from that step."""
     restore, deploy = find_open_restore(state, stack), find_open_deploy(state, stack)
     if restore and restore.status is RestoreStatus.FETCHING and all(each.is_fetched for each in restore.volumes):
-        yield f"restore {restore.number}", operations.find_restore_conflict(state, restore)
+        yield f"restore {restore.number} of stack {stack}", operations.find_restore_conflict(state, restore)
     is_reverting = deploy and deploy.status is StackDeployStatus.ROLLING_BACK and deploy.rollback_changes is None
     if deploy and (deploy.status is StackDeployStatus.QUEUED or is_reverting):
         yield f"deploy {deploy.number}", operations.find_conflict(state, Step.DEPLOY, stack)

@@ -39,6 +39,7 @@ OTHERS = (
     "/images/held",
     "/images/remove",
     "/kept-copies",
+    "/operations",
     "/owners",
     "/restart",
     "/scale",

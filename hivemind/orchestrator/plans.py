@@ -195,8 +195,8 @@ class Plans:
         )
 
     def deadlines_s(self, state: State, now_s: float, wall_s: float) -> list[float]:
-        """The same for rebalancing, on the loop's clock."""
-        return self._balance.deadlines_s(state, now_s, wall_s)
+        """The same for rebalancing and long waits, on the loop's clock."""
+        return [*self._balance.deadlines_s(state, now_s, wall_s), *self._waiting.list_deadlines_s(now_s, wall_s)]
 
     # -- nodes
 

@@ -29,7 +29,12 @@ class WaitWatch:
 
     def __init__(self) -> None:
         self._reviewed_s = -math.inf
+        self._due_at_s = math.inf
         self._since_s: dict[tuple[str, str], float] = {}
+
+    def list_deadlines_s(self, now_s: float, wall_s: float) -> list[float]:
+        """Return when to look again if the state does not change, on the loop's clock."""
+        return [] if self._due_at_s == math.inf else [now_s + min(REVIEW_S, max(0.0, self._due_at_s - wall_s))]
 
     def plan(self, state: State, wall_s: float) -> list[ResumeOperations | RaiseAlert | ResolveAlert]:
         if state.feature_level < OPERATIONS:
@@ -38,6 +43,7 @@ class WaitWatch:
         due = collect("stack", sorted(stacks), lambda stack: [ResumeOperations(stack)] * _has_turn(state, stack))
         pause_s = _ALERTED_REVIEW_S if state.list_alerts(_KIND) else REVIEW_S
         if 0 <= wall_s - self._reviewed_s < pause_s:
+            self._due_at_s = self._reviewed_s + pause_s
             return [*due]
         return [*due, *self._review(state, wall_s)]
 
@@ -55,7 +61,7 @@ class WaitWatch:
             if named := long or (waiters if _KIND.id_of(subject) in state.alerts else []):
                 message = "; ".join(each.describe() for each in named[:_MAX_NAMED])
                 problems[_KIND, subject] = Problem(Severity.WARNING, _name_resource(state, subject), message)
-        self._reviewed_s = wall_s
+        self._reviewed_s, self._due_at_s = wall_s, wall_s + REVIEW_S if found else math.inf
         return match_alerts(state, [_KIND], problems, wall_s)
 
 

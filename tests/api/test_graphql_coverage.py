@@ -105,6 +105,7 @@ WITHOUT = {
         (f"GET /catalog/{path}" for path in ("templates", "templates/{template_name}", "installed", "sources")),
         "the catalogue is loaded only by its own routes",
     ),
+    "GET /operations": "its items are derived, and have no identity",
     "GET /stacks/{stack_name}/restores": "its stack need not exist",
     "GET /stacks/{stack_name}/restores/{number}": "its stack need not exist",
     "GET /stacks/{stack_name}/deploys/{number}": "its logs need a further permission; stack.deploys has its result",

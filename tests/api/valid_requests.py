@@ -356,6 +356,7 @@ _CASES = {
     "POST /cluster/upgrade": Case({}),
     "POST /cluster/upgrade/cancel": Case(before=[_begin_upgrade]),
     "POST /cluster/reboot": Case(_REBOOT),
+    "GET /operations": Case(before=[("POST", "/cluster/reboot", _REBOOT)]),
     "GET /cluster/reboot": Case(before=[("POST", "/cluster/reboot", _REBOOT)]),
     "POST /cluster/reboot/cancel": Case(before=[("POST", "/cluster/reboot", _REBOOT)]),
     "PUT /config/{key}": Case({"value": "hive.test"}, "domains.api"),

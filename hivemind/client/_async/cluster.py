@@ -123,3 +123,7 @@ class AsyncClusterMethods(AsyncOperations):
     async def rotate_secrets_key(self) -> models.GossipKeyChanged:
         """Rotate the key that encrypts secrets in the cluster's state and in its backups."""
         return typed(await self.post("/cluster/rotate-secrets-key"), models.GossipKeyChanged)
+
+    async def long_operations(self, **query: Scalar) -> Page[models.LongOperation]:
+        """List the deploys, migrations, restores, upgrades and moves in progress, and what waits for them."""
+        return await self.list_of("/operations", "operations", models.LongOperation, query)

@@ -121,3 +121,7 @@ class SyncClusterMethods(SyncOperations):
     def rotate_secrets_key(self) -> models.GossipKeyChanged:
         """Rotate the key that encrypts secrets in the cluster's state and in its backups."""
         return typed(self.post("/cluster/rotate-secrets-key"), models.GossipKeyChanged)
+
+    def long_operations(self, **query: Scalar) -> Page[models.LongOperation]:
+        """List the deploys, migrations, restores, upgrades and moves in progress, and what waits for them."""
+        return self.list_of("/operations", "operations", models.LongOperation, query)

@@ -172,6 +172,7 @@ from hivemind.client.models.cloud import (
     SshKey,
 )
 from hivemind.client.models.cluster import (
+    LongOperation,
     NodeUpgrade,
     Upgrade,
 )
@@ -509,6 +510,7 @@ __all__ = [
     "LoggingExport",
     "Login",
     "LoginProvider",
+    "LongOperation",
     "MajorUpgrade",
     "Manifests",
     "Metrics",

@@ -51,3 +51,18 @@ class Upgrade(Struct, frozen=True, kw_only=True):
     backup: str | None = None
     warnings: list[str] = field(default_factory=list)
     nodes: list[NodeUpgrade]
+
+
+class LongOperation(Struct, frozen=True, kw_only=True):
+    """An operation that may keep others waiting, or that waits for another.
+
+    Attributes:
+        namespace: null for operations on nodes and on the cluster.
+        title: such as ``the migration migrate``.
+        message: a sentence with the command that ends it, or that ends what it waits for.
+    """
+
+    namespace: str | None
+    title: str
+    status: str
+    message: str

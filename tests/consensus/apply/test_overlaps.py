@@ -270,3 +270,11 @@ def test_a_node_with_undo_data_is_removed_only_by_force():
 
 def test_the_manual_has_the_table():
     assert conflict_table.render() in conflict_table.PAGE.read_text(), "run `python -m scripts.conflict_table`"
+
+
+def test_an_upgrade_that_began_before_a_drain_finishes_first():
+    site = make_cluster()
+    overlaps.check_upgrade(site)
+    assert overlaps.drain(site) == WAITS
+    assert overlaps.pass_check(site) == RUNS
+    assert site.row.upgrade.stage == "converting"

@@ -75,10 +75,16 @@ def _resize(
         return answer if message is None or session.output != "table" else {**answer, "message": message}
 
     def wait() -> None:
+        from hivemind.client import ApiError
         from hivemind.watching.app_progress import wait_for_replicas
 
         for name in changed:
-            wait_for_replicas(session, name, timeout_s)
+            try:
+                wait_for_replicas(session, name, timeout_s)
+            except ApiError as error:
+                # Stopping a new migration rolls its deploy back, which deletes it.
+                if error.status != 404 or send is not _stop:
+                    raise
 
     run_for_each(session, names, work, before_output=(lambda: None) if detach else wait)
 

@@ -17,6 +17,7 @@ from hivemind.cli.connection.listing import fetch_labelled_apps
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.seconds import Seconds
 from hivemind.cli.installed_version import read_installed_version
+from hivemind.cli.waits.waiting_operations import fetch_waits
 from hivemind.client import ApiError, ClientError, UntrustedServer
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
@@ -64,6 +65,8 @@ def status(session: Session) -> None:
         print_remark("until then, apps on replicated volumes are fenced unless their node reaches all their copies")
     elif session.credentials is not None:
         print_backup_summary(session)
+        for line in session.ask(fetch_waits):
+            print_remark(line)
         if alerts:
             _print_alerts(alerts)
 

@@ -21,6 +21,7 @@ from hivemind.cli.output.replication import describe_durability
 from hivemind.cli.templates.logs import LogSource, log_options, print_all_logs, print_logs
 from hivemind.cli.templates.rows import list_options
 from hivemind.cli.templates.verbs import run_for_each
+from hivemind.cli.waits.waiting_operations import fetch_waits
 from hivemind.client.address import path_part
 from hivemind.deploying.compose_files import resolve_stack
 from hivemind.deploying.conflict_choices import ConflictChoices, make_deploy_command
@@ -317,6 +318,8 @@ def info(session: Session, name: str | None) -> None:
         print_remark(describe_durability(status))
     show(session.output, answer["services"] if session.output == "table" else answer, _APP_COLUMNS)
     print_stack_jobs(session.output, answer)
+    for line in session.ask(lambda client: fetch_waits(client, name)) if session.output == "table" else ():
+        print_remark(line)
 
 
 @stack.command()

@@ -14,6 +14,7 @@ from hivemind.cli.connection.own_namespace import change_own
 from hivemind.cli.connection.session import Session, details_options, pass_session
 from hivemind.cli.templates.rows import Row
 from hivemind.cli.templates.verbs import add_list
+from hivemind.cli.waits.waiting_operations import run_in_turn
 from hivemind.client import ApiError
 from hivemind.client.address import path_part
 from hivemind.terminal.printing import print_warnings, show
@@ -233,7 +234,9 @@ def restore(
         print_remark(escape_controls(plan["message"]))
         confirm("Replace the data?", yes=yes)
     before = _fetch_app(session, row["name"]) if replaces else None
-    answer = print_warnings(session.output, session.ask(lambda client: copy_data(client, path, body)))
+    answer = print_warnings(
+        session.output, run_in_turn(session, row["name"], lambda client: copy_data(client, path, body))
+    )
     if before is not None:
         _finish_replacement(session, before, answer)
     else:
@@ -328,6 +331,8 @@ async def _follow_upgrade(client: Client, name: str, upgrade_id: str, warned: se
             if text not in warned:
                 warned.add(text)
                 warn(escape_controls(text))
+        if found["message"].startswith("waiting for") and found["message"] != seen.get("message"):
+            print_remark(escape_controls(f"{name}: {found['message']}"))
         if found["stage"] != seen.get("stage") and found["stage"] in _STAGES:
             print_remark(f"{name}: {_STAGES[found['stage']]}")
         seen = found
@@ -352,7 +357,7 @@ def undo(session: Session, name: str, yes: bool) -> None:
 
     async def send(client: AsyncRequests) -> Any:
         preview = await announce_loss(client, volume, "Revert to it?", yes=yes, by="undo")
-        return await client.post_and_wait(f"/volumes/{path_part(volume)}/undo", {"kept_copy": preview.get("source")})
+        return await copy_data(client, f"/volumes/{path_part(volume)}/undo", {"kept_copy": preview.get("source")})
 
     before = _fetch_app(session, row["name"])
-    _finish_replacement(session, before, session.ask(send))
+    _finish_replacement(session, before, run_in_turn(session, volume, send))

@@ -8,10 +8,11 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.commands.volumes.requests import add_backup_options
+from hivemind.cli.commands.volumes.requests import add_backup_options, copy_data
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.templates.rows import Row, list_options
 from hivemind.cli.templates.verbs import add_list, add_request
+from hivemind.cli.waits.waiting_operations import run_in_turn
 from hivemind.client.address import path_part
 from hivemind.terminal.printing import show
 from hivemind.terminal.remarks import warn
@@ -76,9 +77,9 @@ def restore(session: Session, id: str, volume: str | None) -> None:
     """
 
     async def work(client: AsyncRequests) -> Any:
-        return await client.post_and_wait(f"/kept-copies/{path_part(id)}/restore", {"volume": volume})
+        return await copy_data(client, f"/kept-copies/{path_part(id)}/restore", {"volume": volume})
 
-    show(session.output, session.ask(work))
+    show(session.output, run_in_turn(session, id, work))
 
 
 @kept.command()

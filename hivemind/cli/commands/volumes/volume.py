@@ -24,6 +24,7 @@ from hivemind.cli.output.replication import add_copy_cells, format_volume, list_
 from hivemind.cli.specs.short_forms import parse_pair
 from hivemind.cli.templates.rows import Row, list_options
 from hivemind.cli.templates.verbs import SEVERAL, add_request, run_for_each
+from hivemind.cli.waits.waiting_operations import report_waits, run_in_turn
 from hivemind.client import ApiError
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
@@ -263,7 +264,8 @@ def restore(session: Session, name: str, file: Path, node: str | None, passphras
         return await restore_from(client, name, file, node, passphrase_file)
 
     async def work(client: Client) -> Any:
-        return await change_own(client, f"/volumes/{path_part(name)}", lambda: send(client))
+        path = f"/volumes/{path_part(name)}"
+        return await report_waits(client, name, lambda _: change_own(client, path, lambda: send(client)))
 
     show(session.output, session.run(work))
 
@@ -301,9 +303,9 @@ def undo(session: Session, name: str, kept_copy: str | None, yes: bool) -> None:
 
     async def send(client: AsyncRequests) -> Any:
         preview = await announce_loss(client, name, "Revert to it?", yes=yes, by="undo", **chosen)
-        return await client.post_and_wait(f"{path}/undo", {"kept_copy": kept_copy or preview.get("source")})
+        return await copy_data(client, f"{path}/undo", {"kept_copy": kept_copy or preview.get("source")})
 
-    show(session.output, session.ask(lambda client: change_own(client, path, lambda: send(client))))
+    show(session.output, run_in_turn(session, name, lambda client: change_own(client, path, lambda: send(client))))
 
 
 @volume.command()
@@ -348,4 +350,4 @@ def rollback(session: Session, name: str, snapshot_name: str, yes: bool) -> None
         await announce_loss(client, name, "Roll back?", yes=yes, by="rollback", snapshot=snapshot_name)
         return await copy_data(client, f"{path}/rollback", {"snapshot": snapshot_name})
 
-    show(session.output, session.ask(lambda client: change_own(client, path, lambda: send(client))))
+    show(session.output, run_in_turn(session, name, lambda client: change_own(client, path, lambda: send(client))))

@@ -8,6 +8,7 @@ import { to } from "../core/router.js";
 import { greeting, may } from "../core/session.js";
 import { useStore } from "../core/store.js";
 import { Alerts } from "../parts/alerts.js";
+import { WaitingOperations } from "../parts/operations.js";
 import { Page, Panel } from "../parts/page.js";
 import { Ago, Empty, Meter, Problem, Status, withoutCommands } from "../parts/state.js";
 import { Table } from "../parts/table.js";
@@ -43,6 +44,7 @@ export function Overview() {
       : health && html`<${Status} of=${health.status} tone=${health.status === "healthy" ? "good" : health.status === "degraded" ? "busy" : "bad"} />`;
   return html`<${Page} title="Overview" state=${state} command=${["status"]}>
     <${Problem} error=${error} />
+    <${WaitingOperations} />
     <${Sites} stacks=${stacks ?? []} apps=${stacks ? (apps ?? []) : []} alerts=${alerts ?? []} />
     ${alerts && alerts.length > 0 && html`<${Panel} title=${plural(alerts.length, "alert")} kind="warns"><${Alerts} rows=${alerts} /><//>`}
     <div class="tiles">

@@ -10,6 +10,7 @@ import { Action, Delete } from "../parts/dialog.js";
 import { Check } from "../parts/form.js";
 import { Icon } from "../parts/icon.js";
 import { Logs } from "../parts/logs.js";
+import { WaitingOperations } from "../parts/operations.js";
 import { Page, Waiting } from "../parts/page.js";
 import { Empty, Meter, Problem } from "../parts/state.js";
 import { Table } from "../parts/table.js";
@@ -92,6 +93,7 @@ function Stack({ name, tab, entry }) {
   `;
   return html`<${Page} title=${name} up=${up} tabs=${tabs} actions=${actions} state=${html`<${StackStatus} stack=${stack} />`} about=${html`<${StackSentence} stack=${stack} />`} command=${!tab || ["survival", "history"].includes(tab) ? ["stack", tab || "info", name, ...(tab === "history" ? ["--all"] : [])] : undefined}>
     <${Problem} error=${error} />
+    <${WaitingOperations} namespace=${name} />
     <${Tab} stack=${stack} tab=${tab} entry=${entry} />
   <//>`;
 }

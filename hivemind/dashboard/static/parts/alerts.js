@@ -68,6 +68,7 @@ export const REMEDIES = {
   "machine-failed": ["Check the cloud provider's error message.", "machines"],
   "address-stuck": ["Check the cloud provider's error message, or assign the address to a node in its console.", "machines"],
   "node-pool": ["Raise the pool's limits, or check the cloud provider's error message.", "machines/pools"],
+  "operation-waits": ["Let the other operation finish, or end it with the command in the message.", "stacks"],
   "stack-backup-failed": ["Correct the cause, then run the backup again. Earlier recovery points are kept.", "backups"],
   "restore-test-failed": ["Correct the cause, back the stack up again, and verify the new recovery point.", "backups"],
   "backup-failed": ["Check the target of its schedule, and the secret.", "backups"],

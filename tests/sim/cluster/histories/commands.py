@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -399,7 +400,19 @@ async def _leave(call: Call) -> None:
     if response.get("warnings"):
         # They name the volumes that stay on the machine.
         call.operation.effect |= Effect.STOPS | Effect.REPLACES_DATA
-    await user.watch(f"/nodes/{name}", lambda node: node is None or node["status"] == "left" or not node["maintenance"])
+    undo_data: list[str] = []
+
+    def has_ended(node: Any) -> bool:
+        waits = node["drain"]["copies"] if node and node["drain"] and not node["drain"]["remaining"] else []
+        undo_data[:] = re.findall(r"`hivemind volume kept delete (\w+)", " ".join(waits))
+        return node is None or node["status"] == "left" or not node["maintenance"]
+
+    await user.watch(f"/nodes/{name}", lambda node: has_ended(node) or bool(undo_data))
+    while undo_data:
+        # The node would stay for days. The user follows the advice, and gives up the undo of the last restore.
+        await user.request("DELETE", f"/kept-copies/{undo_data[0]}", None, None)
+        await trio.sleep(1)
+        await user.watch(f"/nodes/{name}", lambda node: has_ended(node) or bool(undo_data))
 
 
 @_command("node-rm", f"DELETE {_NODE}", choices=ROLES)

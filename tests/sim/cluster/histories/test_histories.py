@@ -19,6 +19,7 @@ REGRESSIONS = [
     "1 plain+; drain web; deploy",
     "3 plain+; deploy db; until migrating; drain data",
     "3 copies+; deploy; until migrating; drain data",
+    "3 copies; restore; wait 1; leave data",
 ]
 SEEDS = [9, 12]
 

@@ -73,3 +73,8 @@ func (c *Client) RotateCa(ctx context.Context) (*types.GossipKeyChanged, error) 
 func (c *Client) RotateSecretsKey(ctx context.Context) (*types.GossipKeyChanged, error) {
 	return one[types.GossipKeyChanged](ctx, c, post, "/cluster/rotate-secrets-key", nil)
 }
+
+// LongOperations lists the deploys, migrations, restores, upgrades and moves in progress, and what waits for them.
+func (c *Client) LongOperations(ctx context.Context, query Query) (*Page[types.LongOperation], error) {
+	return list[types.LongOperation](ctx, c, "/operations", "operations", query)
+}

@@ -6,4 +6,4 @@ package client
 const nouns = `/apps|/backup-schedules|/certificates|/cicd/pipelines|/config-files|/databases|/helm/releases|/jobs|/security/secrets|/services|/volumes`
 
 // Other paths of operations that find or list rows by name. An ID means the same in all namespaces.
-const others = `/alerts|/backups/points|/backups/run|/backups/stacks|/backups/verify|/catalog/install|/catalog/installed|/catalog/sources|/catalog/templates|/catalog/upgrade|/containers|/deploy|/deployments|/domains|/events|/helm/charts|/helm/charts/fetch|/history|/images/held|/images/remove|/kept-copies|/owners|/restart|/scale|/security/scan|/stream/events`
+const others = `/alerts|/backups/points|/backups/run|/backups/stacks|/backups/verify|/catalog/install|/catalog/installed|/catalog/sources|/catalog/templates|/catalog/upgrade|/containers|/deploy|/deployments|/domains|/events|/helm/charts|/helm/charts/fetch|/history|/images/held|/images/remove|/kept-copies|/operations|/owners|/restart|/scale|/security/scan|/stream/events`

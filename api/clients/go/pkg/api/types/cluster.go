@@ -90,3 +90,14 @@ type GossipKeyChanged struct {
 	Fingerprint string `json:"fingerprint"`
 	Message     string `json:"message"`
 }
+
+// LongOperation is an operation that may keep others waiting, or that waits for another.
+type LongOperation struct {
+	// Namespace: null for operations on nodes and on the cluster.
+	Namespace string `json:"namespace"`
+	// Title: such as the migration migrate.
+	Title  string `json:"title"`
+	Status string `json:"status"`
+	// Message: a sentence with the command that ends it, or that ends what it waits for.
+	Message string `json:"message"`
+}

@@ -1,0 +1,76 @@
+"""The long operations that are in progress, and what they wait for."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Literal
+
+from msgspec import Struct
+
+from api.dispatch.call import Call
+from api.http.responses import Response
+from api.resources.listing import Listing
+from api.resources.route import Route
+from consensus.model.operation import Activity
+from consensus.queries import waits
+from consensus.queries.claims import CLUSTER, list_claims
+from consensus.rights.access import Access
+from consensus.store.state import State
+
+_SHOWN = frozenset(Activity) - {Activity.RESTORE_UNDOABLE, Activity.BACKUP}
+
+
+class LongOperation(Struct, frozen=True, kw_only=True):
+    """An operation that may keep others waiting, or that waits for another.
+
+    Attributes:
+        namespace: null for operations on nodes and on the cluster.
+        title: such as ``the migration migrate``.
+        message: a sentence with the command that ends it, or that ends what it waits for.
+    """
+
+    namespace: str | None
+    title: str
+    status: Literal["running", "waiting"]
+    message: str
+
+
+async def list_long_operations(call: Call) -> Response:
+    """List the deploys, migrations, restores, upgrades and moves in progress, and what waits for them."""
+    state = call.state
+    stacks = sorted(filter(call.reach.holds, waits.list_busy_stacks(state)))
+    items = [each for stack in stacks for each in _list_of_stack(state, stack, call.now_s)]
+    if call.reach.everywhere:
+        items += _list_running(state, CLUSTER)
+        waiters = (each for node_id in sorted(state.nodes) for each in waits.list_node_waiters(state, node_id))
+        items += (_describe_waiter(None, each) for each in waiters)
+    return await call.paginate(items, lambda each: each)
+
+
+def _list_of_stack(state: State, stack: str, now_s: float) -> Iterator[LongOperation]:
+    waiters = waits.list_waiters(state, stack, now_s)
+    titles = {each.title for each in waiters}
+    yield from (each for each in _list_running(state, stack) if each.title not in titles)
+    yield from (_describe_waiter(stack, each) for each in waiters)
+
+
+def _list_running(state: State, stack: str) -> Iterator[LongOperation]:
+    for claim in {each.title: each for each in list_claims(state, stack, _SHOWN)}.values():
+        yield LongOperation(namespace=stack or None, title=claim.title, status="running", message=claim.describe())
+
+
+def _describe_waiter(stack: str | None, waiter: waits.Waiter) -> LongOperation:
+    return LongOperation(namespace=stack, title=waiter.title, status="waiting", message=waiter.describe())
+
+
+ROUTES = (
+    Route(
+        method="GET",
+        path="/operations",
+        access=Access.VIEW,
+        permission="apps:read",
+        handler=list_long_operations,
+        listing=Listing("operations", LongOperation),
+        sifted=True,
+    ),
+)

@@ -1,0 +1,70 @@
+"""Names the operations that wait for another one."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from hivemind.client.errors import ApiError, ClientError
+from hivemind.terminal.remarks import print_remark
+from hivemind.terminal.terminal_text import escape_controls
+
+if TYPE_CHECKING:
+    from hivemind.cli.connection.session import Session
+    from hivemind.client._async.requests import AsyncRequests
+
+T = TypeVar("T")
+_MAX_SHOWN = 5
+_POLL_S = 2.0
+
+
+async def _fetch(client: AsyncRequests, **filters: str) -> list[dict[str, Any]]:
+    """Return nothing without the permission, and from older nodes."""
+    try:
+        return list((await client.get("/operations", status="waiting", limit=1000, **filters))["operations"])
+    except ApiError as error:
+        if error.status not in (401, 403, 404):
+            raise
+        return []
+
+
+async def fetch_waits(client: AsyncRequests, namespace: str | None = None) -> list[str]:
+    """Return a sentence for each waiting operation of a namespace; by default of all."""
+    rows = await (_fetch(client) if namespace is None else _fetch(client, namespace=namespace))
+    lines = [f"{row['namespace']}: " * (namespace is None and bool(row["namespace"])) + row["message"] for row in rows]
+    more = len(lines) - _MAX_SHOWN
+    return [*map(escape_controls, lines[:_MAX_SHOWN]), *[f"and {more} more operations are waiting"] * (more > 0)]
+
+
+def run_in_turn(session: Session, name: str, work: Callable[[AsyncRequests], Awaitable[T]]) -> T:
+    """Return the result of a long request for the object `name`, and print what the request waits for meanwhile."""
+    return session.run(lambda client: report_waits(client, name, work))
+
+
+async def report_waits(client: AsyncRequests, name: str, work: Callable[[AsyncRequests], Awaitable[T]]) -> T:
+    """As `run_in_turn`, under trio."""
+    import trio
+
+    async def report() -> None:
+        printed, bare = set[str](), name.rpartition("/")[2]
+        while True:
+            await trio.sleep(_POLL_S)
+            try:
+                rows = await _fetch(client)
+            except ClientError:
+                # The request itself reports a cluster that does not respond.
+                continue
+            for message in sorted({row["message"] for row in rows if bare in row["title"].split()} - printed):
+                printed.add(message)
+                print_remark(escape_controls(message))
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(report)
+        try:
+            return await work(client)
+        except Exception as error:
+            # Raised outside of the nursery, which would wrap it in a group.
+            failure = error
+        finally:
+            nursery.cancel_scope.cancel()
+    raise failure
