@@ -51,6 +51,7 @@ from consensus.model.namespace import qualified, short, split
 from consensus.outcomes import BackupStarted
 from consensus.queries.dumps import map_apps
 from consensus.queries.namespaces import map_namespaces
+from consensus.queries.waits import find_awaited_by_backup
 from consensus.rights.access import Access
 from consensus.store.names import find_or_make_key
 from runtime.volumes.backups.names import explain_doubt, list_candidates, parse_name
@@ -231,6 +232,9 @@ async def run(call: Call) -> Response:
     outcome = await call.propose(TriggerBackup(name))
     if not isinstance(outcome, BackupStarted):
         raise InternalError(f"unexpected outcome of a trigger: {type(outcome).__name__}")
+    schedule = call.state.backup_schedules.get(name)
+    if schedule is not None and (claim := find_awaited_by_backup(call.state, schedule, call.now_s)) is not None:
+        call.warnings.append(f"the backup is waiting for {claim.describe()}")
     return Response(StartedAnswer(short(name), outcome.number, "Backup started successfully"), status=201)
 
 

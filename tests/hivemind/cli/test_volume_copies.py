@@ -189,7 +189,7 @@ async def test_a_move_waits_for_the_restore_of_a_dump(world: Any, hivemind: Any)
     await world.do(BeginHandover("data", "node-2"))
     group = world.find_group("data")
     stop = StopForHandover(group.id, group.epoch, group.handover.since_s)
-    assert "the move waits for its end" in (await world.propose(stop)).message
+    assert "the move is waiting for the restore of dump nightly-1" in (await world.propose(stop)).message
     await world.do(EndDumpLoad("data", "node-1", name, True))
     await world.do(stop)
 

@@ -38,7 +38,8 @@ def add_hung_migration(services):
 
 
 def read_secret(process):
-    return "".join(Path(each.source).read_text() for each in process.spec.mounts if "/run/secrets" in each.target)
+    folders = (Path(each.source) for each in process.spec.mounts if each.target == "/run/secrets")
+    return "".join((each / "password").read_text() for each in folders)
 
 
 def wait_for_deploy(shop):
@@ -103,7 +104,6 @@ def test_a_volume_undo_waits_for_a_restore_and_a_cancelled_restore_says_what_it_
     output = " ".join(shop.run("volume", "undo", "rows", "-n", "shop", "--yes").split())
     assert "the undo of volume rows is waiting for restore 2 of stack shop (`hivemind backup undo shop`" in output
     assert shop.wait_restored().status is RestoreStatus.SUCCEEDED
-
 
     async def delay_swap(*_):
         await trio.sleep(5)

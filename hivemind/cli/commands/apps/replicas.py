@@ -81,9 +81,10 @@ def _resize(
         for name in changed:
             try:
                 wait_for_replicas(session, name, timeout_s)
-            except ApiError as error:
+            except* ApiError as errors:
                 # Stopping a new migration rolls its deploy back, which deletes it.
-                if error.status != 404 or send is not _stop:
+                _, others = errors.split(lambda error: isinstance(error, ApiError) and error.status == 404)
+                if others is not None or send is not _stop:
                     raise
 
     run_for_each(session, names, work, before_output=(lambda: None) if detach else wait)

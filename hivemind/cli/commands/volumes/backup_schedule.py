@@ -16,7 +16,6 @@ from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.inputs.spec_file import BODY_FILE, read_body
 from hivemind.cli.specs.app_spec import merge, pick_given
 from hivemind.cli.templates.verbs import add_list, add_request
-from hivemind.cli.waits.waiting_operations import report_waits
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.terminal.printing import print_warnings, show
@@ -322,7 +321,6 @@ def restore(session: Session, name: str, backup: str | None, volume: str | None,
         body["backup"] = backup or preview.get("source")
         if preview.get("is_kept") and may_ask(yes=yes):
             body["require_undo"] = True
-        path = f"/volumes/{path_part(target)}/restore"
-        return await report_waits(client, target, lambda client: copy_data(client, path, body))
+        return await copy_data(client, f"/volumes/{path_part(target)}/restore", body)
 
-    show(session.output, session.run(work))
+    show(session.output, session.ask(work))

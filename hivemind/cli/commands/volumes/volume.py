@@ -350,4 +350,4 @@ def rollback(session: Session, name: str, snapshot_name: str, yes: bool) -> None
         await announce_loss(client, name, "Roll back?", yes=yes, by="rollback", snapshot=snapshot_name)
         return await copy_data(client, f"{path}/rollback", {"snapshot": snapshot_name})
 
-    show(session.output, run_in_turn(session, name, lambda client: change_own(client, path, lambda: send(client))))
+    show(session.output, session.ask(lambda client: change_own(client, path, lambda: send(client))))
