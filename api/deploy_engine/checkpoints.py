@@ -12,6 +12,7 @@ from api.deploy_engine.wanted import HOOK
 from api.repeatable import RANDOM
 from api.views.stack import find_files_secret
 from consensus.apply.naming import as_written
+from consensus.apply.stack_objects import list_succeeded
 from consensus.commands import SetStackCheckpoint
 from consensus.model.stack_checkpoint import ReplacedObjects, StackCheckpoint
 from consensus.queries.stack_deploys import find_row, find_settings_version, is_down
@@ -91,14 +92,17 @@ def note_objects(state: State, stack: str, names: Names) -> ReplacedObjects:
         down=[name for name, app in apps.items() if app is not None and is_down(state, app)],
         files_version=0 if files is None else files.version,
         settings_version=find_settings_version(state, stack),
+        completed=list_succeeded(state, stack),
     )
 
 
 def _add(known: ReplacedObjects, later: ReplacedObjects) -> ReplacedObjects:
+    added = later.apps.keys() - known.apps.keys()
     return replace(
         known,
         apps=later.apps | known.apps,
         jobs=later.jobs | known.jobs,
         policies=later.policies | known.policies,
         down=[*known.down, *(name for name in later.down if name not in known.apps)],
+        completed=sorted(({*known.completed} - added) | ({*later.completed} & added)),
     )

@@ -55,7 +55,12 @@ def plan_begin(plan: Plan, row: StackDeploy, pending: Sequence[Planned] = ()) ->
     newest = find_newest_deploy(plan.state, plan.stack)
     return BeginStackDeploy(
         row=row,
-        pending=ReplacedObjects(apps=objects["apps"], jobs=objects["jobs"], policies=objects["policies"]),
+        pending=ReplacedObjects(
+            apps=objects["apps"],
+            jobs=objects["jobs"],
+            policies=objects["policies"],
+            completed=sorted(plan.wanted.completed),
+        ),
         previous_version=0 if newest is None else newest.version,
     )
 

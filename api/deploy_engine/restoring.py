@@ -12,11 +12,11 @@ from api.deploy_engine.second_writers import check_writers
 from api.deploy_engine.stages import Plan
 from api.deploy_engine.wanted import Wanted
 from consensus.apply.naming import as_written
-from consensus.model.app import App
 from consensus.model.namespace import short
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.queries.endings import was_one_shot
-from consensus.queries.stack_deploys import find_row, list_replicas
+from consensus.queries.stack_deploys import find_row
+from consensus.queries.stack_state import has_completed, has_succeeded
 from consensus.store.state import State
 
 T = TypeVar("T")
@@ -57,20 +57,25 @@ def plan_rollback(
 ) -> tuple[Plan, list[str]]:
     """Return the changes that bring `replaced` back, and warnings about what they cannot undo.
 
-    `is_requested`: whether a person wants it. Otherwise, an app does not return to a version that was down, and the old
-    version of a one-shot does not run again. `unsized`: the apps that keep their number of replicas.
+    One-shots that had succeeded get their old specs, and do not run again. `is_requested`: whether a person wants it.
+    Otherwise, an app does not return to a version that was down. `unsized`: the apps that keep their replica counts.
     """
     apps, jobs, warnings = dict(replaced.apps), dict(replaced.jobs), []
+    completed = frozenset(
+        name
+        for name in replaced.completed
+        if apps.get(name) or ((app := find_row(state, "apps", stack, name)) and has_succeeded(state, app))
+    )
     for name, old in replaced.apps.items():
         app = find_row(state, "apps", stack, name)
         if app is None:
             if old is not None and (old.anonymous_volumes or old.image_volumes):
                 warnings.append(f"{name} is made again, so any anonymous volumes begin empty; the old ones are kept")
-        elif _has_completed(state, app):
-            # The old version of a migration would run again, on a schema that it does not know.
-            if old != as_written(state, app.spec, pins=True):
+        elif (is_done := has_completed(state, app)) or name in completed:
+            if is_done and old != as_written(state, app.spec, pins=True):
                 warnings.append(f"{name} has completed: what it has done, such as a migration, is not rolled back")
-            if old is not None:
+            if old is not None and name not in completed:
+                # Without a recorded success, the old version would run again, on a schema that it does not know.
                 del apps[name]
         elif not is_requested and old is not None and was_one_shot(state, app):
             del apps[name]
@@ -86,7 +91,8 @@ def plan_rollback(
             warnings.append(f"job {name} is not run again: what it has done, such as a migration, is not rolled back")
             del jobs[name]
     apps = {name: spec and name_old_versions(state, spec) for name, spec in apps.items()}
-    plan = plan_objects(state, stack, replace(replaced, apps=apps, jobs=jobs), pins=True, unsized=unsized)
+    objects = replace(replaced, apps=apps, jobs=jobs)
+    plan = plan_objects(state, stack, objects, pins=True, unsized=unsized, completed=completed)
     return plan, [*warnings, *plan.warnings]
 
 
@@ -96,12 +102,8 @@ def omit_objects(objects: ReplacedObjects, names: Collection[str]) -> ReplacedOb
     def omit(rows: Mapping[str, T]) -> dict[str, T]:
         return {name: row for name, row in rows.items() if name not in names}
 
-    return replace(objects, apps=omit(objects.apps), jobs=omit(objects.jobs))
-
-
-def _has_completed(state: State, app: App) -> bool:
-    replicas = list_replicas(state, app)
-    return bool(replicas) and all(task.has_completed and task.revision == app.revision for task in replicas)
+    completed = [name for name in objects.completed if name not in names]
+    return replace(objects, apps=omit(objects.apps), jobs=omit(objects.jobs), completed=completed)
 
 
 def _want(apps: Mapping[str, Any], jobs: Mapping[str, Any], policies: Mapping[str, Any]) -> Wanted:

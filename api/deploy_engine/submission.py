@@ -25,12 +25,13 @@ from api.dispatch.call import Call
 from api.http.errors import Conflict, InvalidRequest, NotFound, PermissionDenied, translate, translate_refusal
 from consensus.apply.stack_rollouts import Blockers, find_blockers
 from consensus.commands import AdvanceStackDeploy, AnyCommand
-from consensus.log.features import STACK_DEPLOYS
+from consensus.log.features import STACK_DEPLOYS, STACK_STATES
 from consensus.model.adoption import Adoption
 from consensus.model.operation import Activity, Step
 from consensus.model.stack_checkpoint import StackCheckpoint
 from consensus.model.stack_deploy import DeployMode, DeploySource, StackDeploy, StackDeployStatus
 from consensus.outcomes import refuse_level
+from consensus.queries.migrations import list_running_migrations
 from consensus.queries.operations import list_conflicts
 from consensus.queries.stack_deploys import (
     find_checkpoint,
@@ -122,7 +123,11 @@ def must_queue(plan: Plan, submission: Submission) -> bool:
     """Return whether the deploy waits for earlier ones. A user's own rollout makes the cluster refuse it instead."""
     if _can_queue(plan, submission) and _awaits_restore(plan):
         return True
-    blockers = _find_blockers(plan) if submission.atomic else Blockers()
+    blockers = (
+        _find_blockers(plan)
+        if submission.atomic or (_can_queue(plan, submission) and is_migrating(plan))
+        else Blockers()
+    )
     return bool(blockers) and not blockers.has_foreign
 
 
@@ -135,6 +140,11 @@ def _can_queue(plan: Plan, submission: Submission) -> bool:
 def _awaits_restore(plan: Plan) -> bool:
     claims = list_conflicts(plan.state, Step.DEPLOY, plan.stack)
     return any(each.activity in (Activity.RESTORE_FETCH, Activity.RESTORE_START) for each in claims)
+
+
+def is_migrating(plan: Plan) -> bool:
+    """Return whether a migration runs, for which even an immediate deploy or rollback is queued."""
+    return plan.state.feature_level >= STACK_STATES and bool(list_running_migrations(plan.state, plan.stack))
 
 
 def _find_blockers(plan: Plan) -> Blockers:
@@ -238,7 +248,8 @@ def _inherits_target(plan: Plan, *, is_queued: bool) -> bool:
     # A deploy that has applied everything counts as the previous version, unless this one aborts its rollouts. An
     # atomic one gets there only with its last stage, when its services have been observed serving.
     is_unproven = previous.mode == "atomic" and previous.status is not StackDeployStatus.FINISHING
-    return is_unproven or (is_queued and bool(_find_blockers(plan).aborts))
+    blockers = _find_blockers(plan) if is_queued else Blockers()
+    return is_unproven or previous.status is StackDeployStatus.QUEUED or bool(blockers.aborts or blockers.later_aborts)
 
 
 def _is_changing(plan: Plan) -> bool:

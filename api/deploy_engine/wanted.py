@@ -78,6 +78,7 @@ class Wanted(Struct, frozen=True, kw_only=True):
         repeated: the jobs that are deleted and created again by each deploy, so that they run again.
         starts: whether the deploy starts apps that were stopped, and replicas that have ended, as docker compose does.
         restarts: the apps that get new replicas even if they are unchanged.
+        completed: the one-shots whose wanted versions have succeeded before, and do not run again.
         pulls: whether the deploy looks up all tags again, and not only those with `pull_policy: always`.
         pins: whether the apps name their older versions of secrets and configs, as for a return to them.
         pins_jobs: whether scheduled jobs get the deploy's digests even with `pull_policy: always`, as apps do.
@@ -101,6 +102,7 @@ class Wanted(Struct, frozen=True, kw_only=True):
     repeated: frozenset[str] = frozenset()
     starts: bool = False
     restarts: frozenset[str] = frozenset()
+    completed: frozenset[str] = frozenset()
     pulls: bool = False
     pins: bool = False
     pins_jobs: bool = False

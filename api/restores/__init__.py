@@ -1,6 +1,7 @@
 """Saves stack objects to recovery points, and restores them. See `consensus.model.restore`.
 
 objects.py     collects the objects of a namespace; contents.py: adds its secrets
+deploys.py     adds the current deploy, and the state of its migrations
 submission.py  reads a recovery point, admits its restore, and records it
 forecast.py    warns that the restored stack could not start
 selection.py   guards the choice of the newest recovery point

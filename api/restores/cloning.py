@@ -97,6 +97,9 @@ def isolate_contents(contents: StackContents, target: str) -> tuple[StackContent
         stopped=contents.stopped,
         finished=contents.finished,
         confined=contents.confined,
+        deploy=contents.deploy,
+        completed=contents.completed,
+        interrupted=contents.interrupted,
     )
     notes = [
         note for pair in zip(contents.workloads, isolated.workloads, strict=True) for note in clones.note_changes(*pair)

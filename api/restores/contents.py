@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from nacl.exceptions import CryptoError
 
 from api.deps import CertificateUploads, SecretValues
+from api.restores.deploys import add_deploy, find_stable_objects
 from api.restores.objects import collect_objects, map_rows
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.certificate import CertificateUnavailable
@@ -42,12 +43,13 @@ class Keys(Protocol):
 def collect_contents(
     keys: Keys, state: State, namespace: str, objects: ReplacedObjects | None = None, *, is_strict: bool = True
 ) -> StackContents:
-    """Return the contents of a namespace. `objects`, such as a checkpoint's, take the place of the present ones.
+    """Return the contents of a namespace. `objects` take the place of its stack's current deploy.
 
     Raises:
         SecretUnavailable: this node cannot decrypt a value. Without `is_strict`, it is listed in `omitted` instead.
     """
-    contents = collect_objects(state, namespace, objects)
+    objects = objects or find_stable_objects(state, namespace)
+    contents = add_deploy(state, collect_objects(state, namespace, objects), objects)
     omitted = list(contents.omitted)
     records = {STACK_LABEL: objects.files_version, SETTINGS_SECRET: objects.settings_version} if objects else {}
 

@@ -88,7 +88,7 @@ async def _prepare_local(call: Call, stack: str, local: LocalPoint) -> Restore:
     # Other apps and jobs of the namespace keep running.
     apps = {name: spec for name, spec in contents.apps.items() if name in objects.apps}
     jobs = {name: spec for name, spec in contents.jobs.items() if name in objects.jobs}
-    contents = replace(contents, apps=apps, jobs=jobs, paused=())
+    contents = replace(contents, apps=apps, jobs=jobs, paused=(), deploy=local.deploy, interrupted=())
     return make_restore(
         call,
         kind="rollback",

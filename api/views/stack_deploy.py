@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Sequence
 
 from msgspec import Struct
@@ -12,12 +11,14 @@ from api.views.deployment import FailedReplicaItem, deployment_message, describe
 from api.views.fields import same_fields
 from consensus.apply.stack_rollouts import find_step_blockers
 from consensus.encoding.timestamp import format_utc
+from consensus.log.features import STACK_STATES
 from consensus.model.adoption import Adoption, AdoptionStage
 from consensus.model.stack_deploy import ObjectChange, SourceKind, StackDeploy, StackDeployStatus
 from consensus.queries.adoptions import describe_awaited_step
 from consensus.queries.deploy_progress import ServiceProgress, ServiceState, observe_services
-from consensus.queries.restores import list_restores
-from consensus.queries.stack_deploys import find_newest_deploy, list_deploys
+from consensus.queries.inferred_state import infer_current_deploy
+from consensus.queries.stack_deploys import find_newest_deploy
+from consensus.queries.stack_state import find_current_deploy
 from consensus.store.state import State
 
 _MOST_NAMED = 3
@@ -180,18 +181,9 @@ def _describe_adoption(adoption: Adoption) -> StackDeployAdoption:
 
 
 def _find_current(state: State, stack: str) -> int | None:
-    """Return the newest successful deploy. A later restore, or its undo, continues the search at its source's time."""
-    good = [each for each in list_deploys(state, stack) if each.status is StackDeployStatus.SUCCEEDED]
-    own = ("", state.cluster.id, *state.cluster.earlier_ids) if state.cluster else ("",)
-    until_s = math.inf
-    for row in reversed(list_restores(state, stack)):
-        keeps_code = row.kind == "cluster" and any(each.until_s for each in row.volumes)
-        if not good or row.swapped_at_s is None or keeps_code:
-            continue
-        if (good[-1].finished_at_s or 0.0) <= row.swapped_at_s < until_s:
-            until_s = row.source.at_s if row.source.incarnation in own else -math.inf
-            good = [each for each in good if (each.finished_at_s or 0.0) <= until_s]
-    return good[-1].number if good else None
+    is_stored = state.feature_level >= STACK_STATES
+    current = find_current_deploy(state, stack) if is_stored else infer_current_deploy(state, stack)
+    return None if current is None else current.number
 
 
 def _make_item(state: State, row: StackDeploy, services: Sequence[ServiceProgress]) -> StackDeployItem:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from consensus.apply.draft import Draft
+from consensus.apply.stack_upgrade import derive_stack_states
 from consensus.commands import (
     FoundCluster,
     RaiseFeatureLevel,
@@ -13,7 +14,7 @@ from consensus.commands import (
     RotateTokenKey,
     StepCaRotation,
 )
-from consensus.log.features import GUARDED_PLACEMENT, MEASURED_STATES, SAFE_RESTARTS
+from consensus.log.features import GUARDED_PLACEMENT, MEASURED_STATES, SAFE_RESTARTS, STACK_STATES
 from consensus.model.cluster import Cluster
 from consensus.model.secret import DataKey
 from consensus.model.upgrade import Upgrade
@@ -118,6 +119,8 @@ def raise_feature_level(draft: Draft, command: RaiseFeatureLevel) -> AnyOutcome:
         if cluster.feature_level < SAFE_RESTARTS <= command.level:
             _record_hostnames(draft)
         draft.put_cluster(msgspec.structs.replace(cluster, feature_level=command.level))
+        if cluster.feature_level < STACK_STATES <= command.level:
+            derive_stack_states(draft)
     return Done()
 
 

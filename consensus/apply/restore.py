@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from consensus.apply import copy_record, pipeline_run
 from consensus.apply import run as runs
 from consensus.apply.draft import Draft
+from consensus.apply.stack_migrations import skip_one_shots
 from consensus.commands import AdvanceRestore, BeginFetch, BeginRestore, PlaceRestore, ReleaseRestore, ReportFetch
 from consensus.log.features import OPERATIONS, STACK_STATES, STARTABLE_SUCCESSORS
 from consensus.model.namespace import short
@@ -178,6 +179,7 @@ def start_services(draft: Draft, row: Restore) -> None:
     """Let the stack run; or, while dumps are left to load, only their databases and what those depend on."""
     if not any(each.awaits_load for each in row.volumes):
         update(draft, row, status=RestoreStatus.STARTING, lacks_data=False, loaders=())
+        skip_one_shots(draft, row.stack, row.completed)
         return
     apps = (find_row(draft.state, "apps", row.stack, each.app) for each in row.volumes if each.source == "dump")
     keys = [app.name for app in apps if app is not None]

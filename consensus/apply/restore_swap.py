@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from consensus.apply import cluster_image, database, restore, rollout, stack_deploy, volume_data
+from consensus.apply import cluster_image, database, restore, rollout, stack_deploy, stack_state, volume_data
 from consensus.apply.draft import Draft
 from consensus.apply.task import forget
 from consensus.commands import BeginSwap, FinishSwap, PushImage
@@ -94,10 +94,13 @@ def finish(draft: Draft, command: FinishSwap) -> AnyOutcome:
         is_swapping=False,
         swapped_at_s=draft.time_s,
         warnings=tuple(dict.fromkeys((*row.warnings, *command.warnings))),
+        completed=() if row.contents is None else _list_skipped(row, row.contents.objects),
     )
     if row.kind == "clone" and draft.state.feature_level >= STACK_STATES:
         _record_copies(draft, row.stack)
     restore.start_services(draft, swapped)
+    if row.contents is not None:
+        stack_state.record_restore(draft, swapped, row.contents.objects.deploy)
     return Done()
 
 
@@ -111,6 +114,14 @@ def _record_copies(draft: Draft, namespace: str) -> None:
     if (clone := draft.state.clones.get(namespace)) is not None:
         written = dict(draft.written)
         draft.put(replace(clone, copied={table: list_new(table) for table in _COPIED_TABLES}))
+
+
+def _list_skipped(row: Restore, wanted: StackContents) -> tuple[str, ...]:
+    """Return the one-shots that do not run. One that fills a volume without restored data has to."""
+    empty = {name for name, volume in wanted.volumes.items() if volume.type == "local" and row.source.point}
+    empty.difference_update(each.name for each in row.volumes if each.source != "empty")
+    specs = (wanted.apps[name] for name in wanted.completed if name in wanted.apps)
+    return tuple(spec.name for spec in specs if empty.isdisjoint(spec.written_volumes))
 
 
 def _explain_unusable(state: State, row: Restore, new: VolumeRestore) -> str:

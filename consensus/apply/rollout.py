@@ -16,12 +16,19 @@ from consensus.apply.data_pins import pinned, without_live_pins
 from consensus.apply.draft import Draft
 from consensus.apply.hook import begin_hook, stop_hooks
 from consensus.apply.service import end_unused, serve_app
-from consensus.apply.task import retire
+from consensus.apply.task import restore_completion, retire
 from consensus.apply.volume import provide_volumes
-from consensus.log.features import ENDING_APPS, MEASURED_STATES, PUBLISH_MODES, RETURNS_TO_STANDBY, WHOLE_DEPLOYS
+from consensus.log.features import (
+    ENDING_APPS,
+    MEASURED_STATES,
+    PUBLISH_MODES,
+    RETURNS_TO_STANDBY,
+    STACK_STATES,
+    WHOLE_DEPLOYS,
+)
 from consensus.model.app import App, Revision, Standby
 from consensus.model.app_spec import AppSpec, Port
-from consensus.model.deployment import Deployment, DeploymentStatus, steps_of
+from consensus.model.deployment import Change, Deployment, DeploymentStatus, steps_of
 from consensus.model.event import EventType
 from consensus.model.image import image_fields
 from consensus.model.run import JobRunStatus
@@ -29,8 +36,10 @@ from consensus.model.strategy import ABTesting, BaseStrategy, BlueGreen, Canary,
 from consensus.queries.awaited_ports import moves_route
 from consensus.queries.endings import is_one_shot
 from consensus.queries.followed_apps import record_followed
+from consensus.queries.migrations import keeps_result
 from consensus.queries.operations import find_rollout_conflict
 from consensus.queries.singletons import is_singleton
+from consensus.queries.stack_state import has_succeeded
 from consensus.store.anonymous_volumes import list_inherited_mounts
 from consensus.store.state import State
 
@@ -134,6 +143,9 @@ def begin(draft: Draft, app: App, deployment: Deployment) -> Deployment:
     deployment = replace(_with_image(app, deployment), replicas=_replicas(app, deployment))
     specs = new_specs(app, deployment)
     same = len(specs) == 1 and keeps_replicas(draft.state, app.spec, specs[0])
+    if deployment.reason and deployment.change == Change() and keeps_result(draft.state, app):
+        # New versions of secrets and configs are for the next run. Hooks would be part of a run.
+        deployment, same = replace(deployment, strategy=RollingUpdate()), True
     requested = deployment.strategy
     if not same and must_roll(draft.state, app, specs[0], requested):
         deployment = replace(deployment, strategy=_in_place(requested))
@@ -360,6 +372,9 @@ def turn_back(draft: Draft, app: App, deployment: Deployment, reason: str) -> De
         if app.standby is not None:
             app = replace(app, standby=Standby(app.standby.revision, 0, 0.0))
         draft.put_app(replace(app, rollout=deployment.id))
+        is_recorded = draft.state.feature_level >= STACK_STATES and app.spec.namespace in draft.state.stack_states
+        if is_recorded and not deployment.in_place and has_succeeded(draft.state, app):
+            restore_completion(draft, app)
         return _put_rolling_back(draft, deployment, reason)
     old = deployment.old_revision
     standby = Standby(deployment.new_revision, 0, 0.0) if _stands_by(draft, app, deployment) else None

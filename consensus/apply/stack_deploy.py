@@ -2,49 +2,52 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
-from typing import Any, TypeVar
+from collections.abc import Iterable
+from typing import Any
 
 from msgspec.structs import replace
 
 from consensus.apply import adopted_volumes, deploy_point, deployment, stack_state
 from consensus.apply.data_pins import newest_versions
 from consensus.apply.draft import Draft
-from consensus.apply.naming import as_written
-from consensus.apply.stack_rollouts import find_coming_spec, find_running_deployment
+from consensus.apply.stack_migrations import attach_migrations, skip_one_shots, track_migrations, wake_migrations
+from consensus.apply.stack_objects import capture, capture_working, list_rows
+from consensus.apply.stack_rollouts import find_running_deployment, find_step_blockers
 from consensus.commands import AdvanceStackDeploy, BeginStackDeploy
-from consensus.log.features import OPERATIONS
+from consensus.log.features import OPERATIONS, STACK_STATES
 from consensus.model.adoption import Adoption, AdoptionStage
 from consensus.model.app import App
-from consensus.model.app_spec import HOOK_LABEL, STACK_LABEL
-from consensus.model.mounts import DataMount
 from consensus.model.namespace import short
 from consensus.model.operation import Step
-from consensus.model.stack_checkpoint import ReplacedObjects, StackCheckpoint
-from consensus.model.stack_deploy import KEPT_DEPLOYS, ObjectChange, StackDeploy, StackDeployStatus, make_deploy_id
-from consensus.model.workload import WorkloadSpec
+from consensus.model.stack_checkpoint import StackCheckpoint
+from consensus.model.stack_deploy import (
+    KEPT_DEPLOYS,
+    DeployPoint,
+    ObjectChange,
+    SavedDeploy,
+    StackDeploy,
+    StackDeployStatus,
+    make_deploy_id,
+)
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict
-from consensus.queries import data_uses, released_conflicts
+from consensus.queries import released_conflicts
 from consensus.queries.adoptions import explain_adopting, is_abandoned
 from consensus.queries.deploy_points import find_point_holder, is_continuation, list_undone_deploys
 from consensus.queries.endings import is_stopped
+from consensus.queries.migrations import list_running_migrations
 from consensus.queries.operations import describe_wait, explain_refusal, find_conflict
 from consensus.queries.restores import find_open_restore, starts_from_restore
 from consensus.queries.stack_deploys import (
     find_newest_deploy,
     find_open_deploy,
     find_row,
-    find_settings_version,
     is_down,
     list_deploys,
 )
 from consensus.queries.stack_state import find_current_deploy
 from consensus.store import lookups
 from consensus.store.state import State
-from consensus.store.tables import find_namespace, list_labelled
-
-T = TypeVar("T")
-W = TypeVar("W", bound=WorkloadSpec)
+from consensus.store.tables import find_namespace
 
 
 def begin(draft: Draft, command: BeginStackDeploy) -> AnyOutcome:
@@ -55,21 +58,29 @@ def begin(draft: Draft, command: BeginStackDeploy) -> AnyOutcome:
     reason = explain_refusal(draft.state, Step.DEPLOY, row.stack) or explain_adopting(draft.state, row.stack)
     if reason := released_conflicts.explain_restoring(draft.state, row.stack) or reason:
         return conflict(reason)
+    is_queued = row.status is StackDeployStatus.QUEUED
+    if not is_queued and row.mode != "staged" and (refusal := _protect_migration(draft, row.stack, row.changes)):
+        return refusal
+    stack_state.record_baseline(draft, row.stack)
     if previous is not None and previous.adoption is not None and previous.adoption.stage is not AdoptionStage.SWITCHED:
         previous = replace(previous, adoption=None)
         draft.put(previous)
-    down = {short(app.name) for app in _list_members(draft.before, "apps", row.stack) if is_down(draft.before, app)}
+    down = {short(app.name) for app in list_rows(draft.before, "apps", row.stack) if is_down(draft.before, app)}
     if previous is not None and not previous.status.is_final:
         message = f"superseded by deploy {row.number} of {row.author.username}"
         update(draft, previous, status=StackDeployStatus.SUPERSEDED, superseded_by=row.number, message=message)
+        if previous.status is StackDeployStatus.FINISHING:
+            # Its services serve, and the old ones are gone.
+            stack_state.make_current(draft, previous)
         if previous.mode == "atomic":
             # What that deploy has taken down is expected back after a rollback.
             down &= set(previous.down)
     elif previous is not None and previous.point is not None and previous.point.is_pending:
         draft.put(deploy_point.close(draft, previous))
-    is_queued = row.status is StackDeployStatus.QUEUED
     if is_queued:
         _hold_new_versions(draft, row.stack)
+    else:
+        skip_one_shots(draft, row.stack, command.pending.completed)
     if is_queued and draft.state.feature_level >= OPERATIONS and (restore := find_open_restore(draft.state, row.stack)):
         row = replace(row, follows_restore=restore.number)
     row = replace(
@@ -77,7 +88,7 @@ def begin(draft: Draft, command: BeginStackDeploy) -> AnyOutcome:
         created_at_s=draft.time_s,
         step_at_s=draft.time_s,
         changes=_add_rollouts(draft.state, row.stack, row.changes, only_unchanged=is_queued),
-        objects=_capture(draft.state, row.stack, command.pending),
+        objects=capture(draft.state, row.stack, command.pending),
         down=tuple(sorted(down)),
     )
     if row.adoption is not None:
@@ -85,12 +96,32 @@ def begin(draft: Draft, command: BeginStackDeploy) -> AnyOutcome:
     if previous is not None and is_continuation(previous, row):
         row = replace(row, continues=previous.first_attempt)
     if deploy_point.needs_point(draft.state, row):
-        before = _capture(draft.before, row.stack, ReplacedObjects())
-        row = replace(row, point=deploy_point.make_point(before, row.objects))
-    draft.put(row)
-    stack_state.follow_deploy(draft, row)
+        row = replace(row, point=_make_point(draft, row, previous))
+    draft.put(row := attach_migrations(draft.state, row))
+    wake_migrations(draft, row)
     _prune(draft, row.stack)
     return Done()
+
+
+def _make_point(draft: Draft, row: StackDeploy, previous: StackDeploy | None) -> DeployPoint:
+    """Return the recovery point of `row`. An open deploy before it gets to finish its migration first."""
+    point = deploy_point.make_point(capture_working(draft.before, row.stack), row.objects)
+    if draft.state.feature_level < STACK_STATES:
+        return point
+    if previous is not None and not previous.status.is_final and previous.status is not StackDeployStatus.ROLLING_BACK:
+        return replace(point, deploy=previous.saved)
+    current = find_current_deploy(draft.state, row.stack)
+    return replace(point, deploy=SavedDeploy() if current is None else current.saved)
+
+
+def _protect_migration(draft: Draft, stack: str, changes: Iterable[ObjectChange]) -> Refusal | None:
+    """Refuse changes that were planned before a migration got its node. The next plan waits for it."""
+    is_changing = any(each.kind in ("app", "job") and each.change != "none" for each in changes)
+    if draft.state.feature_level < STACK_STATES or not is_changing:
+        return None
+    for task in list_running_migrations(draft.before, stack):
+        return conflict(f"the migration {short(task.app)} of stack {stack!r} is running: wait for its end")
+    return None
 
 
 def advance(draft: Draft, command: AdvanceStackDeploy) -> AnyOutcome:
@@ -104,13 +135,26 @@ def advance(draft: Draft, command: AdvanceStackDeploy) -> AnyOutcome:
         row = _rebase(draft, row, command.applied)
     is_rollback = command.status is StackDeployStatus.ROLLING_BACK
     reason = f"deploy {row.number} of the stack {'is rolled back' if is_rollback else 'supersedes it'}"
+    if row.mode != "staged" and (refusal := _protect_migration(draft, row.stack, command.applied or ())):
+        return refusal
+    is_checked = command.aborts and draft.state.feature_level >= STACK_STATES
+    if is_checked and not set(command.aborts).issubset(find_step_blockers(draft.state, row).aborts):
+        return conflict(f"the rollouts of stack {row.stack!r} have changed meanwhile")
     for rollout_id in command.aborts:
         outcome = deployment.abort(draft, rollout_id, reason)
         if isinstance(outcome, Refusal):
             return outcome
     if command.applied is not None:
+        skip_one_shots(draft, row.stack, command.completed)
         applied = _add_rollouts(draft.state, row.stack, command.applied)
         row = replace(row, rollback_changes=applied) if is_rollback else replace(row, changes=_merge(row, applied))
+        if is_rollback:
+            stack_state.record_rollback(draft, row)
+        elif is_start:
+            stack_state.record_baseline(draft, row.stack)
+            row = replace(
+                row, migrations=attach_migrations(draft.state, replace(row, status=command.status)).migrations
+            )
     update(
         draft,
         row,
@@ -125,13 +169,11 @@ def advance(draft: Draft, command: AdvanceStackDeploy) -> AnyOutcome:
 
 def _rebase(draft: Draft, row: StackDeploy, changes: tuple[ObjectChange, ...]) -> StackDeploy:
     """Return a queued deploy as a change of the restored stack, instead of the one that it was submitted for."""
-    down = (short(app.name) for app in _list_members(draft.before, "apps", row.stack) if is_down(draft.before, app))
+    down = (short(app.name) for app in list_rows(draft.before, "apps", row.stack) if is_down(draft.before, app))
     row = replace(row, changes=changes, down=tuple(sorted(down)), continues=0, point=None)
     if not deploy_point.needs_point(draft.state, row):
         return row
-    return replace(
-        row, point=deploy_point.make_point(_capture(draft.before, row.stack, ReplacedObjects()), row.objects)
-    )
+    return replace(row, point=_make_point(draft, row, None))
 
 
 def supersede(draft: Draft, stack: str, message: str, restore: int) -> None:
@@ -150,7 +192,9 @@ def update(draft: Draft, row: StackDeploy, **changes: Any) -> None:
         row = deploy_point.close(draft, row)
     draft.put(replace(row, finished_at_s=draft.time_s) if row.status.is_final else row)
     if row.status is not before.status:
-        stack_state.follow_deploy(draft, row)
+        wake_migrations(draft, row)
+    if row.status.is_final:
+        stack_state.record_result(draft, row)
 
 
 def _follow_status(draft: Draft, before: StackDeploy, row: StackDeploy, adoption: Adoption) -> Adoption:
@@ -198,43 +242,9 @@ def _merge(row: StackDeploy, applied: Iterable[ObjectChange]) -> tuple[ObjectCha
     return tuple(map(merge, row.changes))
 
 
-def _list_members(state: State, table: str, stack: str) -> list[Any]:
-    rows = list_labelled(state, table, stack, STACK_LABEL, stack)
-    return [row for row in rows if HOOK_LABEL not in getattr(row, "spec", row).labels]
-
-
-def _capture(state: State, stack: str, pending: ReplacedObjects) -> ReplacedObjects:
-    """Return the members of the stack as they will be when its rollouts and the `pending` changes are done."""
-    apps = (find_coming_spec(state, app) for app in _list_members(state, "apps", stack))
-    jobs = (job.unpaused_spec for job in _list_members(state, "jobs", stack))
-    files = find_row(state, "secrets", stack, STACK_LABEL)
-    return ReplacedObjects(
-        apps=_overlay(
-            {short(spec.name): as_written(state, spec, pins=True) for spec in apps},
-            {name: spec and _pin_newest(state, spec) for name, spec in pending.apps.items()},
-        ),
-        jobs=_overlay({short(spec.name): as_written(state, spec) for spec in jobs}, pending.jobs),
-        policies=_overlay({row.name: row for row in _list_members(state, "network_policies", stack)}, pending.policies),
-        files_version=0 if files is None else files.version,
-        settings_version=find_settings_version(state, stack),
-    )
-
-
-def _overlay(present: Mapping[str, T], pending: Mapping[str, T | None]) -> dict[str, T | None]:
-    return {name: each for name, each in sorted({**present, **pending}.items()) if each is not None}
-
-
-def _pin_newest(state: State, spec: W) -> W:
-    def pin(table: str, mount: DataMount) -> DataMount:
-        row = None if mount.version else find_row(state, table, spec.namespace, short(mount.name))
-        return mount if row is None else replace(mount, pinned=row.version)
-
-    return data_uses.map_data_mounts(spec, pin)
-
-
 def _hold_new_versions(draft: Draft, stack: str) -> None:
     """Keep the leader from giving a queued deploy's secrets and configs to the old code."""
-    for app in _list_members(draft.state, "apps", stack):
+    for app in list_rows(draft.state, "apps", stack):
         stored = newest_versions(draft.state, app.spec).items() - newest_versions(draft.before, app.spec).items()
         if stored:
             draft.put_app(replace(app, data_versions=app.data_versions | dict(sorted(stored))))
@@ -249,6 +259,7 @@ def _prune(draft: Draft, stack: str) -> None:
         good += filter(None, (*undone[:1], find_point_holder(undone)))
         current = find_current_deploy(draft.state, stack)
         good += (row for row in rows if current is not None and row.number == current.number)
+        good += [row for row in rows if any(each.status == "running" for each in row.migrations.values())][:1]
         candidates = (row for row in rows[:-2] if not any(row is each for each in good))
         draft.delete(StackDeploy, min(candidates, key=lambda row: (not row.changes_nothing, row.number)).id)
 
@@ -273,13 +284,12 @@ def track(draft: Draft) -> None:
         # The deploy's own steps write its row in the same entry.
         if open_row is not None and ("stack_deploys", open_row.id) not in written:
             _note_manual_change(draft, open_row, table, key)
+    track_migrations(draft)
 
 
 def _exists(state: State, stack: str) -> bool:
     has_apps = state.get_members(lookups.APPS_BY_STACK, stack) or state.get_members(lookups.GIT_STACKS, stack)
-    return bool(
-        has_apps or state.get_members(lookups.UNSWITCHED_ADOPTIONS, stack) or _list_members(state, "jobs", stack)
-    )
+    return bool(has_apps or state.get_members(lookups.UNSWITCHED_ADOPTIONS, stack) or list_rows(state, "jobs", stack))
 
 
 def _note_manual_change(draft: Draft, row: StackDeploy, table: str, key: str) -> None:

@@ -27,12 +27,14 @@ class Blockers(Struct, frozen=True):
     Attributes:
         awaited: in words, what must end first.
         aborts: the ids of the rollouts to roll back.
+        later_aborts: those to roll back after the running migration, which may use their new replicas.
         has_foreign: whether a user has started one of the rollouts, outside of a deploy.
     """
 
     awaited: tuple[str, ...] = ()
     aborts: tuple[str, ...] = ()
     has_foreign: bool = False
+    later_aborts: tuple[str, ...] = ()
 
     def __bool__(self) -> bool:
         return bool(self.awaited or self.aborts)
@@ -61,6 +63,7 @@ def find_blockers(state: State, stack: str, updated: Collection[str]) -> Blocker
         if row.mode == "atomic" or row.source.kind != "rollback":
             abortable.update(each.deployment_id for each in row.changes)
     awaited, aborts, has_foreign = list(_list_migrations(state, stack)), [], False
+    later_aborts, is_migrating = [], bool(list_running_migrations(state, stack))
     for name in sorted(updated):
         app = find_row(state, "apps", stack, name)
         rollout = None if app is None else state.find_deployment(app)
@@ -71,10 +74,10 @@ def find_blockers(state: State, stack: str, updated: Collection[str]) -> Blocker
             continue
         has_foreign |= not (rollout.reason or rollout.id in known)
         if rollout.status is DeploymentStatus.PAUSED or (rollout.id in abortable and _may_abort(state, app, rollout)):
-            aborts.append(rollout.id)
+            (later_aborts if is_migrating and _has_placed(state, app, rollout) else aborts).append(rollout.id)
         else:
             awaited.append(f"the update of {name} ({rollout.id})")
-    return Blockers(tuple(awaited), tuple(aborts), has_foreign)
+    return Blockers(tuple(awaited), tuple(aborts), has_foreign, tuple(later_aborts))
 
 
 def find_step_blockers(state: State, row: StackDeploy) -> Blockers:
@@ -97,8 +100,11 @@ def _may_abort(state: State, app: App, rollout: Deployment) -> bool:
         return True
     if rollout.promoted or rollout.step == 0:
         return False
-    started = (task for task in list_replicas(state, app) if task.node_id is not None)
-    return not (rollout.one_shot and any(task.revision in rollout.new_revisions for task in started))
+    return not (rollout.one_shot and _has_placed(state, app, rollout))
+
+
+def _has_placed(state: State, app: App, rollout: Deployment) -> bool:
+    return any(task.node_id and task.revision in rollout.new_revisions for task in list_replicas(state, app))
 
 
 def _list_migrations(state: State, stack: str) -> Iterator[str]:

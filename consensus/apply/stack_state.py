@@ -8,9 +8,20 @@ from msgspec.structs import replace
 
 from consensus.apply import git_commit
 from consensus.apply.draft import Draft
+from consensus.apply.stack_migrations import list_migrations
+from consensus.apply.stack_objects import capture, capture_stable, list_rejected, list_rows, list_succeeded
 from consensus.log.features import STACK_STATES
-from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
+from consensus.model.namespace import short
+from consensus.model.restore import Restore
+from consensus.model.stack_checkpoint import ReplacedObjects
+from consensus.model.stack_deploy import SavedDeploy, StackDeploy, StackDeployStatus, make_deploy_id
 from consensus.model.stack_state import CurrentDeploy, StackState
+from consensus.queries.endings import get_coming_revision, has_ended, list_awaited, must_complete
+from consensus.queries.inferred_state import infer_current_deploy
+from consensus.queries.stack_deploys import find_row, is_migration, list_deploys, list_replicas
+from consensus.queries.stack_state import find_current_deploy, has_succeeded
+from consensus.store.indexes import list_awaited_completions
+from consensus.store.state import State
 
 
 def update(draft: Draft, stack: str, **changes: Any) -> None:
@@ -26,12 +37,106 @@ def update(draft: Draft, stack: str, **changes: Any) -> None:
         git_commit.follow(draft, stack, new)
 
 
-def follow_deploy(draft: Draft, row: StackDeploy) -> None:
-    """Record a new deploy, or its new status."""
+def record_baseline(draft: Draft, stack: str) -> None:
+    """Record what the stack was before this entry, which submits or starts a deploy."""
+    if (before := draft.before).feature_level >= STACK_STATES:
+        started, completed = map_started(before, stack), map_completed(before, stack)
+        update(draft, stack, baseline=capture_stable(before, stack), started=started, completed=completed)
+
+
+def map_started(state: State, stack: str) -> dict[str, int]:
+    """Return the revisions of the running services that depend on a migration, and no longer wait for it."""
+    return {
+        short(app.name): app.revision
+        for app in sorted(list_rows(state, "apps", stack), key=lambda app: app.name)
+        if list_awaited_completions(app.spec) and not must_complete(state, app)
+        if not all(map(has_ended, list_replicas(state, app)))
+        if all(each.condition != "completed" for each in list_awaited(state, app.name, app.revision))
+    }
+
+
+def map_completed(state: State, stack: str) -> dict[str, int]:
+    return {name: find_row(state, "apps", stack, name).revision for name in list_succeeded(state, stack)}
+
+
+def record_rollback(draft: Draft, row: StackDeploy) -> None:
+    """The services that an automatic rollback restores have served before, whatever became of the migrations."""
+    apps = (app for app in list_rows(draft.state, "apps", row.stack) if short(app.name) not in row.down)
+    started = {
+        short(app.name): get_coming_revision(draft.state, app)
+        for app in sorted(apps, key=lambda app: app.name)
+        if not must_complete(draft.state, app)
+    }
+    update(draft, row.stack, started=started)
+
+
+def record_result(draft: Draft, row: StackDeploy) -> None:
+    """Record the end of a deploy."""
+    if draft.state.feature_level < STACK_STATES or row.status is StackDeployStatus.SUPERSEDED:
+        return
+    stack = row.stack
+    update(draft, stack, completed=map_completed(draft.state, stack))
     if row.status is StackDeployStatus.SUCCEEDED:
-        update(draft, row.stack, current=CurrentDeploy(number=row.number, source=row.source, objects=row.objects))
-    else:
-        update(draft, row.stack)
+        make_current(draft, row)
+        update(draft, stack, baseline=None, started={})
+    elif row.status is StackDeployStatus.ROLLED_BACK:
+        if (kept := _find_kept_deploy(draft.state, row)) is not None:
+            make_current(draft, kept)
+        if not list_rejected(draft.state, stack):
+            update(draft, stack, baseline=None)
+        apps = list_rows(draft.state, "apps", stack)
+        if all(has_succeeded(draft.state, app) for app in apps if is_migration(draft.state, app)):
+            update(draft, stack, started={})
+
+
+def make_current(draft: Draft, row: StackDeploy) -> None:
+    """Make a deploy the current one, and record which of its one-shots have succeeded."""
+    if draft.state.feature_level < STACK_STATES:
+        return
+    completed = {name for name in list_succeeded(draft.state, row.stack) if name not in row.overridden}
+    completed.update(name for name, each in row.migrations.items() if each.status == "succeeded")
+    objects = replace(row.objects, completed=sorted(completed.intersection(row.objects.apps)))
+    draft.put(replace(draft.state.stack_deploys[row.id], objects=objects))
+    current = CurrentDeploy(number=row.number, created_at_s=row.created_at_s, source=row.source, objects=objects)
+    update(draft, row.stack, current=current)
+
+
+def _find_kept_deploy(state: State, row: StackDeploy) -> StackDeploy | None:
+    """Return the superseded deploy to which `row` was rolled back. One that is not atomic is its rollback target."""
+    current = find_current_deploy(state, row.stack)
+    present = capture(state, row.stack, ReplacedObjects())
+    for each in reversed(list_deploys(state, row.stack)):
+        if current is not None and each.number <= current.number:
+            break
+        is_target = each.status is StackDeployStatus.SUPERSEDED and each.mode != "atomic" and not each.changes_nothing
+        if is_target and (each.objects.apps, each.objects.jobs) == (present.apps, present.jobs):
+            return each
+    return None
+
+
+def record_restore(draft: Draft, row: Restore, saved: SavedDeploy | None) -> None:
+    """Make the objects of a restore, which has just been swapped in, the current deploy."""
+    state, stack = draft.state, row.stack
+    if state.feature_level < STACK_STATES:
+        return
+    objects = capture(state, stack, ReplacedObjects())
+    if not (objects.apps or objects.jobs):
+        return
+    if saved is None:
+        # A recovery point of version 0.6.0 does not name its deploy.
+        found = infer_current_deploy(state, stack)
+        saved = SavedDeploy() if found is None else found.saved
+    known = state.stack_deploys.get(make_deploy_id(stack, saved.number))
+    is_own = known is not None and known.created_at_s == saved.created_at_s
+    current = CurrentDeploy(
+        number=saved.number if is_own else 0,
+        restore=row.number,
+        created_at_s=saved.created_at_s,
+        # A repository is untrusted input, and must not name the run of another namespace.
+        source=known.source if known and is_own else replace(saved.source, pipeline="", run_id=""),
+        objects=replace(objects, completed=[name for name in list_migrations(objects) if name in objects.apps]),
+    )
+    update(draft, stack, current=current, baseline=None, started={}, completed={})
 
 
 def forget(draft: Draft, stack: str) -> None:

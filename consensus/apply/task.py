@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from consensus.apply import run, versions
 from consensus.apply.draft import Draft
+from consensus.apply.slots import free_slots
 from consensus.apply.volume import bind_first
 from consensus.commands import CreateTasks, PlaceTasks, RemoveTasks, ReportTasks, RescheduleTasks
 from consensus.log.features import AWAITED_REPLICAS, NAMES_PER_NAMESPACE, PATIENT_ROLLOUTS
@@ -19,10 +20,12 @@ from consensus.model.node import Node, NodeStatus
 from consensus.model.task import DesiredState, Health, Task, TaskState, TaskStatus
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, not_found
 from consensus.queries.devices import map_device_holders
+from consensus.queries.endings import has_ended
 from consensus.queries.expected_ports import collect_declared_ports
 from consensus.queries.lost_replicas import is_on_lost_node
 from consensus.queries.operations import find_task_conflict
 from consensus.queries.restores import is_task_held
+from consensus.queries.stack_state import is_withheld
 from consensus.queries.volume_groups import may_mount_on
 from consensus.queries.volume_moves import find_resuming_node
 from consensus.queries.writers import is_of_app, waits_for_node
@@ -30,17 +33,38 @@ from consensus.queries.writers import is_of_app, waits_for_node
 
 def mint_task(draft: Draft, app: App, slot: int, revision: int = 0) -> Task:
     """Create a replica of `app` without a node. `revision` 0 is the app's own."""
-    task = Task(
+    task = _make_task(draft, app, slot, revision or app.revision)
+    draft.put_task(task)
+    return task
+
+
+def _make_task(draft: Draft, app: App, slot: int, revision: int) -> Task:
+    return Task(
         id=f"{short(app.name)}.{slot}.{draft.mint()}",
         app=app.name,
         slot=slot,
-        revision=revision or app.revision,
+        revision=revision,
         generation=app.generation,
         created_at_s=draft.time_s,
         bound_to=app.places.get(slot, ""),
     )
-    draft.put_task(task)
-    return task
+
+
+def restore_completion(draft: Draft, app: App) -> None:
+    """Give a one-shot the replicas of its earlier success. Like those of a removed node, they have no container."""
+    kept = set()
+    for task in draft.state.list_app_tasks(app.name):
+        is_present = task.wanted and (task.revision, task.generation) == (app.revision, app.generation)
+        if is_present and (task.has_completed or (task.node_id is not None and not has_ended(task))):
+            kept.add(task.slot)
+        else:
+            retire(draft, task)
+    status = TaskStatus(state=TaskState.COMPLETED, exit_code=0, final=True, message="completed earlier; not run again")
+    slots = (
+        sorted(app.places.keys() - kept) if app.spec.is_global else free_slots(kept, app.spec.replicas - len(kept), ())
+    )
+    for slot in slots:
+        draft.put_task(replace(_make_task(draft, app, slot, app.revision), status=status))
 
 
 def place(draft: Draft, command: PlaceTasks) -> AnyOutcome:
@@ -51,6 +75,8 @@ def place(draft: Draft, command: PlaceTasks) -> AnyOutcome:
             continue
         if placement.node_id is None:
             draft.put_task(replace(task, placement_message=placement.message, waits_for=placement.waits_for))
+            continue
+        if task.app in draft.state.apps and is_withheld(draft.state, draft.state.apps[task.app]):
             continue
         node = draft.state.nodes.get(placement.node_id)
         if node is not None and _takes(draft, node, task) and not is_task_held(draft.state, task):

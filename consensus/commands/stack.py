@@ -18,7 +18,8 @@ class BeginStackDeploy(Command, frozen=True, kw_only=True):
     """Records a deploy, at the end of the batch that has its first changes. It supersedes an open deploy.
 
     Attributes:
-        pending: the objects that the batch has not brought to their wanted state; None for those to delete.
+        pending: the objects that the batch has not brought to their wanted state; None for those to delete. Its
+            `completed` one-shots do not run.
         previous_version: the version of the stack's newest deploy when this one was planned. The command is refused if
             that has changed, or if `row` does not have the next number.
     """
@@ -36,6 +37,7 @@ class AdvanceStackDeploy(Command, frozen=True, kw_only=True):
         aborts: the rollouts to roll back.
         failures, warnings: added to those of the deploy.
         message: replaces the deploy's message, unless it is empty.
+        completed: the one-shots that the batch has restored, and that do not run again.
     """
 
     stack: str
@@ -47,6 +49,7 @@ class AdvanceStackDeploy(Command, frozen=True, kw_only=True):
     failures: tuple[DeployFailure, ...] = ()
     warnings: tuple[str, ...] = ()
     message: str = ""
+    completed: tuple[str, ...] = ()
 
 
 class RequestDeployPoint(Command, frozen=True):

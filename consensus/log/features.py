@@ -256,7 +256,8 @@ from consensus.model.schedule import has_added_form
 from consensus.model.service import ServiceCheck, ServicePort
 from consensus.model.side_container import SideContainer
 from consensus.model.stack_checkpoint import ReplacedObjects
-from consensus.model.stack_deploy import DeploySource, StackDeploy
+from consensus.model.stack_contents import StackContents
+from consensus.model.stack_deploy import DeployPoint, DeploySource, StackDeploy
 from consensus.model.strategy import Variant
 from consensus.model.task import TaskStatus
 from consensus.model.tenant import Tenant
@@ -638,6 +639,10 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (Restore, "has_stopped"): OPERATIONS,
     (DeploySource, "settings"): STACK_SETTINGS,
     (ReplacedObjects, "settings_version"): STACK_SETTINGS,
+    (StackDeploy, "migrations"): STACK_STATES,
+    (DeployPoint, "deploy"): STACK_STATES,
+    **{(kind, "completed"): STACK_STATES for kind in (AdvanceStackDeploy, ReplacedObjects, Restore, StackContents)},
+    **{(StackContents, name): STACK_STATES for name in ("deploy", "interrupted")},
     (CreateSecret, "author_rights"): INPUT_AUTHORS,
     (UpdateSecret, "author_rights"): INPUT_AUTHORS,
     (CreateConfigFile, "author_rights"): INPUT_AUTHORS,

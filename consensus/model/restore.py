@@ -116,6 +116,7 @@ class Restore(Struct, frozen=True, kw_only=True, omit_defaults=True):
         swapped_at_s: None as long as nothing has changed.
         failures: the services that did not start on the restored data.
         position: in the stack's history.
+        completed: the one-shots that do not run when the services start; see `StackContents`.
     """
 
     stack: str
@@ -146,6 +147,7 @@ class Restore(Struct, frozen=True, kw_only=True, omit_defaults=True):
     message: str = ""
     warnings: tuple[str, ...] = ()
     position: HistoryPosition | None = None
+    completed: tuple[str, ...] = ()
 
     @property
     def id(self) -> str:

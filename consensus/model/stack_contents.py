@@ -25,6 +25,7 @@ from consensus.model.namespace import Name
 from consensus.model.network_policy import NetworkPolicy
 from consensus.model.ownership import AuthorRights
 from consensus.model.service import Service
+from consensus.model.stack_deploy import SavedDeploy
 from consensus.model.volume import Volume
 from consensus.model.volume_group import VolumePolicy
 
@@ -74,6 +75,9 @@ class StackContents(Struct, frozen=True, kw_only=True, omit_defaults=True):
         confined, guarded: the apps and jobs, and the volumes, with these restrictions. An admin's restore keeps them.
         pages: by app and domain.
         omitted: what the namespace had besides, as text for a warning.
+        deploy: the stack's current deploy; None in recovery points of version 0.6.0.
+        completed: the one-shots that a restore does not run, because the data may be newer than they are.
+        interrupted: the migrations that had begun to change the data, and had not succeeded.
     """
 
     namespace: Name
@@ -99,6 +103,9 @@ class StackContents(Struct, frozen=True, kw_only=True, omit_defaults=True):
     pages: dict[Name, dict[str, DomainPage]] = {}
     backup_settings: StackBackupSettings = StackBackupSettings()
     omitted: tuple[str, ...] = ()
+    deploy: SavedDeploy | None = None
+    completed: tuple[Name, ...] = ()
+    interrupted: tuple[Name, ...] = ()
 
     @property
     def workloads(self) -> list[AppSpec | JobSpec]:

@@ -66,6 +66,31 @@ class DeploySource(Struct, frozen=True, kw_only=True, omit_defaults=True):
     settings: tuple[str, ...] = ()
 
 
+class SavedDeploy(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The deploy of a recovery point. Its time tells it from others with that number, as of a deleted stack."""
+
+    number: int = 0
+    created_at_s: float = 0.0
+    source: DeploySource = DeploySource()
+
+
+class MigrationStatus(enum.StrEnum):
+    """`pending`: it has not started. `unknown`: it was stopped before its end, or its node is lost."""
+
+    PENDING = "pending"
+    RUNNING = "running"
+    SUCCEEDED = "succeeded"
+    FAILED = "failed"
+    UNKNOWN = "unknown"
+
+
+class Migration(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A deploy's migration. `revision` is that of its app or job; 0 while it is queued, and once it is settled."""
+
+    status: MigrationStatus = MigrationStatus.PENDING
+    revision: int = 0
+
+
 class DeployAuthor(Struct, frozen=True, kw_only=True):
     """Who submitted a deploy. `rights` are those of the request, which the later steps never exceed."""
 
@@ -117,6 +142,7 @@ class DeployPoint(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     Attributes:
         replaced: the objects that differed from the deploy's before it; None for those that it creates.
+        deploy: the one that was current before it; None below feature level 7.
         snapshots: the key of each volume's snapshot, by the volume's key. Retention may have deleted it since.
         missing: why a volume has no snapshot, by its key.
     """
@@ -126,6 +152,7 @@ class DeployPoint(Struct, frozen=True, kw_only=True, omit_defaults=True):
     closed_at_s: float | None = None
     snapshots: dict[str, str] = field(default_factory=dict)
     missing: dict[str, str] = field(default_factory=dict)
+    deploy: SavedDeploy | None = None
 
     @property
     def is_pending(self) -> bool:
@@ -152,6 +179,7 @@ class StackDeploy(Struct, frozen=True, kw_only=True, omit_defaults=True):
         follows_restore: the restore that was open when the deploy was queued, and so does not supersede it; else 0.
         point: None if the deploy changes no code, or the stack has no pooled data.
         adoption: of the compose project that the deploy takes over. A failed one is kept until the next deploy.
+        migrations: by bare name. Their results do not count as changes for `version`.
     """
 
     stack: str
@@ -182,10 +210,15 @@ class StackDeploy(Struct, frozen=True, kw_only=True, omit_defaults=True):
     follows_restore: int = 0
     point: DeployPoint | None = None
     adoption: Adoption | None = None
+    migrations: dict[str, Migration] = field(default_factory=dict)
 
     @property
     def id(self) -> str:
         return make_deploy_id(self.stack, self.number)
+
+    @property
+    def saved(self) -> SavedDeploy:
+        return SavedDeploy(number=self.number, created_at_s=self.created_at_s, source=self.source)
 
     @property
     def first_attempt(self) -> int:

@@ -278,6 +278,11 @@ class Task(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return self.status.final and self.status.state is TaskState.COMPLETED
 
     @property
+    def is_restored(self) -> bool:
+        """Whether it only stands for an earlier success of its one-shot, and has never had a container."""
+        return self.has_completed and self.node_id is None and self.status.started_at_s is None
+
+    @property
     def health(self) -> Health:
         """The combined result of all health checks. A failed container makes the task unhealthy, and an unready one
         makes it unready."""

@@ -58,7 +58,7 @@ stop_order.py       the shutdown order of apps that are stopped or deleted toget
 restores.py         the restores of a stack; restore_progress.py: what the restored services are doing
 stack_history.py    the deploys, failed builds and restores of a stack as one list
 stack_property.py   the objects that are deleted with a stack
-stack_state.py      the current deploy of a stack
+stack_state.py      the current deploy of a stack; inferred_state.py: the same below feature level 7
 stack_deploys.py    the deploys of a stack; deploy_progress.py: what the services of an open one are doing
 stranded.py         tasks whose data is on a node that cannot run them, and the remedies
 recovery.py         the best way to recover a volume from its backups or its WAL archive, and what that loses

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from consensus.model.namespace import short
 from consensus.model.recovery_point import RecoveryPoint
 from consensus.model.stack_checkpoint import ReplacedObjects
-from consensus.model.stack_deploy import POINT_FREEZE_S, StackDeploy, StackDeployStatus
+from consensus.model.stack_deploy import POINT_FREEZE_S, SavedDeploy, StackDeploy, StackDeployStatus
 from consensus.model.task import Task
 from consensus.model.update_snapshot import UpdateSnapshot
 from consensus.queries.restores import has_data
@@ -39,6 +39,7 @@ class LocalPoint(Struct, frozen=True, kw_only=True):
     snapshots: dict[str, str]
     missing: dict[str, str]
     is_complete: bool
+    deploy: SavedDeploy | None = None
 
 
 def find_owner(state: State, task: Task) -> str:
@@ -137,7 +138,8 @@ def find_local_point(state: State, undone: Sequence[StackDeploy]) -> LocalPoint 
             missing[volume] = "its snapshot was deleted"
         elif not has_data(state, snapshot):
             missing[volume] = f"its snapshot on node {snapshot.node_id} is unavailable"
-    new, old = next((row.objects, row.point.replaced) for row in undone if row.point is not None)
+    new, first = next((row.objects, row.point) for row in undone if row.point is not None)
+    old = first.replaced
     objects = replace(old, apps=new.apps | old.apps, jobs=new.jobs | old.jobs, policies=new.policies | old.policies)
     specs = filter(None, (*objects.apps.values(), *objects.jobs.values()))
     mounts = [mount for spec in specs for mount in spec.all_volumes]
@@ -151,6 +153,7 @@ def find_local_point(state: State, undone: Sequence[StackDeploy]) -> LocalPoint 
         snapshots=snapshots,
         missing={short(volume): reason for volume, reason in sorted(missing.items())},
         is_complete=bool(snapshots) and not any(each.may_mean(short(name)) for each in mounts for name in missing),
+        deploy=first.deploy,
     )
 
 

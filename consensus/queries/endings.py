@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from consensus.log.features import STACK_DEPLOYS
+from consensus.log.features import STACK_DEPLOYS, STACK_STATES
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.dependency import Dependency
@@ -12,9 +12,12 @@ from consensus.model.deployment import Deployment, DeploymentStatus
 from consensus.model.findings import MOST_RESTARTS
 from consensus.model.namespace import short
 from consensus.model.node import NodeStatus
+from consensus.model.stack_deploy import MigrationStatus, StackDeployStatus
 from consensus.model.strategy import RollingUpdate, Simple
 from consensus.model.task import Task, TaskState
 from consensus.model.wait import AwaitedApp
+from consensus.queries.inferred_state import infer_migrated
+from consensus.queries.stack_state import has_started, list_tracked_runs
 from consensus.store import lookups
 from consensus.store.indexes import list_awaited_completions
 from consensus.store.state import State
@@ -69,13 +72,16 @@ def is_one_shot(state: State, app: App, spec: AppSpec) -> bool:
 
 
 def must_complete(state: State, app: App) -> bool:
-    """Return whether another app, or a job, waits for the completion of this one."""
+    """Return whether another app, or a job, waits for the completion of this one, or it is a deploy's migration."""
+    # A migration stays one to its end, even if the update that waits for it is aborted.
+    if any(each.revision == get_coming_revision(state, app) for each in list_tracked_runs(state, app)):
+        return True
     for job in state.get_members(lookups.JOBS_BY_DEPENDENCY, app.name):
         if any((each.app, each.condition) == (app.name, "completed") for each in state.jobs[job].spec.depends_on):
             return True
     names = {name for name, _ in state.specs_by_awaited_app.get(app.name, ())}
     others = (state.apps[name] for name in names if name in state.apps)
-    specs = (_get_spec(state, other, _get_coming_revision(state, other)) for other in others)
+    specs = (_get_spec(state, other, get_coming_revision(state, other)) for other in others)
     return any(app.name in list_awaited_completions(spec) for spec in specs)
 
 
@@ -93,42 +99,48 @@ def list_awaited(state: State, name: str, revision: int) -> list[AwaitedApp]:
     # A lost replica of a running app does not wait for updates: that would prolong an outage.
     awaits_updates = app is not None and (revision != app.revision or must_complete(state, app))
     dependencies = spec.depends_on
-    # A rollback does not restore one-shots. They keep the failed deploy's version, which needs that deploy's migration.
-    is_one_shot = app is not None and was_one_shot(state, app)
-    is_update = app is not None and revision != app.revision
-    is_aborted = app is not None and not is_update and _is_aborted(state, app)
-    if not is_one_shot and (is_aborted or _is_restored(state, spec.namespace, is_update=is_update)):
+    if any(each.condition == "completed" for each in dependencies) and _is_migrated(state, spec, app, revision):
         dependencies = [each for each in dependencies if each.condition != "completed"]
-    measured = (measure_dependency(state, dependency, awaits_updates=awaits_updates) for dependency in dependencies)
+    measured = (
+        _find_later_migration(state, app, each) or measure_dependency(state, each, awaits_updates=awaits_updates)
+        for each in dependencies
+    )
     return [awaited for awaited in measured if awaited is not None]
+
+
+def _is_migrated(state: State, spec: AppSpec, app: App | None, revision: int) -> bool:
+    """Return whether a revision is of an earlier deploy than the migrations that the stack has now."""
+    if state.feature_level >= STACK_STATES:
+        return app is not None and has_started(state, app, revision)
+    # These rollbacks do not restore one-shots, which keep needing the failed deploy's migration.
+    return not (app and was_one_shot(state, app)) and infer_migrated(state, spec.namespace, app, revision)
+
+
+def _find_later_migration(state: State, app: App | None, dependency: Dependency) -> AwaitedApp | None:
+    """Return the open deploy's migration while its app still has an earlier version, whose success must not count."""
+    if app is None or dependency.condition != "completed" or (other := state.apps.get(dependency.app)) is None:
+        return None
+    name = short(other.name)
+    for key in state.get_members(lookups.OPEN_DEPLOYS, other.spec.namespace):
+        row = state.stack_deploys[key]
+        migration = row.migrations.get(name)
+        if migration is None or row.rollback_changes is not None or name in row.overridden:
+            continue
+        if migration.status is MigrationStatus.SUCCEEDED or migration.revision == get_coming_revision(state, other):
+            continue
+        if row.follows_restore and row.status is StackDeployStatus.QUEUED:
+            continue
+        # A queued deploy aborts the rollouts of the apps that it updates, or waits for their end.
+        is_queued = row.status is StackDeployStatus.QUEUED and bool(app.rollout)
+        if not (is_queued and any((each.name, each.change) == (short(app.name), "update") for each in row.changes)):
+            return AwaitedApp(other.name, 0, 1, dependency.condition)
+    return None
 
 
 def was_one_shot(state: State, app: App) -> bool:
     """Return whether the app's last update has taken it for a one-shot. A crashed server looks like one now."""
     last = state.find_deployment(app) or state.deployments.get(app.failed_rollout or "")
     return must_complete(state, app) or (last is not None and last.one_shot)
-
-
-def _is_aborted(state: State, app: App) -> bool:
-    """Return whether the app's rollout is returning to a version that served before its stack's open deploy."""
-    deployment = state.find_deployment(app)
-    if deployment is None or deployment.status is not DeploymentStatus.ROLLING_BACK:
-        return False
-    rows = (state.stack_deploys[key] for key in state.get_members(lookups.OPEN_DEPLOYS, app.spec.namespace))
-    return any(short(app.name) not in row.down for row in rows)
-
-
-def _is_restored(state: State, stack: str, *, is_update: bool) -> bool:
-    """Return whether a stack's last deploy was rolled back, so that its services do not wait for migrations.
-
-    Their own migration has completed long ago. The one that they would wait for is the deploy's, which may have failed.
-    `is_update`: whether a new revision asks. Only those of the rollback itself are restored ones.
-    """
-    rows = (state.stack_deploys[key] for key in state.get_members(lookups.DEPLOYS_BY_STACK, stack))
-    newest = max(rows, key=lambda row: row.number, default=None)
-    if newest is None or newest.rollback_changes is None:
-        return False
-    return not (is_update and newest.status.is_final)
 
 
 def list_awaited_apps(state: State, app: App, revision: int) -> list[App]:
@@ -138,7 +150,7 @@ def list_awaited_apps(state: State, app: App, revision: int) -> list[App]:
         for awaited in list_awaited(state, *unvisited.pop()):
             if awaited.name not in found and awaited.name in state.apps:
                 found[awaited.name] = state.apps[awaited.name]
-                unvisited.append((awaited.name, _get_coming_revision(state, found[awaited.name])))
+                unvisited.append((awaited.name, get_coming_revision(state, found[awaited.name])))
     return list(found.values())
 
 
@@ -155,7 +167,7 @@ def list_indirect_dependencies(state: State, names: Iterable[str]) -> Iterator[D
     while unvisited:
         if (app := state.apps.get(unvisited.pop())) is None:
             continue
-        for dependency in _get_spec(state, app, _get_coming_revision(state, app)).depends_on:
+        for dependency in _get_spec(state, app, get_coming_revision(state, app)).depends_on:
             yield dependency
             if dependency.app not in seen:
                 seen.add(dependency.app)
@@ -199,12 +211,14 @@ def measure_dependency(state: State, dependency: Dependency, *, awaits_updates: 
     tasks, needed = _list_replicas(state, app), app.spec.least_available
     if dependency.condition == "completed":
         # The run of the last migration says nothing about the next one.
-        revision = _get_coming_revision(state, app)
+        revision = get_coming_revision(state, app)
         tasks = [task for task in tasks if task.revision == revision and task.generation == app.generation]
     elif awaits_updates and (update := _find_automatic_replacement(state, app)) is not None:
         # The old replicas are about to stop, and many programs exit if their database is down when they start.
         tasks = [task for task in tasks if task.revision == update.new_revision]
         needed = min(needed, 1)
+    elif awaits_updates and _is_rolling_back(state, app):
+        tasks = [task for task in tasks if task.revision == app.revision]
     if not app.spec.replicas and (deployment := _find_forward_deployment(state, app)) is not None:
         needed = min(1, deployment.replicas)
     ready = sum(_meets(state, task, dependency.condition) for task in tasks)
@@ -229,6 +243,10 @@ def _find_forward_deployment(state: State, app: App) -> Deployment | None:
     return None if deployment is None or deployment.status is DeploymentStatus.ROLLING_BACK else deployment
 
 
+def _is_rolling_back(state: State, app: App) -> bool:
+    return state.feature_level >= STACK_STATES and bool(app.rollout) and _find_forward_deployment(state, app) is None
+
+
 def _find_automatic_replacement(state: State, app: App) -> Deployment | None:
     """Return the app's deployment if it replaces the replicas without a trial or an approval, which may take days."""
     deployment = state.find_deployment(app)
@@ -237,7 +255,7 @@ def _find_automatic_replacement(state: State, app: App) -> Deployment | None:
     return deployment if isinstance(deployment.strategy, RollingUpdate | Simple) and not deployment.in_place else None
 
 
-def _get_coming_revision(state: State, app: App) -> int:
+def get_coming_revision(state: State, app: App) -> int:
     deployment = _find_forward_deployment(state, app)
     return app.revision if deployment is None else deployment.new_revision
 

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from consensus.log.features import STACK_DEPLOYS
+from consensus.log.features import STACK_DEPLOYS, STACK_STATES
 from consensus.model.app import App
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.node import Node, NodeStatus
 from consensus.model.task import Task, TaskState
 from consensus.queries.endings import has_ended
 from consensus.queries.stack_deploys import is_migration, list_replicas
+from consensus.queries.stack_state import has_completed
 from consensus.queries.volume_groups import list_task_groups
 from consensus.store.state import State
 from consensus.store.tables import list_labelled
@@ -50,3 +51,17 @@ def list_running_migrations(state: State, stack: str) -> list[Task]:
         for task in list_replicas(state, app)
         if task.node_id is not None and not has_ended(task)
     ]
+
+
+def keeps_result(state: State, app: App) -> bool:
+    """Return whether the app is a stack's migration, or completed one-shot, that only a user's command runs again."""
+    if state.feature_level < STACK_STATES or STACK_LABEL not in app.spec.labels:
+        return False
+    return is_migration(state, app) or has_completed(state, app)
+
+
+def awaits_migration_end(state: State, app: App) -> bool:
+    """Return whether the app must not get new secret versions yet: a migration of its stack may be using it."""
+    if state.feature_level < STACK_STATES or STACK_LABEL not in app.spec.labels:
+        return False
+    return bool(list_running_migrations(state, app.spec.namespace))

@@ -47,6 +47,8 @@ def list_retained_objects(state: State, stack: str) -> Iterator[ReplacedObjects]
         yield row.objects
         if row.point is not None:
             yield row.point.replaced
+    if (known := state.stack_states.get(stack)) is not None:
+        yield from filter(None, (known.current and known.current.objects, known.baseline))
 
 
 def list_retained_specs(state: State, stack: str) -> Iterator[AppSpec | JobSpec]:

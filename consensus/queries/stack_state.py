@@ -1,8 +1,14 @@
-"""The current deploy of a stack."""
+"""The current deploy of a stack, and the recorded results of its migrations."""
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
+from consensus.model.app import App
+from consensus.model.namespace import short
+from consensus.model.stack_deploy import Migration, MigrationStatus, StackDeployStatus
 from consensus.model.stack_state import CurrentDeploy
+from consensus.store import lookups
 from consensus.store.state import State
 
 
@@ -10,3 +16,36 @@ def find_current_deploy(state: State, stack: str) -> CurrentDeploy | None:
     """Return the version that the stack should run; None if no deploy has succeeded, or below feature level 7."""
     row = state.stack_states.get(stack)
     return None if row is None else row.current
+
+
+def has_completed(state: State, app: App) -> bool:
+    """Return whether all replicas have exited with 0, and are of the app's present revision."""
+    replicas = [task for task in state.list_app_tasks(app.name) if task.wanted]
+    return bool(replicas) and all(task.has_completed and task.revision == app.revision for task in replicas)
+
+
+def has_succeeded(state: State, app: App) -> bool:
+    """Return whether the app's present revision is a one-shot that has completed, now or in an earlier run."""
+    row = state.stack_states.get(app.spec.namespace)
+    return (row is not None and row.completed.get(short(app.name)) == app.revision) or has_completed(state, app)
+
+
+def has_started(state: State, app: App, revision: int) -> bool:
+    """Return whether this revision was past its own migrations when a newer deploy began."""
+    row = state.stack_states.get(app.spec.namespace)
+    return row is not None and row.started.get(short(app.name)) == revision
+
+
+def list_tracked_runs(state: State, app: App) -> Iterator[Migration]:
+    """Yield the records of the deploys for which the app runs, or is going to run, as a migration."""
+    name = short(app.name)
+    for key in state.get_members(lookups.DEPLOYS_BY_MIGRATION, (app.spec.namespace, name)):
+        yield state.stack_deploys[key].migrations[name]
+
+
+def is_withheld(state: State, app: App) -> bool:
+    """Return whether the app is a migration that must not start, because its deploy is about to be rolled back."""
+    if not any(each.status is MigrationStatus.PENDING for each in list_tracked_runs(state, app)):
+        return False
+    rows = (state.stack_deploys[key] for key in state.get_members(lookups.OPEN_DEPLOYS, app.spec.namespace))
+    return any(row.status is StackDeployStatus.ROLLING_BACK and row.rollback_changes is None for row in rows)

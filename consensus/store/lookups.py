@@ -283,6 +283,12 @@ OPEN_DEPLOYS: Lookup[str] = _declare(
     "stack_deploys", "open stack", lambda _, row: () if row.status.is_final else (row.stack,)
 )
 """The deploy that has not ended, by its stack."""
+DEPLOYS_BY_MIGRATION: Lookup[str] = _declare(
+    "stack_deploys",
+    "migration",
+    lambda _, row: [(row.stack, name) for name, each in row.migrations.items() if each.revision],
+)
+"""The deploys that still record the result of a migration, by their stack and its bare name."""
 UNSWITCHED_ADOPTIONS: Lookup[str] = _declare(
     "stack_deploys",
     "adopting stack",

@@ -13,6 +13,7 @@ from typing import Any
 from consensus.commands import CreateDeployment
 from consensus.model.deployment import Change
 from consensus.queries.data_uses import FIELDS
+from consensus.queries.migrations import awaits_migration_end
 from consensus.queries.new_versions import NewVersions, find_new_versions
 from consensus.store import lookups
 from consensus.store.persistent_map import EMPTY, Map
@@ -36,23 +37,27 @@ class DataWatch:
         self._seen: dict[str, Map[str, Any]] = dict.fromkeys(FIELDS, EMPTY)
         self._waiting: set[str] = set()
         """The apps that had news when they were looked at last."""
+        self._held: set[str] = set()
+        """Those of them that wait for a migration."""
 
     def plan(self, state: State, changed: Iterable[str], wall_s: float) -> list[CreateDeployment]:
         """`changed` are the apps that were written since the last call."""
         names, seen = set(changed), self._seen
         self._seen = {table: getattr(state, table) for table in FIELDS}
         written = [(table, key) for table, rows in self._seen.items() for key in rows.diff(seen[table])]
+        names.update(self._held)
         if written or wall_s >= self.due_at_s:
             self.due_at_s = _INF
             names.update(self._waiting, state.find(lookups.APPS_BY_DATA, *written))
         waiting = dict(collect("app", names, lambda name: [(name, news)] if (news := _find_due(state, name)) else []))
         self._waiting = (self._waiting - names) | waiting.keys()
+        self._held = {name for name in waiting if awaits_migration_end(state, state.apps[name])}
         later = [news.since_s + SETTLE_S for news in waiting.values() if news.since_s + SETTLE_S > wall_s]
         self.due_at_s = min(self.due_at_s, *later, _INF)
         return [
             CreateDeployment(app=name, change=Change(), execute=True, reason=", ".join(news.texts))
             for name, news in sorted(waiting.items())
-            if news.since_s + SETTLE_S <= wall_s
+            if news.since_s + SETTLE_S <= wall_s and name not in self._held
         ]
 
 

@@ -16,6 +16,7 @@ from consensus.model.app import App
 from consensus.model.deployment import Share, shares
 from consensus.model.task import Task, TaskState
 from consensus.queries.restores import is_held
+from consensus.queries.stack_state import is_withheld
 from consensus.store.anonymous_volumes import list_slots_with_data
 from consensus.store.state import State
 
@@ -53,6 +54,9 @@ def sets_of(state: State, app: App) -> list[ReplicaSet]:
     tasks: Sequence[Task] = state.list_app_tasks(app.name)
     if state.is_suspended(app.spec.namespace) or is_held(state, app.spec):
         return [ReplicaSet(replicas=0, slots={}, revisions={}, surplus=[task for task in tasks if task.wanted])]
+    if is_withheld(state, app):
+        pending = [task for task in tasks if task.wanted and task.node_id is None and not task.has_completed]
+        return [ReplicaSet(replicas=0, slots={}, revisions={}, surplus=pending)]
     if app.name not in state.changing_apps:
         return [_make(state, app, [Share(app.revision, app.spec.replicas)], wanted_by_slot(tasks))]
     standby = app.standby

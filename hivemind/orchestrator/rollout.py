@@ -233,7 +233,7 @@ def _decide_back(state: State, app: App, deployment: Deployment, wall_s: float) 
     given_up = deployment.forced and wall_s >= deadline_s + patience_s
     if app.standby is None and len(old) == len(wanted) and (missing == 0 or given_up):
         # The rollback completes even if old replicas fail, to allow another deployment that repairs the app.
-        failing = sum(task.failing and not task.serving for task in old) + missing
+        failing = sum(task.failing and not (task.serving or task.has_completed) for task in old) + missing
         waits_in_vain = find_failed_dependency(state, app.name, app.revision) is not None
         if late or waits_in_vain or all(state.serves(task) or task.failing for task in old):
             message = deployment.message

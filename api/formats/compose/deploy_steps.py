@@ -46,6 +46,10 @@ async def start(services: Services, row: StackDeploy) -> None:
     if starts_from_restore(call.state, row):
         await _start_after_restore(call, row)
         return
+    if row.source.kind == "rollback" and row.mode == "immediate":
+        # It has waited for the migration of the deploy that it interrupts, which can therefore not be redone.
+        await _return_to_checkpoint(call, row, StackDeployStatus.APPLYING)
+        return
     plan = await trio.to_thread.run_sync(_plan_start, call.state, row, call.identity.reach(DISMISS).holds(row.stack))
     if row.adoption is None:
         now, first = await split_stages(call, plan)
@@ -65,14 +69,16 @@ async def _start_after_restore(call: Call, row: StackDeploy) -> None:
     apps = {name: spec and name_old_versions(state, spec) for name, spec in objects.apps.items()}
     repeated = frozenset(each.name for each in row.changes if (each.kind, each.change) == ("job", "create"))
     make_plan = partial(plan_objects, state, stack, replace(objects, apps=apps), pins=True, repeated=repeated)
-    plan = await trio.to_thread.run_sync(partial(make_plan, unsized=row.unsized))
+    plan = await trio.to_thread.run_sync(
+        partial(make_plan, unsized=row.unsized, completed=frozenset(objects.completed))
+    )
     now, first = await split_stages(call, plan)
     record = partial(make_checkpoint, state, stack, now, first=first, is_of_run=bool(row.source.run_id), has_more=True)
     checkpoint = await trio.to_thread.run_sync(record) if row.checkpoint else None
     records: list[AnyCommand] = [*plan_checkpoint(state, stack, checkpoint and replace(checkpoint, id=row.checkpoint))]
     applied = await trio.to_thread.run_sync(describe_changes, state, plan.changes, first.deferred if first else ())
     files = {**await plan_earlier_files(call, stack, row.objects.files_version), **settings.operations}
-    await execute(call, now, files, [*records, _advance(row, StackDeployStatus.APPLYING, applied)])
+    await execute(call, now, files, [*records, _advance(row, StackDeployStatus.APPLYING, plan, applied)])
 
 
 async def finish(services: Services, row: StackDeploy) -> None:
@@ -86,12 +92,16 @@ async def roll_back(services: Services, row: StackDeploy) -> None:
     """Restore what the deploy, and those that it has superseded, have replaced."""
     call = _make_call(services, row, identify_recovery(services.deps.replica.state, row))
     call.is_recovery = True
+    await _return_to_checkpoint(call, row, StackDeployStatus.ROLLING_BACK)
+
+
+async def _return_to_checkpoint(call: Call, row: StackDeploy, status: StackDeployStatus) -> None:
     known = find_checkpoint(call.state, row)
     if known is None:
         raise Conflict("the previous version is no longer on record")
     rollback = await prepare_rollback(call, known, [each.name for each in row.failures], row)
     applied = await trio.to_thread.run_sync(describe_changes, rollback.plan.state, rollback.plan.changes)
-    step = _advance(row, StackDeployStatus.ROLLING_BACK, applied, rollback.warnings)
+    step = _advance(row, status, rollback.plan, applied, rollback.warnings)
     await execute(call, rollback.plan.changes, rollback.files, [rollback.record, step])
 
 
@@ -131,6 +141,7 @@ def _plan_start(state: State, row: StackDeploy, dismisses: bool) -> Plan:
         restarts=frozenset(each.name for each in row.changes if each.change == "restart"),
         repeated=frozenset(each.name for each in row.changes if (each.kind, each.change) == ("job", "create")),
         unsized=set(row.unsized) - scaled,
+        completed=frozenset(objects.completed),
     )
 
 
@@ -161,11 +172,15 @@ async def _commit(
         extend = partial(make_checkpoint, state, row.stack, now, first=first, is_of_run=known.is_of_run, extends=True)
         records += plan_checkpoint(state, row.stack, await trio.to_thread.run_sync(extend))
     applied = await trio.to_thread.run_sync(describe_changes, state, plan.changes, first.deferred if first else ())
-    await execute(call, now, {}, [*records, _advance(row, status, applied)])
+    await execute(call, now, {}, [*records, _advance(row, status, plan, applied)])
 
 
 def _advance(
-    row: StackDeploy, status: StackDeployStatus, applied: tuple[ObjectChange, ...], warnings: Sequence[str] = ()
+    row: StackDeploy,
+    status: StackDeployStatus,
+    plan: Plan,
+    applied: tuple[ObjectChange, ...],
+    warnings: Sequence[str] = (),
 ) -> AdvanceStackDeploy:
     return AdvanceStackDeploy(
         stack=row.stack,
@@ -174,6 +189,7 @@ def _advance(
         status=status,
         applied=applied,
         warnings=tuple(warnings),
+        completed=tuple(sorted(plan.wanted.completed)),
     )
 
 

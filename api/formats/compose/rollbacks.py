@@ -11,12 +11,12 @@ from msgspec.structs import replace
 
 from api.deploy_engine.checkpoints import list_names, make_id, note_objects
 from api.deploy_engine.deploy_rows import MEMBER_KINDS, make_row, plan_begin
-from api.deploy_engine.execution import Deployed, execute
+from api.deploy_engine.execution import Deployed, describe_object, execute, rehearse_plan
 from api.deploy_engine.outdated_jobs import note_outdated_jobs
 from api.deploy_engine.restoring import omit_objects, plan_rollback
 from api.deploy_engine.reverts import warn_of_lost_routes
 from api.deploy_engine.stages import Plan
-from api.deploy_engine.submission import Submission, submit
+from api.deploy_engine.submission import Submission, is_migrating, submit
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.formats.compose.settings_rollback import restore_settings
@@ -30,7 +30,7 @@ from consensus.log.features import STACK_DEPLOYS
 from consensus.model.app_spec import HOOK_LABEL
 from consensus.model.namespace import short
 from consensus.model.stack_checkpoint import FailedDeploy, ReplacedObjects, StackCheckpoint
-from consensus.model.stack_deploy import DeploySource, StackDeploy
+from consensus.model.stack_deploy import DeploySource, StackDeploy, StackDeployStatus
 from consensus.queries import data_uses
 from consensus.queries.delegates import has_power
 from consensus.queries.stack_deploys import find_row, list_deploys
@@ -63,7 +63,8 @@ async def prepare_rollback(
     `row`: the open deploy, whose manual changes stay.
     """
     state, stack = call.state, known.stack
-    replaced = known.before if row is None else omit_objects(known.before, row.overridden)
+    replaced = _add_last_successes(state, stack, known.before)
+    replaced = replaced if row is None else omit_objects(replaced, row.overridden)
     settings = await restore_settings(call, stack, replaced, is_requested=failed is None)
     plan, warnings = await trio.to_thread.run_sync(
         partial(
@@ -89,8 +90,19 @@ async def prepare_rollback(
     return Rollback(plan, warnings, {**files, **settings.operations}, SetStackCheckpoint(stack, checkpoint))
 
 
+def _add_last_successes(state: State, stack: str, before: ReplacedObjects) -> ReplacedObjects:
+    """Return a rollback target in which the one-shots that an earlier deploy left failed have their last good specs."""
+    row = state.stack_states.get(stack)
+    if row is None or row.baseline is None:
+        return before
+    unproven = set(row.baseline.completed).difference(before.completed)
+    names = sorted(name for name in unproven if name not in before.apps or before.apps[name] is not None)
+    apps = before.apps | {name: row.baseline.apps[name] for name in names}
+    return replace(before, apps=apps, completed=[*before.completed, *names])
+
+
 async def undo_last_deploy(call: Call, stack: str, checkpoint: str | None, failed: list[str] | None) -> Deployed | None:
-    """Return to the stack's checkpoint at once. None if there is nothing to roll back. Raises ApiError."""
+    """Return to the stack's checkpoint. None if there is nothing to roll back. Raises ApiError."""
     known = call.state.last_deploys.get(stack)
     if (known is None or (known.is_spent and known.failure is not None)) and failed is None:
         earlier = f"`hivemind stack history {stack}` lists the deploys for --to, and " * bool(
@@ -106,6 +118,8 @@ async def undo_last_deploy(call: Call, stack: str, checkpoint: str | None, faile
         return None
     rollback = await prepare_rollback(call, known, failed)
     plan, row, record = rollback.plan, None, rollback.record
+    if is_migrating(plan):
+        return await _queue_rollback(call, known, plan)
     records: list[AnyCommand] = [record]
     if plan.state.feature_level >= STACK_DEPLOYS:
         row = make_row(plan, call.author, DeploySource(), mode="immediate", warnings=tuple(rollback.warnings))
@@ -116,6 +130,16 @@ async def undo_last_deploy(call: Call, stack: str, checkpoint: str | None, faile
     done = await execute(call, plan.changes, rollback.files, records)
     warnings = [*rollback.warnings, *_warn_of_jobs(call, plan)]
     return Deployed(done.objects, warnings, deploy=None if row is None else row.number)
+
+
+async def _queue_rollback(call: Call, known: StackCheckpoint, plan: Plan) -> Deployed:
+    """Leave the rollback to the leader, which plans it again when the running migration has ended."""
+    await rehearse_plan(call, plan.changes, applied=False)
+    row = make_row(plan, call.author, DeploySource(), mode="immediate", status=StackDeployStatus.QUEUED)
+    pending = [each for each in plan.changes if each.verb != "none"]
+    row = replace(row, source=DeploySource(kind="rollback"), checkpoint=known.id)
+    await execute(call, [], {}, [plan_begin(plan, row, pending)])
+    return Deployed(list(map(describe_object, plan.changes)), [], deploy=row.number)
 
 
 async def return_to_deploy(call: Call, row: StackDeploy, timeout_s: float) -> Deployed:

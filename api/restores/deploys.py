@@ -1,0 +1,69 @@
+"""What a recovery point saves of a stack's deploys: the current one, and the state of its migrations. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from consensus.apply.naming import as_written
+from consensus.apply.stack_objects import capture_stable, list_rows
+from consensus.model.namespace import short
+from consensus.model.stack_checkpoint import ReplacedObjects
+from consensus.model.stack_contents import StackContents
+from consensus.model.stack_deploy import MigrationStatus, SavedDeploy, StackDeployStatus
+from consensus.queries.migrations import list_running_migrations
+from consensus.queries.stack_deploys import find_open_deploy, list_deploys, list_replicas
+from consensus.store.state import State
+
+
+def find_stable_objects(state: State, stack: str) -> ReplacedObjects | None:
+    """Return what to save instead of the present members while a deploy is open or has failed; else None."""
+    row = state.stack_states.get(stack)
+    if row is None or row.baseline is None:
+        return None
+    stable = capture_stable(state, stack)
+    apps, jobs, policies = (
+        {short(each.name): each for each in list_rows(state, table, stack)}
+        for table in ("apps", "jobs", "network_policies")
+    )
+    paused = {
+        name: replace(spec, suspended=True)
+        for name, spec in stable.jobs.items()
+        if spec is not None and name in jobs and jobs[name].is_paused
+    }
+    return replace(
+        stable,
+        apps=dict.fromkeys(apps) | stable.apps,
+        jobs=dict.fromkeys(jobs) | stable.jobs | paused,
+        policies=dict.fromkeys(policies) | stable.policies,
+    )
+
+
+def add_deploy(state: State, contents: StackContents, objects: ReplacedObjects | None) -> StackContents:
+    """Return the contents, which have `objects` if those are given, with their deploy and its migrations."""
+    stack = contents.namespace
+    if (row := state.stack_states.get(stack)) is None:
+        return contents
+    saved = SavedDeploy() if row.current is None else row.current.saved
+    if (deploy := find_open_deploy(state, stack)) is not None and deploy.status is StackDeployStatus.FINISHING:
+        saved = deploy.saved
+    interrupted = {short(task.app) for task in list_running_migrations(state, stack)}
+    if row.baseline is not None:
+        runs = (pair for each in list_deploys(state, stack) for pair in each.migrations.items())
+        last = {name: each.status for name, each in runs if each.status is not MigrationStatus.PENDING}
+        interrupted.update(name for name, status in last.items() if status is MigrationStatus.UNKNOWN)
+    outdated = _list_outdated(state, contents, set(() if objects is None else objects.completed))
+    return replace(contents, deploy=saved, completed=tuple(sorted(outdated)), interrupted=tuple(sorted(interrupted)))
+
+
+def _list_outdated(state: State, contents: StackContents, succeeded: set[str]) -> Iterator[str]:
+    """Yield the saved one-shots that a newer version has followed. They may fail on the data that it has left."""
+    for app in list_rows(state, "apps", contents.namespace):
+        if (spec := contents.apps.get(name := short(app.name))) is None:
+            continue
+        if app.rollout or replace(spec, replicas=app.spec.replicas) != as_written(state, app.spec, pins=True):
+            if name in succeeded:
+                yield name
+        elif any(task.is_restored for task in list_replicas(state, app)):
+            yield name

@@ -1,0 +1,137 @@
+"""The migrations of a deploy: lists them, records their results, and restores old versions without running them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from consensus.apply import rollout
+from consensus.apply.draft import Draft
+from consensus.apply.hook import stop_hooks
+from consensus.apply.stack_rollouts import find_running_deployment
+from consensus.apply.task import restore_completion
+from consensus.log.features import STACK_STATES
+from consensus.model.app import App
+from consensus.model.deployment import DeploymentStatus
+from consensus.model.event import EventType
+from consensus.model.job import Job
+from consensus.model.namespace import short
+from consensus.model.run import JobRunStatus
+from consensus.model.stack_checkpoint import ReplacedObjects
+from consensus.model.stack_deploy import Migration, MigrationStatus, StackDeploy, StackDeployStatus
+from consensus.queries.endings import get_coming_revision, has_ended
+from consensus.queries.lost_replicas import is_on_lost_node
+from consensus.queries.stack_deploys import find_row, list_replicas
+from consensus.store import lookups
+from consensus.store.state import State
+
+_UNFINISHED = (MigrationStatus.RUNNING, MigrationStatus.UNKNOWN)
+
+
+def list_migrations(objects: ReplacedObjects) -> list[str]:
+    """Return the apps whose completion other members wait for, and the jobs without a schedule."""
+    specs = filter(None, (*objects.apps.values(), *objects.jobs.values()))
+    awaited = {short(each.app) for spec in specs for each in spec.depends_on if each.condition == "completed"}
+    apps = (name for name, spec in objects.apps.items() if spec and name in awaited and spec.restart.policy != "always")
+    jobs = (name for name, spec in objects.jobs.items() if spec and not (spec.schedule or spec.suspended))
+    return sorted((*apps, *jobs))
+
+
+def attach_migrations(state: State, row: StackDeploy) -> StackDeploy:
+    """Return the deploy with its migrations, each tied to the revision that runs it unless its change is queued."""
+    if state.feature_level < STACK_STATES:
+        return row
+    is_queued = row.status is StackDeployStatus.QUEUED
+    queued = {each.name for each in row.changes if is_queued and each.kind in ("app", "job") and each.change != "none"}
+
+    def attach(name: str) -> Migration:
+        if name in queued or (found := _find_workload(state, row, name)) is None:
+            return Migration()
+        revision = get_coming_revision(state, found) if isinstance(found, App) else found.revision
+        return _observe(state, row, name, Migration(revision=revision))
+
+    return replace(row, migrations={name: attach(name) for name in list_migrations(row.objects)})
+
+
+def track_migrations(draft: Draft) -> None:
+    """At the end of an entry, record what it has changed about migrations. The versions of the deploys stay."""
+    state = draft.state
+    if not (terms := state.list_terms(lookups.DEPLOYS_BY_MIGRATION)):
+        return
+    names, tables = set(map(short, draft.touched_apps)), {table for table, _ in draft.written}
+    is_any = not tables.isdisjoint(("nodes", "runs"))
+    for stack, name in sorted(term for term in terms if is_any or term[1] in names):
+        for key in sorted(state.get_members(lookups.DEPLOYS_BY_MIGRATION, (stack, name))):
+            row = draft.state.stack_deploys[key]
+            if (seen := _observe(state, row, name, row.migrations[name])) != row.migrations[name]:
+                draft.put(replace(row, migrations=row.migrations | {name: seen}))
+
+
+def wake_migrations(draft: Draft, row: StackDeploy) -> None:
+    """Make the leader plan the deploy's migrations again, because their start depends on its status."""
+    found = (_find_workload(draft.state, row, name) for name in row.migrations)
+    draft.touched_apps.update(each.name for each in found if each is not None)
+
+
+def _find_workload(state: State, row: StackDeploy, name: str) -> App | Job | None:
+    found: App | Job | None = find_row(state, "jobs" if name in row.objects.jobs else "apps", row.stack, name)
+    return found
+
+
+def _observe(state: State, row: StackDeploy, name: str, known: Migration) -> Migration:
+    """Return the next record. It loses its revision when the deploy has ended, and the result can no longer change."""
+    found = _find_workload(state, row, name)
+    if isinstance(found, App):
+        seen = _observe_app(state, found, known.revision)
+        is_coming = bool(found.rollout) and get_coming_revision(state, found) == known.revision
+    else:
+        seen, is_coming = None if found is None else _observe_job(state, found, known.revision), False
+    if seen is None or (seen is MigrationStatus.PENDING and known.status in _UNFINISHED):
+        status = MigrationStatus.UNKNOWN if known.status in _UNFINISHED else known.status
+    else:
+        status = seen
+    has_result = status in (MigrationStatus.SUCCEEDED, MigrationStatus.FAILED)
+    is_over = row.status.is_final and (has_result or (seen is None and not is_coming))
+    return Migration(status=status, revision=0 if is_over else known.revision)
+
+
+def _observe_app(state: State, app: App, revision: int) -> MigrationStatus | None:
+    """Return None if the revision has no replicas."""
+    tasks = [task for task in list_replicas(state, app) if task.revision == revision]
+    if not tasks:
+        return None
+    if running := [task for task in tasks if task.node_id is not None and not has_ended(task)]:
+        return (
+            MigrationStatus.UNKNOWN
+            if any(is_on_lost_node(state, each) for each in running)
+            else MigrationStatus.RUNNING
+        )
+    if all(task.has_completed for task in tasks):
+        return MigrationStatus.SUCCEEDED
+    has_failed = any(has_ended(task) and not task.has_completed for task in tasks)
+    return MigrationStatus.FAILED if has_failed else MigrationStatus.PENDING
+
+
+def _observe_job(state: State, job: Job, revision: int) -> MigrationStatus | None:
+    if job.revision != revision:
+        return None
+    if not (runs := state.list_runs(job.name)):
+        return MigrationStatus.PENDING
+    results = {JobRunStatus.RUNNING: MigrationStatus.RUNNING, JobRunStatus.SUCCEEDED: MigrationStatus.SUCCEEDED}
+    return results.get(runs[-1].status, MigrationStatus.FAILED)
+
+
+def skip_one_shots(draft: Draft, stack: str, names: Iterable[str]) -> None:
+    """Give these apps, whose wanted versions have succeeded before, that result instead of another run."""
+    for name in sorted(names):
+        if (app := find_row(draft.state, "apps", stack, name)) is None:
+            continue
+        if (update := find_running_deployment(draft.state, app)) is not None:
+            stop_hooks(draft, update, "the one-shot does not run again")
+            if not update.promoted:
+                update = rollout.take_over(draft, app, update)
+            app = rollout.end_standby(draft, draft.state.apps[app.name])
+            update = rollout.finish(draft, app, update, DeploymentStatus.COMPLETED, "restored without running it again")
+            rollout.emit(draft, EventType.DEPLOYMENT_COMPLETED, update)
+        restore_completion(draft, draft.state.apps[app.name])

@@ -1,0 +1,133 @@
+"""The members of a stack as users would write them: as they are now, and as one version that is fit to be saved."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, TypeVar
+
+from msgspec.structs import replace
+
+from consensus.apply.naming import as_written
+from consensus.apply.stack_rollouts import find_coming_spec
+from consensus.log.features import STACK_STATES
+from consensus.model.app_spec import HOOK_LABEL, STACK_LABEL, AppSpec
+from consensus.model.mounts import DataMount
+from consensus.model.namespace import short
+from consensus.model.stack_checkpoint import ReplacedObjects
+from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
+from consensus.model.workload import WorkloadSpec
+from consensus.queries import data_uses
+from consensus.queries.endings import get_coming_revision, is_stopped, list_awaited
+from consensus.queries.stack_deploys import find_open_deploy, find_row, find_settings_version, list_deploys
+from consensus.queries.stack_state import has_succeeded
+from consensus.store.state import State
+from consensus.store.tables import list_labelled
+
+T = TypeVar("T")
+W = TypeVar("W", bound=WorkloadSpec)
+
+
+def list_rows(state: State, table: str, stack: str) -> list[Any]:
+    """Return the stack's apps, jobs or network policies, without those of a chart's hooks."""
+    rows = list_labelled(state, table, stack, STACK_LABEL, stack)
+    return [row for row in rows if HOOK_LABEL not in getattr(row, "spec", row).labels]
+
+
+def list_succeeded(state: State, stack: str) -> list[str]:
+    """Return the one-shots whose present specs have succeeded, for `ReplacedObjects.completed`."""
+    apps = list_rows(state, "apps", stack) if state.feature_level >= STACK_STATES else ()
+    return sorted(short(app.name) for app in apps if has_succeeded(state, app))
+
+
+def capture_working(state: State, stack: str) -> ReplacedObjects:
+    """Return the members without what a failed deploy has left: its migration, and the services that wait for it."""
+    present = capture(state, stack, ReplacedObjects())
+    apps = {short(app.name): app for app in list_rows(state, "apps", stack)}
+    done = [
+        name for name in list_succeeded(state, stack) if get_coming_revision(state, apps[name]) == apps[name].revision
+    ]
+    row, rejected = state.stack_states.get(stack), list_rejected(state, stack)
+    if row is None or row.baseline is None or not rejected:
+        return replace(present, completed=done)
+    earlier = {name: row.baseline.apps.get(name) for name in rejected}
+    for name, app in apps.items():
+        awaited = list_awaited(state, app.name, get_coming_revision(state, app))
+        if any(short(each.name) in rejected for each in awaited):
+            earlier[name] = row.baseline.apps.get(name)
+    earlier = {name: spec and _stop(spec) if is_stopped(state, apps[name]) else spec for name, spec in earlier.items()}
+    completed = {*done}.difference(earlier) | earlier.keys() & {*row.baseline.completed}
+    return replace(present, apps=_overlay(present.apps, earlier), completed=sorted(completed))
+
+
+def capture_stable(state: State, stack: str) -> ReplacedObjects:
+    """Return the current deploy with its manual changes. Unlike the present members, it is never half a deploy."""
+    row, deploy = state.stack_states.get(stack), find_open_deploy(state, stack)
+    baseline, present = None if row is None else row.baseline, capture_working(state, stack)
+    if deploy is None or deploy.status is StackDeployStatus.FINISHING or baseline is None or not baseline.apps:
+        return present
+    return _add_manual_changes(baseline, deploy, present)
+
+
+def list_rejected(state: State, stack: str) -> list[str]:
+    """Return the migrations that have not succeeded in the version that a failed deploy has given them."""
+    row = state.stack_states.get(stack)
+    if row is None or row.baseline is None or not row.baseline.apps or find_open_deploy(state, stack) is not None:
+        return []
+    listed, completed = (
+        {name for each in list_deploys(state, stack) for name in each.migrations},
+        row.baseline.completed,
+    )
+    return sorted(
+        name
+        for app in list_rows(state, "apps", stack)
+        if (name := short(app.name)) in listed and (name in completed or name not in row.baseline.apps)
+        if not has_succeeded(state, app) or get_coming_revision(state, app) != app.revision
+    )
+
+
+def _add_manual_changes(baseline: ReplacedObjects, deploy: StackDeploy, present: ReplacedObjects) -> ReplacedObjects:
+    apps = {name: present.apps.get(name) for name in deploy.overridden}
+    for name in set(deploy.scaled).difference(apps):
+        if (old := baseline.apps.get(name)) is not None and (new := present.apps.get(name)) is not None:
+            apps[name] = replace(old, replicas=new.replicas)
+    completed = {*baseline.completed}.difference(deploy.overridden) | {*present.completed} & {*deploy.overridden}
+    return replace(
+        baseline,
+        apps=_overlay(baseline.apps, apps),
+        jobs=_overlay(baseline.jobs, {name: present.jobs.get(name) for name in deploy.overridden}),
+        completed=sorted(completed),
+    )
+
+
+def _stop(spec: AppSpec) -> AppSpec:
+    return replace(spec, replicas=0)
+
+
+def capture(state: State, stack: str, pending: ReplacedObjects) -> ReplacedObjects:
+    """Return the members of the stack as they will be when its rollouts and the `pending` changes are done."""
+    apps = (find_coming_spec(state, app) for app in list_rows(state, "apps", stack))
+    jobs = (job.unpaused_spec for job in list_rows(state, "jobs", stack))
+    files = find_row(state, "secrets", stack, STACK_LABEL)
+    return ReplacedObjects(
+        apps=_overlay(
+            {short(spec.name): as_written(state, spec, pins=True) for spec in apps},
+            {name: spec and _pin_newest(state, spec) for name, spec in pending.apps.items()},
+        ),
+        jobs=_overlay({short(spec.name): as_written(state, spec) for spec in jobs}, pending.jobs),
+        policies=_overlay({row.name: row for row in list_rows(state, "network_policies", stack)}, pending.policies),
+        files_version=0 if files is None else files.version,
+        settings_version=find_settings_version(state, stack),
+        completed=pending.completed,
+    )
+
+
+def _overlay(present: Mapping[str, T], pending: Mapping[str, T | None]) -> dict[str, T | None]:
+    return {name: each for name, each in sorted({**present, **pending}.items()) if each is not None}
+
+
+def _pin_newest(state: State, spec: W) -> W:
+    def pin(table: str, mount: DataMount) -> DataMount:
+        row = None if mount.version else find_row(state, table, spec.namespace, short(mount.name))
+        return mount if row is None else replace(mount, pinned=row.version)
+
+    return data_uses.map_data_mounts(spec, pin)

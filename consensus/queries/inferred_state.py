@@ -1,0 +1,55 @@
+"""How version 0.6.0 inferred what `StackState` now records.
+
+Only for what has no such record: log entries and clusters below feature level 7, and their recovery points.
+"""
+
+from __future__ import annotations
+
+import math
+
+from consensus.model.app import App
+from consensus.model.deployment import DeploymentStatus
+from consensus.model.namespace import short
+from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
+from consensus.store import lookups
+from consensus.store.state import State
+
+
+def infer_current_deploy(state: State, stack: str) -> StackDeploy | None:
+    """Return the newest successful deploy. A later restore, or its undo, continues the search at its source's time."""
+    good = [each for each in _list_deploys(state, stack) if each.status is StackDeployStatus.SUCCEEDED]
+    own = ("", state.cluster.id, *state.cluster.earlier_ids) if state.cluster else ("",)
+    restores = (state.restores[key] for key in state.get_members(lookups.RESTORES_BY_STACK, stack))
+    until_s = math.inf
+    for row in sorted(restores, key=lambda row: -row.number):
+        keeps_code = row.kind == "cluster" and any(each.until_s for each in row.volumes)
+        if not good or row.swapped_at_s is None or keeps_code:
+            continue
+        if (good[-1].finished_at_s or 0.0) <= row.swapped_at_s < until_s:
+            until_s = row.source.at_s if row.source.incarnation in own else -math.inf
+            good = [each for each in good if (each.finished_at_s or 0.0) <= until_s]
+    return good[-1] if good else None
+
+
+def infer_migrated(state: State, stack: str, app: App | None, revision: int) -> bool:
+    """Return whether a service is of a version that a rollback has restored, whose migrations completed long ago."""
+    is_update = app is not None and revision != app.revision
+    if app is not None and not is_update and _is_aborted(state, app):
+        return True
+    rows = _list_deploys(state, stack)
+    # Of new revisions, only those of the rollback itself are restored ones.
+    return bool(rows) and rows[-1].rollback_changes is not None and not (is_update and rows[-1].status.is_final)
+
+
+def _is_aborted(state: State, app: App) -> bool:
+    """Return whether the app's rollout is returning to a version that served before its stack's open deploy."""
+    deployment = state.find_deployment(app)
+    if deployment is None or deployment.status is not DeploymentStatus.ROLLING_BACK:
+        return False
+    rows = (state.stack_deploys[key] for key in state.get_members(lookups.OPEN_DEPLOYS, app.spec.namespace))
+    return any(short(app.name) not in row.down for row in rows)
+
+
+def _list_deploys(state: State, stack: str) -> list[StackDeploy]:
+    rows = (state.stack_deploys[key] for key in state.get_members(lookups.DEPLOYS_BY_STACK, stack))
+    return sorted(rows, key=lambda row: row.number)
