@@ -7,8 +7,10 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from consensus.apply.naming import as_written
+from consensus.apply.stack_migrations import list_migrations
 from consensus.apply.stack_objects import capture_stable, list_rows
 from consensus.model.namespace import short
+from consensus.model.restore import Restore
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_contents import StackContents
 from consensus.model.stack_deploy import MigrationStatus, SavedDeploy, StackDeployStatus
@@ -55,6 +57,16 @@ def add_deploy(state: State, contents: StackContents, objects: ReplacedObjects |
         interrupted.update(name for name, status in last.items() if status is MigrationStatus.UNKNOWN)
     outdated = _list_outdated(state, contents, set(() if objects is None else objects.completed))
     return replace(contents, deploy=saved, completed=tuple(sorted(outdated)), interrupted=tuple(sorted(interrupted)))
+
+
+def skip_migrations(row: Restore, contents: StackContents) -> Restore:
+    """Return a restore that starts the services of `contents` without running the migrations that they wait for."""
+    objects = ReplacedObjects(apps=dict(contents.apps), jobs=dict(contents.jobs))
+    names = tuple(name for name in list_migrations(objects) if name in contents.apps)
+    warnings = (
+        f"{name} is skipped, but starting or restarting the stack runs it until you deploy again" for name in names
+    )
+    return replace(row, completed=names, warnings=(*row.warnings, *warnings))
 
 
 def _list_outdated(state: State, contents: StackContents, succeeded: set[str]) -> Iterator[str]:

@@ -149,10 +149,7 @@ class _Planner:
         changes += self._plan_service_settings()
         if lacking := sorted(set(self._contents.omitted) - set(list_omitted(self._state, self._stack))):
             self._warnings.append(f"not part of a stack's backup, so not restored: {', '.join(lacking)}")
-        self._warnings += (
-            f"the data is from the middle of a deploy's migration ({name}), and may be only partly migrated"
-            for name in self._contents.interrupted
-        )
+        self._warnings += self._contents.warnings
         return SwapPlan(changes, [*self._warnings, *values.warnings])
 
     def _plan_deletions(self) -> Iterator[Planned]:

@@ -16,6 +16,7 @@ from api.resources.listing import Listing
 from api.resources.names import get_read_need
 from api.resources.route import Route
 from api.restores import submission
+from api.restores.deploys import skip_migrations
 from api.restores.swap import SwapPlan
 from api.routes.backup_policy import read_target
 from api.views.backup import S3Body
@@ -54,11 +55,14 @@ class StackRestoreBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=
             and a managed database whose data is lost also gets all commits that were archived since.
         repository: by default that of the backup policy. Only for admins.
         dry_run: whether to only check the restore, and report what it would change.
+        skip_migrations: whether to start the services without running their migrations. A recovery point of version
+            0.6.0 may hold a migration that was rolled back.
     """
 
     point: PointChoice | None = None
     repository: RestoreRepository | None = None
     dry_run: bool = False
+    skip_migrations: bool = False
 
 
 class StackUndoBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -104,6 +108,8 @@ async def restore_stack(call: Call) -> Response:
     row = submission.make_restore(
         call, kind="restore", source=found.source, contents=found.contents, volumes=volumes, warnings=found.warnings
     )
+    if body.skip_migrations:
+        row = skip_migrations(row, found.contents)
     return describe_restore(call, *await submission.begin_restore(call, row, dry_run=body.dry_run))
 
 

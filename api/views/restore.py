@@ -6,11 +6,13 @@ from msgspec import Struct
 
 from api.views.container import time_or_none
 from consensus.encoding.timestamp import format_utc
+from consensus.log.features import STACK_STATES
 from consensus.model.restore import Restore, RestoreKind, RestoreStatus, VolumeRestore, VolumeSource
 from consensus.queries import restores
 from consensus.queries.copy_records import is_away
 from consensus.queries.operations import describe_wait, find_restore_conflict
 from consensus.queries.restore_progress import observe_restore
+from consensus.queries.stack_deploys import find_row, is_migration
 from consensus.queries.undo import get_undo_s
 from consensus.store.state import State
 
@@ -141,9 +143,19 @@ def _explain_result(state: State, row: Restore, *, can_undo: bool) -> str:
         if later.is_automatic and later.source.undoes == row.number:
             return f"{row.message}; restore {later.number} automatically returns the stack to its previous state"
     advice = f"; `hivemind backup undo {row.stack}` returns to the state before the restore" * can_undo
+    if row.source.point and _has_failed_migration(state, row):
+        advice += (
+            f"; `hivemind backup restore {row.stack} --point {row.source.point} --skip-migrations` skips the migration"
+        )
     return f"the data was restored, but {row.message}{advice}" if row.failures else row.message + advice
 
 
 def _join(names: list[str]) -> str:
     more = len(names) - _MOST_NAMED
     return ", ".join(names[:_MOST_NAMED]) + (f" and {more} more" if more > 0 else "")
+
+
+def _has_failed_migration(state: State, row: Restore) -> bool:
+    apps = (find_row(state, "apps", row.stack, each.name) for each in row.failures)
+    is_possible = state.feature_level >= STACK_STATES and row.source.stack == row.stack
+    return is_possible and any(app is not None and is_migration(state, app) for app in apps)

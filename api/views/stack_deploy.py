@@ -13,7 +13,7 @@ from consensus.apply.stack_rollouts import find_step_blockers
 from consensus.encoding.timestamp import format_utc
 from consensus.log.features import STACK_STATES
 from consensus.model.adoption import Adoption, AdoptionStage
-from consensus.model.stack_deploy import ObjectChange, SourceKind, StackDeploy, StackDeployStatus
+from consensus.model.stack_deploy import MigrationStatus, ObjectChange, SourceKind, StackDeploy, StackDeployStatus
 from consensus.queries.adoptions import describe_awaited_step
 from consensus.queries.deploy_progress import ServiceProgress, ServiceState, observe_services
 from consensus.queries.inferred_state import infer_current_deploy
@@ -122,6 +122,13 @@ class StackDeployAdoption(Struct, frozen=True, kw_only=True):
     total_bytes: int
 
 
+class StackDeployMigration(Struct, frozen=True, kw_only=True):
+    """A migration of a deploy. Its status is `unknown` if it was stopped before its end, or its node is lost."""
+
+    name: str
+    status: MigrationStatus
+
+
 class StackDeployDetail(StackDeployItem, frozen=True, kw_only=True):
     """A deploy with its progress.
 
@@ -129,12 +136,14 @@ class StackDeployDetail(StackDeployItem, frozen=True, kw_only=True):
         services: as they are now; empty once the deploy has ended.
         rollback_changes: those of its automatic rollback.
         adoption: null unless it takes over a compose project.
+        migrations: empty for a deploy that has failed before the upgrade to version 0.7.0.
     """
 
     services: list[StackDeployService]
     failures: list[StackDeployFailure]
     rollback_changes: list[StackDeployChange]
     adoption: StackDeployAdoption | None = None
+    migrations: list[StackDeployMigration] = []
 
 
 def summarise_newest_deploy(state: State, stack: str, now_s: float, watch_s: float) -> StackDeploySummary | None:
@@ -168,6 +177,7 @@ def deploy_detail(
         failures=failures,
         rollback_changes=[_describe_change(each) for each in row.rollback_changes or ()],
         adoption=None if row.adoption is None else _describe_adoption(row.adoption),
+        migrations=[StackDeployMigration(name=name, status=each.status) for name, each in row.migrations.items()],
     )
 
 

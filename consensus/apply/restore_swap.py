@@ -121,7 +121,7 @@ def _list_skipped(row: Restore, wanted: StackContents) -> tuple[str, ...]:
     empty = {name for name, volume in wanted.volumes.items() if volume.type == "local" and row.source.point}
     empty.difference_update(each.name for each in row.volumes if each.source != "empty")
     specs = (wanted.apps[name] for name in wanted.completed if name in wanted.apps)
-    return tuple(spec.name for spec in specs if empty.isdisjoint(spec.written_volumes))
+    return tuple(sorted({*row.completed, *(spec.name for spec in specs if empty.isdisjoint(spec.written_volumes))}))
 
 
 def _explain_unusable(state: State, row: Restore, new: VolumeRestore) -> str:

@@ -15,7 +15,7 @@ from consensus.model.operation import Activity, Step
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.model.strategy import ABTesting
 from consensus.queries.claims import list_claims
-from consensus.queries.migrations import find_lost_node
+from consensus.queries.migrations import find_lost_node, list_running_migrations
 from consensus.queries.operations import list_conflicts
 from consensus.queries.stack_deploys import find_checkpoint, find_row, list_deploys, list_replicas
 from consensus.store.state import State

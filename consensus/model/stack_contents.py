@@ -108,6 +108,12 @@ class StackContents(Struct, frozen=True, kw_only=True, omit_defaults=True):
     interrupted: tuple[Name, ...] = ()
 
     @property
+    def warnings(self) -> list[str]:
+        return [
+            f"the data is from the middle of the migration {name}, which did not finish" for name in self.interrupted
+        ]
+
+    @property
     def workloads(self) -> list[AppSpec | JobSpec]:
         return [*self.apps.values(), *self.jobs.values()]
 

@@ -118,6 +118,7 @@ class StackRun:
         point = replace(point, volumes=volumes, images=images, tenant=contents.tenant, complete=not flaws)
         point = await repository.write_point(point, await trio.to_thread.run_sync(encode_contents, contents))
         warnings = [*(text for each in volumes for text in (each.warning, each.data.warning)), await self.prune()]
+        warnings += contents.warnings
         return PointReport(
             error="; ".join(flaws),
             is_stored=True,

@@ -1,7 +1,7 @@
 """Seeded histories of deploys with broken services, lost clients and responses, overlaps and changes of the leader.
 
-Every deploy must reach a final state, and the stack must then equal exactly one submitted version, apart from one-shots
-and manual changes. A failure prints its seed.
+Every deploy must reach a final state, and the stack must then equal exactly one submitted version, apart from manual
+changes. A failure prints its seed.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ import trio
 
 from consensus.model.stack_deploy import StackDeployStatus
 from consensus.queries.stack_deploys import list_deploys
+from consensus.queries.stack_state import find_current_deploy
 from tests.sim.deploys.world import AFTER_MIGRATION, STACK, open_world, route, service
 
 SITES, OTHERS = ("web", "front"), ("api", "worker", "mail")
@@ -48,7 +49,7 @@ def describe(services, ignored):
 class History:
     def __init__(self, world, rng):
         self.world, self.rng = world, rng
-        self.projects, self.rows, self.manual = {}, {}, {"migrate"}
+        self.projects, self.rows, self.manual = {}, {}, set()
         self.accepted, self.problems, self.good = {}, [], 0
         world.fsm.on_answer(lambda *_: self.observe())
 
@@ -173,7 +174,8 @@ class History:
         assert expected in [describe(each, self.manual) for each in candidates]
         assert {name: version for name, version in world.versions().items() if name not in self.manual} == expected
         serving = {name: versions for name, versions in world.serving().items() if name not in self.manual}
-        assert serving == {name: {version} for name, version in expected.items()}
+        assert serving == {name: {version} for name, version in expected.items() if name != "migrate"}
+        assert find_current_deploy(world.fsm.state, STACK).number == good
         assert [name for name in expected if world.app(name).spec.domains] == [
             name for name in expected if name in SITES
         ]

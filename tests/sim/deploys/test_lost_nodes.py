@@ -86,8 +86,11 @@ async def test_a_user_need_not_wait_for_the_lost_node(clock, cluster, action):
 
 async def test_a_failed_migration_does_not_run_again_when_its_node_is_lost(clock, cluster):
     await cluster.deploy(make_release(1))
-    assert (await cluster.deploy(make_release(2, "fail-5")))["status"] == "rolled_back"
-    find_migration_node(cluster).stop(power=True)
+    await cluster.submit(make_release(2, "fail-20"))
+    await trio.sleep(10)
+    node = find_migration_node(cluster)
+    assert (await cluster.wait(2))["status"] == "rolled_back"
+    node.stop(power=True)
     await trio.sleep(700)
     assert (cluster.migrations["2"], cluster.serving()) == (1, {"web": {"1"}})
 

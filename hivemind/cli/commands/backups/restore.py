@@ -38,6 +38,7 @@ detach_option = click.option("-d", "--detach", is_flag=True, help="Do not wait. 
 @click.option("--from", "location", metavar="LOCATION", help="Repository of another cluster: a directory or s3://…")
 @passphrase_option(help="File with the passphrase for --from.")
 @location_options
+@click.option("--skip-migrations", is_flag=True, help="Start the services without running their migrations.")
 @dry_run_option
 @detach_option
 @add_yes_option
@@ -48,6 +49,7 @@ def restore(
     point: str | None,
     location: str | None,
     passphrase: str | None,
+    skip_migrations: bool,
     dry_run: bool,
     detach: bool,
     yes: bool,
@@ -58,7 +60,7 @@ def restore(
     The stack keeps serving while the data is downloaded, and its domains reopen once its services are healthy. `backup
     undo` reverses the restore. STACK may be a deleted stack, or a namespace.
     """
-    body: dict[str, Any] = {"point": point}
+    body: dict[str, Any] = {"point": point} | ({"skip_migrations": True} if skip_migrations else {})
     if location is not None and passphrase is not None:
         body["repository"] = {"target": parse_location(location, s3).body, "passphrase": passphrase}
     elif location is not None:

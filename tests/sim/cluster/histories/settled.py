@@ -43,11 +43,24 @@ async def find_untruth(user: User) -> Complaint | None:
     matching = {version for version in possible if _matches(record, record.projects[version], servers)}
     if not matching:
         return "one-version", f"the stack should have version {sorted(possible)}, but runs {described}"
+    stored = await _map_stored_versions(user)
+    if not (matching := {version for version in matching if _map_versions(record.projects[version]) == stored}):
+        return "one-version", f"the stack should have version {sorted(possible)}, but has the services {stored}"
     current = [each["number"] for each in await user.list(f"/stacks/{STACK}/deploys") if each["current"]]
     deploys = [each for each in record.list_operations(Effect.DEPLOYS) if each.number in current]
     if deploys and deploys[-1].version not in (None, *matching):
         return "status-is-true", f"{deploys[-1]} of version {deploys[-1].version} is current, but it runs {described}"
     return await find_lost_setting(user, servers)
+
+
+async def _map_stored_versions(user: User) -> dict[str, int]:
+    """Return the version in the spec of each service. That of a one-shot is what the next start would run."""
+    return {each["name"]: int(each["image"].rpartition(":")[2]) for each in await user.list("/apps")}
+
+
+def _map_versions(project: Project) -> dict[str, int]:
+    migration = {"migrate": project.version} if project.migration_s else {}
+    return {project.db: project.db_version, project.web: project.version} | migration
 
 
 def _find_promise(record: Record) -> Operation | None:

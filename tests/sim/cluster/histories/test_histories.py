@@ -13,6 +13,17 @@ pytestmark = pytest.mark.slow
 
 REGRESSIONS = [
     "1 pooled+; set variable; settle; deploy; settle; set domain; settle; rollback-data; settle; restore",
+    "1 plain+; deploy bad-migration; settle; backup; restore",
+    "1 plain+; deploy; until migrating; rollback",
+    "1 plain; deploy migration; until migrating; cancel",
+    "1 plain; deploy migration; until migrating; deploy",
+    "3 plain+; deploy slow-migration; until migrating; power-off web",
+    "1 plain; deploy migration secret; until migrating; restore; settle; undo",
+    "1 plain+; secret-update; wait 10",
+    "1 plain+; cordon data; deploy; settle; activate data; wait 3",
+    "1 plain+; deploy db; deploy",
+    "1 plain+; deploy db; until migrating; deploy db",
+    "1 pooled+; deploy bad-migration; settle; deploy good; settle; rollback-data",
     "1 plain; deploy rename rename-db",
     "3 copies; isolate data; wait 15",
     "1 plain; cordon data; restore",

@@ -67,8 +67,6 @@ def _list_source_times(record: Record, operation: Operation) -> list[float]:
 
 
 def _may_mix(record: Record, operation: Operation, at_s: float) -> bool:
-    if operation.name == "undo" and any("deploy" in each for each in operation.warnings):
-        return True
     if operation.effect & Effect.DEPLOYS:
         if operation.status in ("failed", "unknown", "removed"):
             return not operation.is_aborted_by_restore
