@@ -46,7 +46,7 @@ pipeline.py        pipelines; pipeline_run.py: their runs
 restore.py         the restores of stacks; restore_swap.py: the entry that replaces their objects and data
 stack.py           the checkpoints of stacks; stack_deploy.py: their deploys
 stack_state.py     the current deploy of a stack; git_commit.py: the commit that it reports
-stack_state.py     the current deploy of a stack; stack_objects.py: its members as one version
+stack_objects.py   the members of a stack, as they are and as one version
 stack_migrations.py  the migrations of a deploy, and their results
 stack_upgrade.py   derives the rows of stacks from those of feature level 6
 adoption.py        the adoption of a compose project by a deploy; adopted_volumes.py: its volumes

@@ -20,7 +20,7 @@ from consensus.model.node import Node, NodeStatus
 from consensus.model.task import DesiredState, Health, Task, TaskState, TaskStatus
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, not_found
 from consensus.queries.devices import map_device_holders
-from consensus.queries.endings import has_ended
+from consensus.queries.endings import has_ended, keeps_old_revision
 from consensus.queries.expected_ports import collect_declared_ports
 from consensus.queries.lost_replicas import is_on_lost_node
 from consensus.queries.operations import find_task_conflict
@@ -221,7 +221,7 @@ def forget(draft: Draft, task: Task, *, recreate: bool) -> None:
     if recreate and app is not None and not app.spec.is_global:
         if app.name not in draft.state.changing_apps:
             mint_task(draft, app, task.slot)
-        elif draft.state.is_live(app, task.revision):
+        elif draft.state.is_live(app, task.revision) or keeps_old_revision(draft.state, app, task.revision):
             mint_task(draft, app, task.slot, task.revision)
 
 

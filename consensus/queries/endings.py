@@ -108,6 +108,14 @@ def list_awaited(state: State, name: str, revision: int) -> list[AwaitedApp]:
     return [awaited for awaited in measured if awaited is not None]
 
 
+def keeps_old_revision(state: State, app: App, revision: int) -> bool:
+    """Return whether the app's update waits for a migration, so that lost replicas of its old revision are replaced."""
+    deployment = _find_forward_deployment(state, app)
+    if deployment is None or revision != app.revision or not has_started(state, app, revision):
+        return False
+    return any(each.condition == "completed" for each in list_awaited(state, app.name, deployment.new_revision))
+
+
 def _is_migrated(state: State, spec: AppSpec, app: App | None, revision: int) -> bool:
     """Return whether a revision is of an earlier deploy than the migrations that the stack has now."""
     if state.feature_level >= STACK_STATES:

@@ -494,6 +494,13 @@ class StackDeployFailure(Struct, frozen=True, kw_only=True):
     failed_replicas: list[FailedReplica]
 
 
+class StackDeployMigration(Struct, frozen=True, kw_only=True):
+    """A migration of a deploy. Its status is `unknown` if it was stopped before its end, or its node is lost."""
+
+    name: str
+    status: str
+
+
 class StackDeployService(Struct, frozen=True, kw_only=True):
     """An app or job that an open deploy waits for. `ready` of its `wanted` replicas serve or have completed."""
 
@@ -513,6 +520,7 @@ class StackDeployDetail(Struct, frozen=True, kw_only=True):
         services: as they are now; empty once the deploy has ended.
         rollback_changes: those of its automatic rollback.
         adoption: null unless it takes over a compose project.
+        migrations: empty for a deploy that has failed before the upgrade to version 0.7.0.
     """
 
     number: int
@@ -532,6 +540,7 @@ class StackDeployDetail(Struct, frozen=True, kw_only=True):
     failures: list[StackDeployFailure]
     rollback_changes: list[StackDeployChange]
     adoption: StackDeployAdoption | None = None
+    migrations: list[StackDeployMigration] = field(default_factory=list)
 
 
 class Deployment(Struct, frozen=True, kw_only=True):

@@ -55,6 +55,9 @@ type StackRestore struct {
 	Repository *RestoreRepository `json:"repository,omitempty"`
 	// DryRun: whether to only check the restore, and report what it would change.
 	DryRun bool `json:"dry_run,omitempty"`
+	// SkipMigrations: whether to start the services without running their migrations. A recovery point of version 0.6.0
+	// may hold a migration that was rolled back.
+	SkipMigrations bool `json:"skip_migrations,omitempty"`
 }
 
 // RestoreRepository is a backup repository, such as another cluster's. It is only read, and its keys are dropped after

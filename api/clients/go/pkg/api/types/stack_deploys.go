@@ -73,6 +73,8 @@ type StackDeployDetail struct {
 	RollbackChanges []StackDeployChange `json:"rollback_changes"`
 	// Adoption: null unless it takes over a compose project.
 	Adoption *StackDeployAdoption `json:"adoption"`
+	// Migrations: empty for a deploy that has failed before the upgrade to version 0.7.0.
+	Migrations []StackDeployMigration `json:"migrations"`
 }
 
 // StackDeployService is an app or job that an open deploy waits for. Ready of its Wanted replicas serve or have
@@ -110,4 +112,11 @@ type StackDeployAdoption struct {
 	Stage       string `json:"stage"`
 	CopiedBytes int    `json:"copied_bytes"`
 	TotalBytes  int    `json:"total_bytes"`
+}
+
+// StackDeployMigration is a migration of a deploy. Its status is unknown if it was stopped before its end, or its node
+// is lost.
+type StackDeployMigration struct {
+	Name   string `json:"name"`
+	Status string `json:"status"`
 }
