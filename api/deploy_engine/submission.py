@@ -25,13 +25,12 @@ from api.dispatch.call import Call
 from api.http.errors import Conflict, InvalidRequest, NotFound, PermissionDenied, translate, translate_refusal
 from consensus.apply.stack_rollouts import Blockers, find_blockers
 from consensus.commands import AdvanceStackDeploy, AnyCommand
-from consensus.log.features import STACK_DEPLOYS, STACK_STATES
+from consensus.log.features import STACK_DEPLOYS
 from consensus.model.adoption import Adoption
 from consensus.model.operation import Activity, Step
 from consensus.model.stack_checkpoint import StackCheckpoint
 from consensus.model.stack_deploy import DeployMode, DeploySource, StackDeploy, StackDeployStatus
 from consensus.outcomes import refuse_level
-from consensus.queries.migrations import list_running_migrations
 from consensus.queries.operations import list_conflicts
 from consensus.queries.stack_deploys import (
     find_checkpoint,
@@ -144,7 +143,7 @@ def _awaits_restore(plan: Plan) -> bool:
 
 def is_migrating(plan: Plan) -> bool:
     """Return whether a migration runs, for which even an immediate deploy or rollback is queued."""
-    return plan.state.feature_level >= STACK_STATES and bool(list_running_migrations(plan.state, plan.stack))
+    return any(each.activity is Activity.MIGRATION for each in list_conflicts(plan.state, Step.DEPLOY, plan.stack))
 
 
 def _find_blockers(plan: Plan) -> Blockers:

@@ -31,14 +31,14 @@ from consensus.log.features import (
 )
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
-from consensus.model.deployment import Change, Deployment, DeploymentStatus, Move
+from consensus.model.deployment import Deployment, DeploymentStatus, Move
 from consensus.model.event import EventType
 from consensus.model.mounts import VolumeMount
 from consensus.model.strategy import ABTesting, Canary, RollingUpdate
 from consensus.outcomes import AnyOutcome, Done, Recorded, Refusal, conflict, invalid, not_found
 from consensus.queries.confinement import confines
 from consensus.queries.databases import explain_forbidden_slots, explain_other_major
-from consensus.queries.migrations import awaits_migration_end, find_lost_node
+from consensus.queries.migrations import find_lost_node
 from consensus.queries.operations import describe_wait, explain_upgrade_refusal, find_rollout_conflict
 from consensus.queries.restores import is_swapping
 from consensus.queries.writers import list_single_writer_volumes
@@ -52,8 +52,6 @@ def create(draft: Draft, command: CreateDeployment) -> AnyOutcome:
     if app is None:
         return not_found("app", command.app)
     change = command.change
-    if command.reason and change == Change() and awaits_migration_end(draft.state, app):
-        return conflict(f"a migration of stack {app.spec.namespace!r} is running")
     refusal = None
     if change.replicas is not None:
         refusal = not_scalable(app) or out_of_bounds(app, change.replicas)

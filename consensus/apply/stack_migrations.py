@@ -32,7 +32,8 @@ _UNFINISHED = (MigrationStatus.RUNNING, MigrationStatus.UNKNOWN)
 def list_migrations(objects: ReplacedObjects) -> list[str]:
     """Return the apps whose completion other members wait for, and the jobs without a schedule."""
     specs = filter(None, (*objects.apps.values(), *objects.jobs.values()))
-    awaited = {short(each.app) for spec in specs for each in spec.depends_on if each.condition == "completed"}
+    needs = ((spec.namespace, each) for spec in specs for each in spec.depends_on if each.condition == "completed")
+    awaited = {each.app.removeprefix(f"{namespace}/") for namespace, each in needs}
     apps = (name for name, spec in objects.apps.items() if spec and name in awaited and spec.restart.policy != "always")
     jobs = (name for name, spec in objects.jobs.items() if spec and not (spec.schedule or spec.suspended))
     return sorted((*apps, *jobs))

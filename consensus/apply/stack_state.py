@@ -127,7 +127,8 @@ def record_restore(draft: Draft, row: Restore, saved: SavedDeploy | None) -> Non
         found = infer_current_deploy(state, stack)
         saved = SavedDeploy() if found is None else found.saved
     known = state.stack_deploys.get(make_deploy_id(stack, saved.number))
-    is_own = known is not None and known.created_at_s == saved.created_at_s
+    clusters = ("", state.cluster.id, *state.cluster.earlier_ids) if state.cluster else ("",)
+    is_own = known is not None and known.created_at_s == saved.created_at_s and row.source.incarnation in clusters
     current = CurrentDeploy(
         number=saved.number if is_own else 0,
         restore=row.number,

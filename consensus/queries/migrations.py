@@ -58,10 +58,3 @@ def keeps_result(state: State, app: App) -> bool:
     if state.feature_level < STACK_STATES or STACK_LABEL not in app.spec.labels:
         return False
     return is_migration(state, app) or has_completed(state, app)
-
-
-def awaits_migration_end(state: State, app: App) -> bool:
-    """Return whether the app must not get new secret versions yet: a migration of its stack may be using it."""
-    if state.feature_level < STACK_STATES or STACK_LABEL not in app.spec.labels:
-        return False
-    return bool(list_running_migrations(state, app.spec.namespace))

@@ -11,9 +11,10 @@ from collections.abc import Iterable
 from typing import Any
 
 from consensus.commands import CreateDeployment
+from consensus.model.app_spec import STACK_LABEL
 from consensus.model.deployment import Change
 from consensus.queries.data_uses import FIELDS
-from consensus.queries.migrations import awaits_migration_end
+from consensus.queries.migrations import list_running_migrations
 from consensus.queries.new_versions import NewVersions, find_new_versions
 from consensus.store import lookups
 from consensus.store.persistent_map import EMPTY, Map
@@ -51,7 +52,10 @@ class DataWatch:
             names.update(self._waiting, state.find(lookups.APPS_BY_DATA, *written))
         waiting = dict(collect("app", names, lambda name: [(name, news)] if (news := _find_due(state, name)) else []))
         self._waiting = (self._waiting - names) | waiting.keys()
-        self._held = {name for name in waiting if awaits_migration_end(state, state.apps[name])}
+        # A migration may be using the app, and keeps the values with which it has started.
+        stacks = {name: state.apps[name].spec.labels.get(STACK_LABEL) for name in waiting}
+        migrating = {stack for stack in set(stacks.values()) if stack and list_running_migrations(state, stack)}
+        self._held = {name for name, stack in stacks.items() if stack in migrating}
         later = [news.since_s + SETTLE_S for news in waiting.values() if news.since_s + SETTLE_S > wall_s]
         self.due_at_s = min(self.due_at_s, *later, _INF)
         return [

@@ -110,10 +110,25 @@ async def test_a_drain_waits_for_a_running_migration(clock, cluster):
     assert not cluster.fsm.state.list_unfinished_tasks(node.id)
 
 
-async def test_the_wait_is_short_if_the_old_version_is_lost_too(clock, cluster):
+async def test_the_old_version_is_replaced_at_once_if_it_is_lost_too(clock, cluster):
     await cluster.deploy(make_release(1, web_nodes="!= n0"))
     (old,) = cluster.fsm.state.list_app_tasks(cluster.app("web").name)
     await cluster.submit(make_release(2, "migrate-500", migration_nodes=f"== {old.node_id}", web_nodes="!= n0"))
     await trio.sleep(30)
     find_migration_node(cluster).stop(power=True)
-    assert ((await cluster.wait(2, 120))["status"], cluster.serving()) == ("rolled_back", {"web": {"1"}})
+    await trio.sleep(60)
+    (new,) = filter(cluster.fsm.state.serves, cluster.fsm.state.list_app_tasks(old.app))
+    assert (new.revision, (await cluster.get(2))["migrations"]) == (
+        old.revision,
+        [{"name": "migrate", "status": "unknown"}],
+    )
+    assert new.node_id != old.node_id
+
+
+async def test_the_wait_is_short_if_the_old_version_stays_down(clock, cluster):
+    await cluster.deploy(make_release(1, web_nodes="== n1"))
+    await cluster.submit(make_release(2, "migrate-500", migration_nodes="== n1", web_nodes="== n1"))
+    await trio.sleep(30)
+    find_migration_node(cluster).stop(power=True)
+    await trio.sleep(120)
+    assert (await cluster.get(2))["status"] == "rolling_back"
