@@ -61,18 +61,18 @@ def test_a_stack_fails_follows_drifts_and_goes_back(
             first = git.push(MARKUP, {"deploy/compose.yaml": COMPOSE})
             confirm(page, "Deploy now")
             expect(header).to_contain_text(f"deploy 1 (commit {first[:10]}) is running", timeout=RUN_MS)
-            expect(page.locator(".facts")).to_contain_text(f"{first[:10]} {MARKUP}")
+            expect(page.locator(".facts").first).to_contain_text(f"{first[:10]} {MARKUP}")
             client.post("/api/scale", json={"name": "blog/web", "replicas": 0}).raise_for_status()
             expect(page.get_by_role("table", name="drift")).to_contain_text("replicas")
 
             second = git.push("Scale it", {"deploy/compose.yaml": f"{COMPOSE}    scale: 1\n"})
             deploys.click()
             confirm(page, "Settings", {"Polling interval": "1h"}, by="Deploy")
-            expect(page.locator(".facts")).to_contain_text(second[:10], timeout=RUN_MS)
+            expect(page.locator(".facts").first).to_contain_text(second[:10], timeout=RUN_MS)
             page.get_by_role("link", name="History", exact=True).click()
             confirm(page, "Roll back to this deploy", by="Roll back")
             expect(header).to_contain_text("rolled back", timeout=RUN_MS)
-            expect(page.locator(".facts")).to_contain_text(first[:10])
+            expect(page.locator(".facts").first).to_contain_text(first[:10])
             assert client.get("/api/apps/web?namespace=blog").json()["data"]["env"] == {"TITLE": "Notes"}
             assert not faults(page)
 
