@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Annotated
 
 import msgspec
@@ -9,6 +10,7 @@ from msgspec import Meta, Struct
 
 from api.dispatch.batch import Operation, run_atomically
 from api.dispatch.call import Call, refuse_problems
+from api.formats.compose.settings_rollback import list_changed_variables
 from api.http.errors import Conflict, InternalError, InvalidRequest, NotFound, translate_refusal
 from api.http.responses import Message, Response
 from api.resources.names import get_read_need
@@ -21,10 +23,13 @@ from consensus.commands import RollBackPipeline
 from consensus.log.features import GIT_STACKS
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import Commit, PipelineRunStatus
+from consensus.model.pipeline_stack import PipelineStack
+from consensus.model.stack_deploy import StackDeployStatus
 from consensus.outcomes import RunStarted, refuse_level
 from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.queries.namespaces import map_namespaces
-from consensus.rights.access import Access, Need
+from consensus.queries.stack_deploys import find_row, list_deploys
+from consensus.rights.access import SEE_ENV, Access, Need
 from consensus.store.names import find_key
 from consensus.store.state import State
 
@@ -37,9 +42,11 @@ class StackRollbackBody(Struct, frozen=True, forbid_unknown_fields=True, omit_de
     Attributes:
         commit: the hash of a commit that was deployed before, or at least its first four digits. By default, it is the
             last deployed commit other than that of the newest run.
+        deploy: the deploy of that commit with whose variables to compare the current ones; by default its last one.
     """
 
     commit: Annotated[str, Meta(max_length=64)] = ""
+    deploy: Annotated[int, Meta(ge=1, le=2**53)] | None = None
 
 
 class StackRunAnswer(Struct, frozen=True, kw_only=True):
@@ -47,12 +54,14 @@ class StackRunAnswer(Struct, frozen=True, kw_only=True):
 
     Attributes:
         commit_hash: null if the run is yet to find the newest commit.
+        warnings: what a rollback does not restore.
     """
 
     name: str
     run_id: str
     commit_hash: str | None
     message: str
+    warnings: list[str] = []
 
 
 async def follow_repository(call: Call) -> Response:
@@ -90,6 +99,7 @@ async def roll_back_stack(call: Call) -> Response:
     pipeline = _require_pipeline(call)
     call.identity.authorise_in(_DEPLOY, pipeline.namespace)
     commit = _choose_commit(call.state, pipeline, body.commit)
+    warnings = await _warn_of_variables(call, pipeline, commit, body.deploy)
     outcome = await call.propose(RollBackPipeline(pipeline.name, commit))
     if not isinstance(outcome, RunStarted):
         raise InternalError(f"unexpected outcome of a rollback: {type(outcome).__name__}")
@@ -98,8 +108,43 @@ async def roll_back_stack(call: Call) -> Response:
     commit = commit if run is None or run.commit is None else run.commit
     message = f"Stack is rolling back to commit {commit.hash[:10]}"
     return Response(
-        StackRunAnswer(name=pipeline.namespace, run_id=outcome.run_id, commit_hash=commit.hash, message=message)
+        StackRunAnswer(
+            name=pipeline.namespace, run_id=outcome.run_id, commit_hash=commit.hash, message=message, warnings=warnings
+        )
     )
+
+
+async def _warn_of_variables(call: Call, pipeline: Pipeline, commit: Commit, number: int | None) -> list[str]:
+    """Name the variables that the rollback does not restore, and say so if it therefore changes nothing."""
+    stack, running, warnings = pipeline.namespace, pipeline.running_commit, []
+    rows = [
+        row
+        for row in list_deploys(call.state, stack)
+        if row.source.commit == commit.hash and number in (None, row.number)
+        if number is not None or row.status is StackDeployStatus.SUCCEEDED
+    ]
+    if running is not None and running.commit.hash == commit.hash:
+        warnings.append(f"commit {commit.hash[:10]} is already deployed, so this rollback does not change the code")
+    if rows and call.identity.reach(SEE_ENV).holds(stack):
+        row = rows[-1]
+        names = await list_changed_variables(call, stack, row.objects)
+        names += _list_rotated_variables(call.state, pipeline, row.created_at_s)
+        if names:
+            warnings.append(
+                f"these variables differ from deploy {row.number}, and keep their current values: {', '.join(names)};"
+                f" `hivemind stack rollback {stack} --to {row.number} --exact` restores them"
+            )
+    return warnings
+
+
+def _list_rotated_variables(state: State, pipeline: Pipeline, since_s: float) -> Iterator[str]:
+    """Yield the variables whose secrets were changed after this time."""
+    config = pipeline.spec.stack_config or PipelineStack()
+    shared = {f"those in secret {config.variables_secret}": config.variables_secret} if config.variables_secret else {}
+    for name, secret in {**config.secret_variables, **shared}.items():
+        row = find_row(state, "secrets", pipeline.secret_namespace, secret)
+        if row is not None and row.updated_at_s > since_s:
+            yield name
 
 
 def _choose_commit(state: State, pipeline: Pipeline, wanted: str) -> Commit:

@@ -65,7 +65,9 @@ class AsyncGitStackMethods(AsyncOperations):
         """
         return typed(await self.delete(f"/stacks/{path_part(name)}/source"), models.Done)
 
-    async def roll_back_stack(self, name: str, *, commit: str | None = None) -> models.StackRun:
+    async def roll_back_stack(
+        self, name: str, *, commit: str | None = None, deploy: int | None = None
+    ) -> models.StackRun:
         """Redeploy an earlier commit with the current variables. It stays deployed until the next push."""
-        body = given({"commit": commit})
+        body = given({"commit": commit, "deploy": deploy})
         return typed(await self.post(f"/stacks/{path_part(name)}/rollback", body), models.StackRun)

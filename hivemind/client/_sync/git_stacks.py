@@ -65,7 +65,7 @@ class SyncGitStackMethods(SyncOperations):
         """
         return typed(self.delete(f"/stacks/{path_part(name)}/source"), models.Done)
 
-    def roll_back_stack(self, name: str, *, commit: str | None = None) -> models.StackRun:
+    def roll_back_stack(self, name: str, *, commit: str | None = None, deploy: int | None = None) -> models.StackRun:
         """Redeploy an earlier commit with the current variables. It stays deployed until the next push."""
-        body = given({"commit": commit})
+        body = given({"commit": commit, "deploy": deploy})
         return typed(self.post(f"/stacks/{path_part(name)}/rollback", body), models.StackRun)

@@ -18,7 +18,7 @@ class StackHistoryEntry(Struct, frozen=True, kw_only=True):
             build in progress, which becomes a deploy if it succeeds.
         id: the number, or else the ID of the run. Both select the entry in paths.
         kind: a `build` has not submitted a deploy. `recovery` is the restore of the whole cluster.
-        title: where the version comes from, such as a commit or a recovery point.
+        title: where the version comes from, such as a commit or a recovery point; or the settings that it changes.
         message: what it waits for, or why it failed and what to do.
         current: whether it has installed the version that the stack has now.
         can_roll_back: whether the stack can be rolled back to it, by `POST /stacks/NAME/deploys/NUMBER/redeploy`.

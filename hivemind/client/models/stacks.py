@@ -96,6 +96,7 @@ class StackRun(Struct, frozen=True, kw_only=True):
         status: pending, running, success, failed or canceled.
         commit_hash: null if the run is yet to find the newest commit.
         message: why the run failed, or what it waits for.
+        warnings: what a rollback does not restore.
     """
 
     id: str = ""
@@ -105,6 +106,7 @@ class StackRun(Struct, frozen=True, kw_only=True):
     message: str
     name: str = ""
     run_id: str = ""
+    warnings: list[str] = field(default_factory=list)
 
 
 class StackSource(Struct, frozen=True, kw_only=True):

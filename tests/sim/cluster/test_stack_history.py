@@ -79,9 +79,13 @@ def test_one_history_one_status_and_a_rollback_without_git(blog, tmp_path):
     assert "has no entry '9'" in blog.run("stack", "logs", "blog", "--entry", "9", status=Exit.NOT_FOUND)
 
     (tmp_path / "git").rename(tmp_path / "gone")
+    output = blog.run("stack", "rollback", "blog", "--to", "1", "-d")
+    assert "differ from deploy 1, and keep their current values: GREETING;" in output
+    assert "build 2.2" in blog.settle()["message"]
     assert "--exact needs --to" in blog.run("stack", "rollback", "blog", "--exact", status=Exit.USAGE)
     blog.run("stack", "rollback", "blog", "--to", "1", "--exact")
     assert blog.list_versions() == ["one good"]
+    assert blog.read("pipeline", "info", "blog/blog")["stack_config"]["variables"] == {"GREETING": "good"}
     source = blog.stack["source"]
     assert (source["commit_hash"], source["commit_message"], source["drifted"]) == (first, "Version one", False)
     assert blog.stack["summary"]["status"] == "rolled_back"
@@ -91,6 +95,7 @@ def test_one_history_one_status_and_a_rollback_without_git(blog, tmp_path):
     assert blog.list_history() == [
         ("4", "rollback", "succeeded"),
         ("3", "rollback", "succeeded"),
+        ("2.2", "build", "failed"),
         ("2.1", "build", "failed"),
         ("2", "deploy", "succeeded"),
         ("1", "deploy", "succeeded"),

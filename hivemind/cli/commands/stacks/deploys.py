@@ -355,7 +355,8 @@ def rollback(
     if number is not None and stack.get("source") is not None and not exact:
         commit = session.ask(lambda client: client.get(make_deploys_path(name, number)))["source"]["commit"]
     if commit is not None or (number is None and stack.get("source") is not None):
-        git.roll_back_to_commit(session, name, commit, detach=detach)
+        # Servers without `summary` do not know the field for the number.
+        git.roll_back_to_commit(session, name, commit, number if stack.get("summary") else None, detach=detach)
         return
     path, body = f"/stacks/{path_part(name)}/revert", None
     if number is not None:

@@ -288,9 +288,9 @@ def print_source(source: Mapping[str, Any]) -> None:
     click.echo()
 
 
-def roll_back_to_commit(session: Session, name: str, commit: str | None, *, detach: bool) -> None:
-    """Deploy an earlier commit again, by default the previous one."""
-    body = {"commit": commit} if commit else {}
+def roll_back_to_commit(session: Session, name: str, commit: str | None, deploy: int | None, *, detach: bool) -> None:
+    """Deploy an earlier commit again, by default the previous one. `deploy`: the one that the user has named."""
+    body = {key: value for key, value in (("commit", commit), ("deploy", deploy)) if value}
     answer = session.ask(lambda client: client.post(f"/stacks/{path_part(name)}/rollback", body))
     _report(replace(session, namespace=name), print_warnings(session.output, answer), detach=detach)
 

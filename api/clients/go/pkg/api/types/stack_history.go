@@ -14,7 +14,7 @@ type StackHistoryEntry struct {
 	// Kind: a build has not submitted a deploy. recovery is the restore of the whole cluster.
 	Kind   string `json:"kind"`
 	Status string `json:"status"`
-	// Title: where the version comes from, such as a commit or a recovery point.
+	// Title: where the version comes from, such as a commit or a recovery point; or the settings that it changes.
 	Title string `json:"title"`
 	// Message: what it waits for, or why it failed and what to do.
 	Message string `json:"message"`

@@ -152,6 +152,8 @@ type StackRun struct {
 	Message string `json:"message"`
 	Name    string `json:"name"`
 	RunID   string `json:"run_id"`
+	// Warnings: what a rollback does not restore.
+	Warnings []string `json:"warnings"`
 }
 
 // StackDeploySummary is a deploy of a stack.
