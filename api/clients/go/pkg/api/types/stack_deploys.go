@@ -34,7 +34,7 @@ type StackDeploySource struct {
 	// RollbackTo: the deploy that a rollback restores; null if it undoes the one before.
 	RollbackTo *int `json:"rollback_to"`
 	// Settings: the settings that it changes, such as variable DEBUG. It then deploys the code that runs.
-	Settings []string `json:"settings"`
+	Settings *[]string `json:"settings"`
 }
 
 // StackDeployChange is part of what GET /stacks/{stack_name}/deploys returns. What a deploy does with an object:

@@ -153,7 +153,7 @@ type StackRun struct {
 	Name    string `json:"name"`
 	RunID   string `json:"run_id"`
 	// Warnings: what a rollback does not restore.
-	Warnings []string `json:"warnings"`
+	Warnings *[]string `json:"warnings"`
 }
 
 // StackDeploySummary is a deploy of a stack.
