@@ -27,7 +27,7 @@ MISSING = "/mnt/a-directory-with-a-long-name-that-does-not-exist/on-any-of-the-m
 LONG_LIST = 36
 HERE = f"?namespace={STACK}"
 OWN_PAGES = [
-    *(f"stacks/{STACK}{tab}" for tab in ("", "/survival", "/logs", "/history", "/history/1")),
+    *(f"stacks/{STACK}{tab}" for tab in ("", "/survival", "/settings", "/logs", "/history", "/history/1")),
     *(f"apps/{APP}{tab}{HERE}" for tab in ("", "/requests", "/revisions", "/settings")),
     *(f"volumes/{VOLUME}{tab}{HERE}" for tab in ("", "/files")),
     f"apps/{APP}-that-crashes{HERE}",

@@ -10,6 +10,7 @@ import { Action, Delete } from "../parts/dialog.js";
 import { Field } from "../parts/form.js";
 import { Page, Waiting } from "../parts/page.js";
 import { StackNote, findStack } from "../parts/stack-note.js";
+import { saveService } from "../parts/stack-settings.js";
 import { Problem, Status } from "../parts/state.js";
 import { AppDatabase } from "./app/database.js";
 import { AppLogs } from "./app/logs.js";
@@ -66,6 +67,8 @@ function Actions({ app }) {
   const where = inNamespace(namespace);
   const query = { namespace };
   const isStopped = app.status === "scaled_down";
+  const isSetting = Boolean(findStack(app)) && !app.autoscale && app.mode !== "global" && may("POST /deploy", namespace);
+  const scale = () => post("/scale", { name, replicas: Number(replicas) }, query);
   return html`
     ${(isStopped || ["completed", "failed"].includes(app.status)) &&
     html`<${Action} needs="POST /apps/{app_name}/start" namespace=${namespace} label="Start" kind=${isStopped ? "primary" : ""} done=${`Starting ${name}`} run=${() => post(`/apps/${part(name)}/start`, undefined, query)} />`}
@@ -73,9 +76,11 @@ function Actions({ app }) {
     html`<${Action} needs="POST /apps/{app_name}/stop" namespace=${namespace} label="Stop" title=${`Stop ${name}?`} command=${["app", "stop", name, ...where]} done=${`Stopping ${name}`}
       about=${`Its containers stop until you start it${findStack(app) && " or deploy its stack"} again. Its settings and volumes are kept.`} run=${() => post(`/apps/${part(name)}/stop`, undefined, query)} />`}
     <${Action} needs="POST /scale" namespace=${namespace} label="Scale" title=${`Scale ${name}`} opened=${() => setReplicas(String(app.replicas))}
-      command=${["app", "scale", name, replicas || "0", ...where]} done=${`${name} scaled to ${replicas}`}
-      run=${() => post("/scale", { name, replicas: Number(replicas) }, query)}>
-      <${StackNote} of=${app} effect="resets the number of replicas if the file sets one" />
+      command=${isSetting ? undefined : ["app", "scale", name, replicas || "0", ...where]} done=${`${name} scaled to ${replicas}`}
+      run=${() => (isSetting ? saveService(namespace, name, { replicas: Number(replicas) }, scale) : scale())}>
+      ${isSetting
+        ? html`<p class="faint">Saved in the settings of stack ${namespace}, so every deploy keeps it.</p>`
+        : html`<${StackNote} of=${app} effect="resets the number of replicas if the file sets one" />`}
       <${Field} label="Replicas" type="number" value=${replicas} set=${setReplicas} required more=${{ min: 0, autofocus: true }} />
     <//>
     <${Action} needs="POST /restart" namespace=${namespace} label="Restart" disabled=${isStopped} title=${`Restart ${name}`} command=${["app", "restart", name, ...where]}

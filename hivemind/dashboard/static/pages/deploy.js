@@ -20,5 +20,5 @@ export function Deploy({ path }) {
     const namespace = query.get("namespace") ?? "default";
     return html`<${Page} title=${`Edit ${app}`} up=${[["Apps", "apps"]]}><${AppForm} key=${`${namespace}/${app}`} app=${app} namespace=${namespace} /><//>`;
   }
-  return html`<${Page} title="Deploy" tabs=${tabs}>${compose ? html`<${ComposeForm} stack="" />` : html`<${AppForm} />`}<//>`;
+  return html`<${Page} title="Deploy" tabs=${tabs}>${compose ? html`<${ComposeForm} stack="" />` : html`<${AppForm} namespace=${query.get("namespace") ?? ""} />`}<//>`;
 }

@@ -21,6 +21,7 @@ import { History, HistoryEntry } from "./stacks/history.js";
 import { FileNote } from "./stacks/last-deploy.js";
 import { Previews } from "./stacks/previews.js";
 import { Protection, Survival } from "./stacks/protection.js";
+import { Settings } from "./stacks/settings.js";
 import { StackSentence, StackStatus } from "./stacks/sites.js";
 import { Deploys, SourceAction, shortHash } from "./stacks/source.js";
 
@@ -61,6 +62,7 @@ function Stack({ name, tab, entry }) {
   const tabs = [
     { path: "", name: "Overview", needs: "GET /apps/{app_name}" },
     stack.source ? { path: "file", name: "Repository", needs: "GET /cicd/pipelines/{id}" } : { path: "file", name: "Compose file", needs: "POST /deploy" },
+    { path: "settings", name: "Settings", needs: "POST /deploy" },
     { path: "history", name: "History", needs: "GET /apps/{app_name}" },
     { path: "logs", name: "Logs", needs: "GET /apps/{app_name}/logs" },
     { path: "survival", name: "Survival", needs: "GET /apps/{app_name}" },
@@ -108,6 +110,8 @@ function Tab({ stack, tab, entry }) {
       return stack.source ? html`<${Deploys} stack=${stack} />` : html`<${FileNote} stack=${stack} /><${ComposeForm} stack=${name} draft=${findRolledBackDraft(stack)} />`;
     case "history":
       return entry ? html`<${HistoryEntry} key=${entry} stack=${stack} id=${entry} />` : html`<${History} stack=${stack} />`;
+    case "settings":
+      return html`<${Settings} stack=${stack} />`;
     case "previews":
       return html`<${Previews} name=${name} />`;
     case "survival":

@@ -7,13 +7,13 @@ import { to } from "../core/router.js";
 export const findStack = (spec) => (spec?.labels?.["hivemind.stack"] === (spec?.namespace ?? "default") ? spec.labels["hivemind.stack"] : "");
 
 /**
- * Warns before a change of what a compose file defines; nothing for other apps and jobs.
+ * Warns before a change of what a stack's files define; nothing for other apps and jobs.
  * @param {{of: any, effect?: string}} props `of`: as for `findStack`. `effect`: what the next deploy does
  */
 export function StackNote({ of, effect = "undoes changes made here" }) {
   const stack = findStack(of);
   if (!stack) return null;
   return html`<p class="caution" role="note">
-    ${of.name} is part of the stack <b>${stack}</b>. The stack's next deploy ${effect}. To make a lasting change, <a href=${to("stacks", stack, "file")}>edit the compose file</a>.
+    ${of.name} is part of the stack <b>${stack}</b>. The stack's next deploy ${effect}. To make a lasting change, edit <a href=${to("stacks", stack, "file")}>its files</a> or <a href=${to("stacks", stack, "settings")}>its settings</a>.
   </p>`;
 }

@@ -10,7 +10,8 @@ import { note } from "../../parts/dialog.js";
 import { PlannedAction, useAttempt, usePlan } from "../../parts/form.js";
 import { Panel } from "../../parts/page.js";
 import { replace, useSpec } from "../../parts/spec.js";
-import { StackNote } from "../../parts/stack-note.js";
+import { StackNote, findStack } from "../../parts/stack-note.js";
+import { findSettings, saveService, splitEdit } from "../../parts/stack-settings.js";
 import { Loading, Problem, Status, prose } from "../../parts/state.js";
 import { Differences } from "../app/revisions.js";
 import { APP, withImage, withPorts } from "./spec.js";
@@ -45,7 +46,7 @@ export function AppForm({ app = "", namespace = "" }) {
     attempt(async () => {
       const spec = app ? await presentSpec(app, namespace) : {};
       setBefore(spec);
-      open(app ? spec : newSpec());
+      open(app ? spec : namespace ? { namespace } : newSpec());
     });
   }, [app, namespace]);
   if (before === null) return error ? html`<${Problem} error=${error} />` : html`<${Loading} />`;
@@ -55,18 +56,22 @@ export function AppForm({ app = "", namespace = "" }) {
     return attempt(() =>
       make(async () => {
         const spec = withPorts(withImage(read(), before));
-        return { spec, answer: await post("/deploy", spec, { dry_run: true, update: app ? true : undefined }) };
+        const answer = await post("/deploy", spec, { dry_run: true, update: app ? true : undefined });
+        return { spec, answer, ...(await planSettings(app ? before : null, spec)) };
       }),
     );
   };
   // Autoscaling goes on, whatever number the form shows.
   const sameScale = async (/** @type {any} */ now) => ({ ...(await specOf(now)), ...(before.autoscale && { replicas: before.replicas }) });
-  const send = async (/** @type {any} */ spec) => {
-    const answer = app ? await replace(`/apps/${part(app)}?namespace=${part(namespace)}`, spec, before, sameScale) : await post("/deploy", spec);
-    for (const warning of answer.warnings ?? []) note(warning);
+  const send = async (/** @type {any} */ { spec, change, manual }) => {
+    const write = () => (app ? replace(`/apps/${part(app)}?namespace=${part(namespace)}`, spec, before, sameScale) : post("/deploy", spec));
+    const isDirect = !change || manual.length > 0;
+    const answers = isDirect ? [await write()] : [];
+    if (change) answers.push(await saveService(spec.namespace ?? "default", spec.name, change, isDirect ? async () => null : write));
+    for (const warning of answers.flatMap((answer) => answer.warnings ?? [])) note(warning);
     note(app ? `Updating ${app}` : `Deploying ${spec.name}`);
   };
-  const deploy = () => attempt(() => goAfter(send(plan.spec), to("apps", plan.spec.name, "", plan.spec.namespace)), { noted: true });
+  const deploy = () => attempt(() => goAfter(send(plan), to("apps", plan.spec.name, "", plan.spec.namespace)), { noted: true });
   const rows = (/** @type {number} */ count) => ({ type: "area", more: { rows: count } });
   const fields = html`
     <${Panel} title="General">
@@ -97,7 +102,7 @@ export function AppForm({ app = "", namespace = "" }) {
       </div>
     <//>`;
   return html`<form class="deploy" onSubmit=${review}>
-    <${StackNote} of=${before} />
+    ${findStack(before) && html`<p class="faint">Changes of the environment, domains, limits and replicas are saved in the settings of stack ${findStack(before)}, so every deploy keeps them.</p>`}
     ${form(fields)}
     <${Problem} error=${error} />
     ${plan && html`<${Plan} plan=${plan} before=${before} isNew=${!app} />`}
@@ -106,8 +111,21 @@ export function AppForm({ app = "", namespace = "" }) {
   </form>`;
 }
 
-/** @param {{plan: {spec: any, answer: any}, before: any, isNew: boolean}} props */
-const Plan = ({ plan: { spec, answer }, before, isNew }) =>
+/**
+ * What a stack's settings get of the form: `change`, or null. `manual` are the fields that change only in the app.
+ * @param {any} before null for a new app, which becomes a service if its namespace is a stack
+ * @param {any} spec
+ */
+async function planSettings(before, spec) {
+  const settings = !before || findStack(before) ? await findSettings(spec.namespace ?? "default") : null;
+  if (!settings) return { change: null, manual: [] };
+  if (!before) return { change: { spec }, manual: [] };
+  const { change, manual } = splitEdit(before, spec, settings);
+  return { change: Object.keys(change).length ? change : null, manual };
+}
+
+/** @param {{plan: {spec: any, answer: any, change: any, manual: string[]}, before: any, isNew: boolean}} props */
+const Plan = ({ plan: { spec, answer, change, manual }, before, isNew }) =>
   html`<${Panel} title="Plan" kind="plan">
     <p>${answer.message}</p>
     <ul class="rows">
@@ -119,5 +137,7 @@ const Plan = ({ plan: { spec, answer }, before, isNew }) =>
       })}
     </ul>
     ${(answer.warnings ?? []).map((/** @type {string} */ warning) => html`<p key=${warning} class="warning">${prose(warning)}</p>`)}
-    ${!isNew && html`<${Differences} before=${before} after=${spec} /><br /><${StackNote} of=${before} />`}
+    ${!isNew && html`<${Differences} before=${before} after=${spec} />`}
+    ${isNew && change && html`<p>It becomes a service of stack ${spec.namespace}, and every deploy keeps it.</p>`}
+    ${manual.length > 0 && html`<br /><${StackNote} of=${before} effect=${`undoes the change of ${manual.join(", ")}`} />`}
   <//>`;
