@@ -76,6 +76,8 @@ class Offline(Session, frozen=True):
     def ask(self, work, **_):
         if "fetch_all_rows" in work.__qualname__:
             return []
+        if "fetch_stack_variables" in work.__qualname__:
+            return {"variables": {}}
         raise Sent
 
 

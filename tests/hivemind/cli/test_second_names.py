@@ -22,7 +22,7 @@ WITHIN_ONE_NAMESPACE = {
     "app deploy", "app plan", "app update", "deploy", "run", "job create", "job update", "pipeline create",
     "pipeline update", "stack previews enable", "stack logs", "volume backup-schedule create",
     "volume backup-schedule update", "volume clone", "volume kept restore", "volume rollback", "volume snapshot",
-    "stack run", "stack compose-run", "backup init", "backup set",
+    "stack run", "stack compose-run", "backup init", "backup set", "env set", "env unset", "env import",
 }  # fmt: skip
 """Their other names can only be in the namespace of their object, or their `--schedule` is a time."""
 _NAMES = {"app", "job", "service", "volume", "schedule", "pipeline", "new_name", "snapshot_name"}
@@ -40,8 +40,8 @@ def list_commands(command: click.Command, path: str = "") -> Iterator[str]:
 
 
 def test_every_command_with_two_names_is_classified() -> None:
-    # The first argument of `domain add` has no namespace.
-    assert set(list_commands(cli)) == {*ACROSS_NAMESPACES, *WITHIN_ONE_NAMESPACE, "domain add"}
+    # The first argument of `domain add` and `domain rm` has no namespace.
+    assert set(list_commands(cli)) == {*ACROSS_NAMESPACES, *WITHIN_ONE_NAMESPACE, "domain add", "domain rm"}
 
 
 @pytest.mark.parametrize("command", ACROSS_NAMESPACES)
