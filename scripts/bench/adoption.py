@@ -29,7 +29,7 @@ from tests.lab.lab import Lab
 from tests.support.waiting import wait_until
 
 PORT = 8080
-_DEFAULT_COMPOSE = Path(__file__).parents[2] / ".venv-compose/bin/docker-compose"
+DEFAULT_COMPOSE = Path(__file__).parents[2] / ".venv-compose/bin/docker-compose"
 _SERVE = "trap 'exit 0' TERM; mkdir -p /www; echo ok >/www/index.html; httpd -p 80 -h /www;"
 _WRITE = "while :; do head -c 1000000 /dev/urandom >/data/changing-$$((n = (n + 1) % 10)); sleep 0.2 & wait; done"
 
@@ -106,7 +106,7 @@ def run(cluster: LabCluster, *arguments: str) -> None:
     "--check-interval", default="1s", show_default=True, help="Of the health checks, which compose waits for."
 )
 @click.option("--rounds", default=3, show_default=True)
-@click.option("--compose", type=click.Path(), envvar="HIVEMIND_TEST_COMPOSE", default=_DEFAULT_COMPOSE)
+@click.option("--compose", type=click.Path(), envvar="HIVEMIND_TEST_COMPOSE", default=DEFAULT_COMPOSE)
 def main(size_mb: int, files: int, is_folder: bool, check_interval: str, rounds: int, compose: str) -> None:
     require_lab()
     if not Path(compose).exists():
