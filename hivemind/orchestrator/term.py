@@ -36,7 +36,7 @@ from hivemind.orchestrator.observer import Observer
 from hivemind.orchestrator.pinger import Pinger
 from hivemind.orchestrator.plans import Job, Plans, Stage
 from runtime.supervision.containment import contain, contained, note_failures
-from runtime.supervision.problems import note_problem
+from runtime.supervision.problems import end_problem, note_problem
 from runtime.supervision.restarts import keep_running
 from runtime.supervision.workers import Workers
 
@@ -238,6 +238,7 @@ class Term:
             note_problem("voter_change_failed", str(error))
             await trio.sleep(RECHECK_S)
         else:
+            end_problem("voter_change_failed")
             log.info("voter_changed", change=repr(change), voters=raft.voters)
         self._changing_voters = False
         self._wake()

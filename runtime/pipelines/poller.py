@@ -33,9 +33,12 @@ from runtime.pipelines.checkout import Repository
 from runtime.pipelines.git_urls import CheckoutFailed
 from runtime.pipelines.tools import Tools, repository_of
 from runtime.supervision.containment import contain, contained
+from runtime.supervision.problems import end_problem, note_problem
 
 log = structlog.get_logger()
 
+_REFUSED_AGAIN_S = 600.0
+"""Refusals of a pipeline's runs count as one problem at poll intervals up to twice this."""
 TICK_S = 2.0
 RETRY_S = 60.0
 ATTEMPTS = 10
@@ -146,6 +149,9 @@ class PipelinePoller:
                 outcome = (await self._proposer.propose(command)).outcome
                 if isinstance(outcome, Refusal):
                     log.warning("pipeline_not_begun", pipeline=pipeline.name, reason=outcome.message)
+                    note_problem("pipeline_not_begun", outcome.message, subject=pipeline.name, again_s=_REFUSED_AGAIN_S)
+                else:
+                    end_problem("pipeline_not_begun", subject=pipeline.name)
         except (CheckoutFailed, ConsensusError, OSError) as error:
             log.warning("pipeline_not_polled", pipeline=pipeline.name, reason=str(error))
             if not isinstance(error, ConsensusError):

@@ -19,6 +19,7 @@ import trio
 from runtime.proxy.config import OLD_GUARDS_S
 from runtime.proxy.haproxy import Haproxy, ProxyError
 from runtime.proxy.workers import count_streams, list_streams, read_guards
+from runtime.supervision.problems import end_problem, note_problem
 
 log = structlog.get_logger()
 
@@ -76,6 +77,9 @@ class OldWorkers:
                 await self._cut_outdated()
             except ProxyError as error:
                 log.warning("proxy_silent", reason=str(error))
+                note_problem("proxy_silent", str(error), again_s=LOOK_S)
+            else:
+                end_problem("proxy_silent")
 
     async def _cut_outdated(self) -> None:
         if self._guards is None or (processes := await self._haproxy.processes()) is None:

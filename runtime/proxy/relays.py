@@ -16,6 +16,7 @@ from runtime.network.dial import BROKEN, Dialer, DialFailed
 from runtime.network.pump import SocketBytes, pump
 from runtime.network.routes import Backend
 from runtime.supervision.containment import contained
+from runtime.supervision.problems import note_problem
 from runtime.supervision.workers import Workers
 
 log = structlog.get_logger()
@@ -109,6 +110,7 @@ class Relays:
                 stream = await listener.accept()
             except OSError as error:
                 log.warning("relay_accept_failed", socket=listener.socket.getsockname(), reason=str(error))
+                note_problem("relay_accept_failed", str(error))
                 await trio.sleep(_ACCEPT_PAUSE_S)
                 continue
             nursery.start_soon(handler, stream)
