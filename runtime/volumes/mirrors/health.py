@@ -85,6 +85,7 @@ class PoolHealth:
         self._has_scrub_errors = False
         self._had_damage = False
         """Whether damage was known since the counters were last read, which explains their errors."""
+        self._findings = 0
         self._rebuilds: Counter[str] = Counter()
         self._retries: dict[str, _Retry] = {}
 
@@ -135,14 +136,17 @@ class PoolHealth:
                 self._set(name, None)
             elif (top := self._locate(name)) is not None and await run(damage.has_changed, top, found):
                 await self._inspect(name)
-        if await run(scrub.count_errors, self._pool.root) == record.errors:
+        if await run(scrub.count_errors, self._pool.root) == record.errors and not self._has_scrub_errors:
             self._had_damage = bool(record.volumes)
         await self._save()
 
     async def scrub(self) -> None:
         """Scrub the pool. The next `check` finds the damaged files. Raises OSError and PoolUnavailable."""
         await self._open()
+        findings, had_damage = self._findings, bool(self._record.volumes)
         is_intact = await scrub.scrub(self._pool.root)
+        # A long scrub may end after the repair of what it has found.
+        self._had_damage |= had_damage or findings != self._findings
         log.info("pool_scrubbed", intact=is_intact)
         self._record.scrubbed_at_s = clock.now_s()
         # Some kernels do not count the errors of a scrub. And known damage may have been a passing fault of the disk.
@@ -202,7 +206,9 @@ class PoolHealth:
             while not await self._store.run_blocking(inspection.advance) and trio.current_time() < deadline_s:
                 await keep_alive()
         found = inspection.result
-        self._had_damage |= found is not None
+        if found is not None:
+            self._had_damage = True
+            self._findings += 1
         return found
 
     async def _scrub_regularly(self) -> None:
@@ -228,7 +234,11 @@ class PoolHealth:
         state, record = self._state(), self._record
         names = {copy.volume for copy in state.live_copies.values() if copy.node_id == self._node_id}
         for name in sorted(names.union(state.group_by_volume)):
-            await self._inspect(name)
+            try:
+                await self._inspect(name)
+            except OSError as error:
+                # The other volumes may explain the errors. Otherwise the alert about the pool follows.
+                log.warning("pool_not_checked", volume=name, reason=str(error))
         if not self._had_damage:
             log.warning("pool_has_errors")
             record.is_unexplained = True

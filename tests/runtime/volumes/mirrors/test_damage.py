@@ -182,3 +182,22 @@ async def test_an_inspection_reads_any_tree_and_follows_no_link(btrfs_pool):
     assert not damage.has_changed(top, found)
     (top / "file-00").unlink()
     assert damage.has_changed(top, found)
+
+
+async def test_a_scrub_that_ends_after_the_repair_leaves_no_alert(tmp_path, btrfs_pool, monkeypatch):
+    async with open_site(tmp_path, btrfs_pool) as site:
+        (a,) = await site.add("a")
+        (data,) = await site.create(a)
+        damage_block(a.host.pool, write(data / "photo"))
+        run_scrub = scrub.scrub
+
+        async def scrub_slowly(root):
+            is_intact = await run_scrub(root)
+            assert list(await report(a)) == ["volume-damaged.data@a"]
+            (data / "photo").unlink()
+            assert not await report(a)
+            return is_intact
+
+        monkeypatch.setattr(scrub, "scrub", scrub_slowly)
+        await a.mirrors.health.scrub()
+        assert not await report(a)

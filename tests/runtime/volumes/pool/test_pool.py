@@ -3,6 +3,7 @@
 import errno
 import os
 import shutil
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -58,3 +59,11 @@ async def test_a_pool_on_a_full_disk_names_the_disk(btrfs_pool, monkeypatch):
     monkeypatch.setattr(disks, "measure", lambda path: Disk(1 << 40, 0) if path == pool.directory else measure(path))
     with pytest.raises(OSError, match=f"cannot grow: free or enlarge the disk of {pool.directory}, or delete"):
         await pool.make_room(400 * MIB)
+
+
+@pytest.mark.parametrize(("listed", "is_small"), [("4096 65536\n", True), ("65536\n", False), (None, False)])
+def test_with_large_pages_blocks_have_4_kib_if_the_kernel_supports_that(tmp_path, monkeypatch, listed, is_small):
+    monkeypatch.setattr(image, "mmap", SimpleNamespace(PAGESIZE=65536))
+    monkeypatch.setattr(image, "_SECTOR_SIZES", tmp_path / "sizes")
+    monkeypatch.setattr(image, "_run", lambda *command: listed and (tmp_path / "sizes").write_text(listed))
+    assert image._choose_block_sizes() == ("--sectorsize", "4096", "--nodesize", "4096") * is_small
