@@ -55,6 +55,7 @@ from consensus.queries.namespaces import map_namespaces
 from consensus.queries.stack_deploys import list_deploys
 from consensus.queries.stack_drift import take_fingerprints
 from consensus.queries.stack_history import choose_position, is_failed_build
+from consensus.queries.stack_state import find_current_deploy
 from consensus.store import lookups
 from consensus.store.names import find_key, find_or_make_key
 from consensus.store.state import State
@@ -225,11 +226,18 @@ def _record_stack(draft: Draft, run: PipelineRun) -> None:
     pipeline = draft.state.pipelines[run.pipeline]
     if pipeline.spec.stack_config is None or run.commit is None:
         return
-    objects = take_fingerprints(draft.state, pipeline.namespace)
+    objects, installed = take_fingerprints(draft.state, pipeline.namespace), pipeline.installed
+    current = find_current_deploy(draft.state, pipeline.namespace)
+    own = [row.number for row in list_deploys(draft.state, pipeline.namespace) if row.source.run_id == run.id]
+    if installed is None or current is None or not own:
+        installed = None
+    elif current.number in own and not current.restore:
+        # A manual change between the end of the deploy and that of the run is drift.
+        objects, installed = installed.objects, None
     deployed = DeployedCommit(
         commit=run.commit, is_rollback=run.reason == "rollback", at_s=draft.time_s, objects=objects
     )
-    draft.put(replace(pipeline, deployed=deployed, installed=None))
+    draft.put(replace(pipeline, deployed=deployed, installed=installed))
     forget_checkpoint(draft, pipeline.namespace)
 
 

@@ -243,6 +243,37 @@ class FullDisks:
         return disks.Disk(total=1 << 30, free=1 << 20)
 
 
+def test_neither_a_rollback_nor_a_repeated_cancel_reaches_past_a_restore(open_shop, monkeypatch):
+    shop = open_shop()
+    shop.release("one")
+    point = shop.back_up()
+    shop.release("two")
+    shop.back_up()
+    shop.release("three")
+    assert "this undoes deploys 2, 3" in shop.restore("--point", point)
+    assert "restore 1 has already replaced deploy 3" in shop.run("stack", "rollback", "shop", "--with-data", fails=True)
+
+    shop.release("four")
+    with monkeypatch.context() as patch:
+        slow_down_fetches(patch, 5)
+        shop.restore("--point", point, "--detach")
+        assert "cancelled by admin" in shop.run("backup", "undo", "shop")
+    assert "undo shop --number 1" in shop.run("backup", "undo", "shop", fails=True)
+    assert "not the last one" in shop.run("backup", "undo", "shop", "--number", 2, fails=True)
+    shop.check("four")
+    shop.run("backup", "undo", "shop", "--number", 1)
+    shop.check("three")
+    rows = shop.read("stack", "history", "shop", "--all")
+    assert [(row["number"], row["kind"], row["status"], row["current"]) for row in rows[:5]] == [
+        ("4.2", "undo", "succeeded", True),
+        ("4.1", "restore", "cancelled", False),
+        ("4", "deploy", "succeeded", False),
+        ("3.1", "restore", "succeeded", False),
+        ("3", "deploy", "succeeded", False),
+    ]
+    assert rows[0]["title"] == "the state before 3.1"
+
+
 def test_services_that_do_not_start_keep_the_restored_data_until_an_undo(open_shop):
     shop = open_shop()
     shop.release("old")

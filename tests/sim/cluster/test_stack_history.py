@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import time
 
 import pytest
 
@@ -110,3 +111,28 @@ def test_a_rollback_needs_no_registry(simulate, tmp_path):
     Faults(site.cluster).block_registry()
     site.run("stack", "rollback", "shop", "--to", "1")
     assert [process.env["NAME"] for process in site.cluster.list_running()] == ["shop 1"]
+
+
+def test_a_restore_reports_its_commit_and_a_disaster_recovery_catches_up(blog):
+    first = blog.push("one")
+    blog.deploy_head("--variable", "GREETING=hello")
+    blog.run("backup", "run")
+    point = blog.read("backup", "ls", "blog")[0]["id"]
+    second = blog.push("two")
+    blog.run("pipeline", "trigger", "blog/blog")
+    blog.settle()
+
+    output = blog.run("backup", "restore", "blog", "--point", point)
+    assert f"this undoes deploy 2 (commit {second[:10]})" in output
+    assert (blog.stack["source"]["commit_hash"], blog.stack["source"]["drifted"]) == (first, False)
+    assert "`hivemind pipeline trigger blog/blog` deploys" in blog.stack["summary"]["message"]
+    blog.run("backup", "undo", "blog")
+    assert (blog.stack["source"]["commit_hash"], blog.stack["summary"]["status"]) == (second, "running")
+
+    time.sleep(state_backups.CHECK_S + 5)
+    blog.lose()
+    assert f"This undoes deploy 2 (commit {second[:10]})" in blog.restore()
+    blog.settle()
+    assert [version for version, _ in blog.starts] == ["one hello", "two hello"]
+    assert (blog.stack["source"]["commit_hash"], blog.stack["summary"]["status"]) == (second, "running")
+    assert blog.list_history()[:2] == [("3", "deploy", "succeeded"), ("2.1", "recovery", "succeeded")]
