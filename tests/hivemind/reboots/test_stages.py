@@ -16,6 +16,7 @@ from hivemind.reboots.stages import Observation, SendOrder, decide
 from hivemind.reboots.survey import survey_addresses
 from runtime.addresses.services import AddressStatus
 from runtime.container_access import NodeUnreachable
+from tests.consensus.apply import overlaps
 from tests.consensus.making import running
 from tests.hivemind.orchestrator.test_volume_drains import drain
 from tests.hivemind.orchestrator.test_volume_groups import Cluster, make_copied
@@ -172,3 +173,23 @@ def test_the_next_turn_waits_for_a_node_that_is_gone_again_also_if_gaps_are_acce
     advance(cluster, boot="second")
     assert look(cluster, machine=None, up=frozenset({"n2", "n3"})).message == "the node is not ready again"
     advance(cluster, boot="second")
+
+
+def test_a_reboot_does_not_drain_a_node_that_a_restore_needs():
+    site = overlaps.make_cluster()
+    overlaps.fetch(site)
+    site.accepted(c.BeginReboot(("n1",), True, 60.0))
+    assert look(site).message == "waiting for restore 1 of stack default (`hivemind backup undo default` ends it)"
+
+
+@pytest.mark.parametrize("accept_gap", [False, True])
+def test_a_hung_migration_on_the_node_is_interrupted_only_at_the_timeout_and_if_downtime_is_accepted(accept_gap):
+    site = overlaps.make_cluster()
+    site.accepted(c.DeleteApp("db"))
+    overlaps.stop_tasks(site)
+    site.accepted(c.DeleteVolume("data"))
+    overlaps.start_task(site, overlaps.add_migration(site), "n1")
+    site.accepted(c.BeginReboot(("n1",), accept_gap, 60.0))
+    site.accepted(c.AdvanceReboot(RebootPosition(find_reboot(site.state).id, "n1", "checking")))
+    assert "`hivemind stop migrate -n default` ends it" in look(site).message
+    assert isinstance(look(site, is_overdue=True), c.AdvanceReboot if accept_gap else c.EndReboot)

@@ -12,6 +12,8 @@ import pytest
 import trio
 from msgspec.structs import replace
 
+from consensus.model.operation import Activity, Step
+from consensus.queries.claims import Claim
 from hivemind.cli.commands.cluster import upgrade_by_ssh
 from hivemind.installation.services import Method, SwapState
 from hivemind.recovery import backup_file
@@ -246,3 +248,30 @@ def test_packages_are_named_and_releases_are_upgraded_by_ssh(machines: Machines,
     report = upgrade(cluster, 1, "--ssh", "ada", "--sudo", code=1)
     assert logins[1:] == [["ssh", "-l", "ada", "--", old.address, "sudo -n sh -s"]]
     assert (statuses(report)[old.name], statuses(report)[packaged.name]) == ("current", "manual")
+
+
+def test_a_node_waits_for_the_restore_that_it_runs_and_the_upgrade_is_visible(cluster, machines: Machines) -> None:
+    chief, (second, source) = leader(cluster), followers(cluster)
+    machines[source.number].install(NEW)
+    needed = {second.name}
+
+    def list_claims(state: Any, step: Step, node_id: str) -> list[Claim]:
+        claim = Claim(activity=Activity.POINT_RESTORE, id="1", stack="default", title="the restore of db")
+        return [claim] if step is Step.DAEMON_RESTART and node_id in needed else []
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(rollout, "list_node_conflicts", list_claims)
+        patch.setattr(rollout, "SETTLE_S", 5.0)
+        with cluster.client(source.number) as admin:
+            assert admin.post("/api/cluster/upgrade", json={}).is_success
+        time.sleep(10)
+        with cluster.client(source.number) as admin:
+            assert (
+                f"waiting: node {second.name} is needed for the restore of db" in admin.get("/api/cluster/upgrade").text
+            )
+        assert machines.swaps == []
+        with cluster.client(chief.number) as admin:
+            [shown] = admin.get("/api/operations").json()["data"]["operations"]
+        assert shown["message"] == "an upgrade of the cluster (`hivemind cluster upgrade --cancel` ends it)"
+        needed.clear()
+        wait_until(lambda: len(machines.swaps) == 4, 120, "both swaps")

@@ -197,7 +197,7 @@ def run(session: Session, name: str, wait: bool) -> None:
     path = f"/backup-schedules/{path_part(name)}"
 
     async def work(client: AsyncRequests) -> Any:
-        started = await _start_backup(client, path)
+        started = print_warnings(session.output, await _start_backup(client, path))
         return await _wait_for_result(client, path, "last", started["number"], "backup") if wait else started
 
     show(session.output, session.run(work))
