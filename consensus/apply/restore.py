@@ -20,7 +20,7 @@ from consensus.model.run import JobRunStatus
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict
 from consensus.queries import released_conflicts, restores
 from consensus.queries.adoptions import explain_adopting
-from consensus.queries.claims import list_claims, make_restore_scope
+from consensus.queries.claims import Scope, list_claims, make_restore_scope
 from consensus.queries.endings import list_indirect_dependencies
 from consensus.queries.operations import describe_wait, explain_refusal, find_restore_conflict
 from consensus.queries.stack_deploys import find_row
@@ -47,7 +47,8 @@ def begin(draft: Draft, command: BeginRestore) -> AnyOutcome:
         row = replace(row, volumes=tuple(existing))
     if row.kind != "cluster" and (obstacle := explain_obstacle(state, row)):
         return conflict(obstacle)
-    scope = replace(make_restore_scope(state, row), nodes=frozenset())
+    databases = frozenset(list_keys(state, "databases", row.stack))
+    scope = Scope(volumes=make_restore_scope(state, row).volumes, apps=databases)
     if reason := explain_refusal(state, Step.RESTORE, row.stack, scope):
         return conflict(reason)
     if row.lacks_data:

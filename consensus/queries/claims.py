@@ -130,8 +130,7 @@ def make_restore_scope(state: State, row: Restore) -> Scope:
     volumes.update(each.origin for each in row.volumes if each.source == "snapshot")
     # The swap also needs the nodes of the present data, which an undo returns to.
     nodes = frozenset(each.node_id for each in row.volumes if each.node_id) | _list_homes(state, volumes)
-    apps = frozenset(spec.name for spec in restores.list_workloads(state, row.stack))
-    return Scope(volumes=frozenset(volumes), apps=apps, nodes=nodes)
+    return Scope(volumes=frozenset(volumes), nodes=nodes)
 
 
 def _list_homes(state: State, volumes: Iterable[str]) -> frozenset[str]:

@@ -166,9 +166,11 @@ def find_restore_conflict(state: State, row: Restore) -> Claim | None:
     if row.kind == "cluster":
         return None
     scope = make_restore_scope(state, row)
-    claims = list(list_conflicts(state, Step.RESTORE_STOP, row.stack, scope))
-    spared = frozenset(restores.list_spared(state, row) if claims else ())
-    touched = Scope(volumes=scope.volumes, apps=frozenset(key for key in scope.apps if short(key) not in spared))
+    if not (claims := list(list_conflicts(state, Step.RESTORE_STOP, row.stack))):
+        return None
+    spared = frozenset(restores.list_spared(state, row))
+    apps = frozenset(spec.name for spec in restores.list_workloads(state, row.stack) if short(spec.name) not in spared)
+    touched = Scope(volumes=scope.volumes, apps=apps)
     # A migration cannot finish without its data.
     is_healing = row.lacks_data or any(_has_lost_data(state, key) for key in scope.volumes)
     ignored: Collection[Activity] = (Activity.MIGRATION, Activity.HELM_CHANGE) if is_healing else ()
