@@ -10,6 +10,7 @@ lacks.py      lists what is missing after a restore or a recovery, and the comma
 The whole cluster in a backup repository:
 
 saved_states.py       the format and retention of states; portable_settings.py: the daemon settings in them
+state_order.py        the order of saved states, if a clock was wrong
 state_backups.py      uploads states and images; declared.py, pure: which changes need an upload
 incarnations.py       pure: which cluster to restore, and whether two copies of it run
 cluster_plan.py       chooses the state and the recovery points; first_state.py, pure: turns them into restores

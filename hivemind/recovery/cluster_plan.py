@@ -78,23 +78,28 @@ async def read_plan(repository: Repository, *, point: str | None, cluster: str |
     until_s, nearest = _resolve_point(point, points)
     history = [(each, min(end_s, until_s)) for each, end_s in history if each.lineage.created_at_s <= until_s]
     points = [each for each in points if each.at_s <= until_s]
-    if not any(points or each.times_s[-1] <= end_s for each, end_s in history):
+    if not any(points or min(each.times_s) <= end_s for each, end_s in history):
         raise ValueError(f"--point: the cluster has no backup at or before {format_time(until_s)}")
 
     warnings: list[str] = []
     saved_at_s, saved, image = await _read_newest_state(repository, *history[0], warnings)
     state, blobs, stacks = image.state, frozenset(await locate_blobs(repository)), []
+
+    def is_later(made: RecoveryPoint) -> bool:
+        own = history[0][0]
+        return made.incarnation == own.lineage.id and saved_states.is_later(own.times_s, made.at_s, saved_at_s)
+
     # A stack whose points all precede the state, and that the state lacks, was deleted.
-    for name in sorted({*list_stacks(state), *(each.name for each in points if each.at_s > saved_at_s)}):
+    for name in sorted({*list_stacks(state), *(each.name for each in points if is_later(each))}):
         try:
             chosen = nearest.get(name) or await _find_point(repository, name, history)
-            if chosen is None or _predates_stack(state, chosen):
+            if chosen is None or (not is_later(chosen) and await _predates_stack(repository, state, chosen)):
                 continue
             await repository.check_point(chosen)
             changes = warn_of_restore(chosen, lambda _: [architecture(platform.machine())])
             warnings += (f"stack {name}: {each}" for each in changes)
             volumes = list_point_volumes(chosen, replays_wal=point is None)
-            if chosen.at_s > saved_at_s or _needs_code_of_point(state, chosen, volumes, blobs):
+            if is_later(chosen) or _needs_code_of_point(state, chosen, volumes, blobs):
                 stacks.append(StackPlan(chosen, volumes, decode_contents(await repository.read_contents(chosen))))
             elif volumes := tuple(each for each in volumes if find_volume(state, name, each.name)):
                 stacks.append(StackPlan(chosen, volumes, None))
@@ -117,7 +122,7 @@ async def _read_newest_state(
     repository: Repository, cluster: Incarnation, until_s: float, warnings: list[str]
 ) -> tuple[float, SavedState, Image]:
     newest_s = saved_states.select_time_s(cluster.times_s, until_s)
-    for at_s in (each for each in cluster.times_s if each <= newest_s):
+    for at_s in cluster.times_s[cluster.times_s.index(newest_s) :]:
         try:
             return at_s, *await saved_states.read_state(repository, cluster.lineage.id, at_s)
         except RepositoryDamaged as error:
@@ -133,11 +138,15 @@ async def _find_point(repository: Repository, name: str, history: History) -> Re
     return None
 
 
-def _predates_stack(state: State, point: RecoveryPoint) -> bool:
+async def _predates_stack(repository: Repository, state: State, point: RecoveryPoint) -> bool:
     """Return whether the point belongs to a deleted stack whose name was used again."""
     volumes, workloads = list_captured_volumes(state, point.name), list_workloads(state, point.name)
     created_s = [*(each.created_at_s for each in volumes), *(each.created_at_s for each in workloads)]
-    return point.at_s < min(created_s, default=0.0)
+    if point.at_s >= min(created_s, default=0.0):
+        return False
+    # The stack may have been created while a clock was ahead. A volume's creation time identifies it.
+    saved = decode_contents(await repository.read_contents(point)).volumes.values()
+    return {each.created_at_s for each in volumes}.isdisjoint(each.created_at_s for each in saved)
 
 
 def _needs_code_of_point(

@@ -36,7 +36,14 @@ def choose_cluster(found: Sequence[Incarnation], wanted: str | None) -> Incarnat
             "the repository has no cluster state; in a new cluster, `hivemind backup restore STACK --from LOCATION`"
             " restores single stacks"
         )
-    *others, newest = ordered = sorted(found, key=lambda each: each.lineage.created_at_s)
+    created_s = {each.lineage.id: each.lineage.created_at_s for each in found}
+
+    def rank(cluster: Incarnation) -> tuple[float, int]:
+        """A restore follows its ancestors, whatever its clock said."""
+        ids = (*cluster.lineage.earlier_ids, cluster.lineage.id)
+        return max(created_s[each] for each in ids if each in created_s), len(ids)
+
+    *others, newest = ordered = sorted(found, key=rank)
     if wanted is None and all(_has_replaced(newest, each) for each in others):
         return newest
     if chosen := next((each for each in found if each.lineage.id == wanted), None):

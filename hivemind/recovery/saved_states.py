@@ -1,7 +1,12 @@
-"""The cluster states in a backup repository: their format, their retention, and which cluster wrote them."""
+"""The cluster states in a backup repository: their format, their retention, and which cluster wrote them.
+
+A state is named by its time, which may be wrong. The object `order` lists the states in the order of writing. Those that
+it lacks were written later, by an older version or an interrupted upload, and are ordered by their contents.
+"""
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
@@ -12,12 +17,14 @@ from msgspec import Struct
 
 from consensus.model.cluster import Cluster
 from consensus.replica import snapshot
+from hivemind.recovery.state_order import Position, sort_states
 from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.repository import Repository
 from runtime.volumes.backups.store import StoreError
 
 _FOLDER = "state"
 _LINEAGE = "lineage"
+_ORDER = "order"
 _TIME_FORMAT = "%Y%m%dT%H%M%S.%fZ"
 _MOST_BYTES = 4 << 30
 _KEPT_LAST = 10
@@ -42,7 +49,7 @@ class Lineage(Struct, frozen=True):
 
 
 class Incarnation(Struct, frozen=True):
-    """A cluster in a repository. `times_s` has the Unix times of its states, the newest first, and is not empty."""
+    """A cluster in a repository. `times_s` has the Unix times of its states, the last one first, and is not empty."""
 
     lineage: Lineage
     times_s: list[float]
@@ -60,6 +67,10 @@ class SavedState(Struct, frozen=True, kw_only=True):
     compressed: bytes
     member_keys: tuple[bytes, ...]
     settings: dict[str, str]
+
+
+class UnknownFormat(StoreError):
+    """A state is authentic, but cannot be decoded."""
 
 
 def compress(pieces: Iterable[bytes]) -> bytes:
@@ -93,7 +104,9 @@ async def write_state(repository: Repository, lineage: Lineage, saved: SavedStat
     folder = repository.open_folder(_FOLDER)
     if all(each.name != _LINEAGE for each in await folder.stored()):
         await folder.put(_LINEAGE, msgspec.json.encode(lineage))
-    await folder.put(_name_state(at_s), msgspec.msgpack.encode(saved))
+    earlier = map(_name_state, await list_times_s(repository, repository.incarnation))
+    await folder.put(name := _name_state(at_s), msgspec.msgpack.encode(saved))
+    await folder.put(_ORDER, msgspec.json.encode([name, *(each for each in earlier if each != name)]))
 
 
 async def read_state(repository: Repository, incarnation: str, at_s: float) -> tuple[SavedState, snapshot.Image]:
@@ -104,24 +117,43 @@ async def read_state(repository: Repository, incarnation: str, at_s: float) -> t
         saved, image = await trio.to_thread.run_sync(_decode, data)
     except (ValueError, msgspec.MsgspecError) as error:
         # The object is authentic, so the likely cause is a newer version, and an older state is no substitute.
-        raise StoreError(f"cluster state {name} cannot be read: {error}") from error
+        raise UnknownFormat(f"cluster state {name} cannot be read: {error}") from error
     if image.state.cluster is None or image.state.cluster.id != incarnation:
         raise RepositoryDamaged(f"cluster state {name} does not belong to cluster {incarnation}")
     return saved, image
 
 
-async def list_times_s(repository: Repository, incarnation: str) -> list[float]:
-    """Return the times of an incarnation's states, the newest first. Raises StoreError."""
-    times_s = []
-    for each in await repository.open_folder(_FOLDER, incarnation=incarnation).stored():
+async def list_times_s(repository: Repository, incarnation: str, *, exact: bool = True) -> list[float]:
+    """Return the times of an incarnation's states, the last written first. Raises StoreError.
+
+    Unless `exact`, no state is downloaded, and those without a recorded order are sorted by time.
+    """
+    folder, times_s, order = repository.open_folder(_FOLDER, incarnation=incarnation), dict[str, float](), list[str]()
+    for each in await folder.stored():
+        if each.name == _ORDER:
+            # The order can be derived from the states again.
+            with suppress(RepositoryDamaged, msgspec.MsgspecError):
+                order = msgspec.json.decode(await folder.get(_ORDER), type=list[str])
         with suppress(ValueError):
-            times_s.append(datetime.strptime(each.name, _TIME_FORMAT).replace(tzinfo=UTC).timestamp())
-    return sorted(times_s, reverse=True)
+            times_s[each.name] = datetime.strptime(each.name, _TIME_FORMAT).replace(tzinfo=UTC).timestamp()
+    ordered_s = [times_s.pop(name) for name in order if name in times_s]
+    later_s = sorted(times_s.values(), reverse=True)
+    if exact and len(later_s) > 1:
+        later_s = sort_states([await _read_position(repository, incarnation, at_s) for at_s in later_s])
+    return later_s + ordered_s
 
 
-async def read_incarnation(repository: Repository, incarnation: str) -> Incarnation | None:
-    """Return None if the incarnation has saved no state. Raises StoreError."""
-    if not (times_s := await list_times_s(repository, incarnation)):
+async def _read_position(repository: Repository, incarnation: str, at_s: float) -> Position:
+    try:
+        _, image = await read_state(repository, incarnation, at_s)
+    except (RepositoryDamaged, UnknownFormat):
+        return Position(at_s)
+    return Position(at_s, image.index, {each.session: each.last_used_s for each in image.sessions})
+
+
+async def read_incarnation(repository: Repository, incarnation: str, *, exact: bool = True) -> Incarnation | None:
+    """Return None if the incarnation has saved no state. `exact` is as in `list_times_s`. Raises StoreError."""
+    if not (times_s := await list_times_s(repository, incarnation, exact=exact)):
         return None
     try:
         data = await repository.open_folder(_FOLDER, incarnation=incarnation).get(_LINEAGE, most_bytes=1 << 20)
@@ -133,26 +165,40 @@ async def read_incarnation(repository: Repository, incarnation: str) -> Incarnat
         return Incarnation(Lineage.of(image.state.cluster), times_s)
 
 
-def select_expired(times_s: Sequence[float], points_s: Collection[float], now_s: float) -> list[float]:
-    """Return the states to delete. `times_s` has the newest first.
+def select_expired(times_s: Sequence[float], points_s: Collection[float]) -> list[float]:
+    """Return the states to delete. `times_s` has the last written first. The current time plays no part.
 
     The last ones stay, and one for each recent hour. So does the state that was current at each recovery point, which
     makes the states follow the policy's retention.
     """
-    # States that a wrong clock has dated in the future must not displace the others.
-    past_s = [at_s for at_s in times_s if at_s <= now_s]
-    hourly = {at_s // 3600: at_s for at_s in reversed(past_s)}
-    kept = {*past_s[:_KEPT_LAST], *list(hourly.values())[-_KEPT_HOURS:]}
-    kept.update(select_time_s(past_s, point_s) for point_s in points_s if past_s)
-    return [at_s for at_s in past_s if at_s not in kept]
+    hourly: dict[float, float] = {}
+    for at_s in times_s:
+        hourly.setdefault(at_s // 3600, at_s)
+    kept = {*times_s[:_KEPT_LAST], *list(hourly.values())[:_KEPT_HOURS]}
+    kept.update(select_time_s(times_s, point_s) for point_s in points_s if times_s)
+    return [at_s for at_s in times_s if at_s not in kept]
 
 
 def select_time_s(times_s: Sequence[float], until_s: float) -> float:
-    """Return the newest time at or before `until_s`, else the oldest: the first backup may precede the first state."""
-    return next((at_s for at_s in times_s if at_s <= until_s), times_s[-1])
+    """Return the state that was current at `until_s`, or for infinity the last written.
+
+    Without an earlier one it is the oldest, because the first backup may precede the first state.
+    """
+    if until_s == math.inf:
+        return times_s[0]
+    return max((at_s for at_s in times_s if at_s <= until_s), default=min(times_s))
 
 
-async def prune_states(repository: Repository, points_s: Collection[float], now_s: float) -> None:
+def is_later(times_s: Sequence[float], point_s: float, state_s: float) -> bool:
+    """Return whether a recovery point was made after a state, even if a clock was wrong for one of them.
+
+    A daemon saves a state when it starts. So the state just before the point's time had the same clock as the point.
+    """
+    current_s = select_time_s(times_s, point_s)
+    return current_s < point_s and times_s.index(current_s) <= times_s.index(state_s)
+
+
+async def prune_states(repository: Repository, points_s: Collection[float]) -> None:
     """Delete this incarnation's expired states. Raises StoreError."""
-    expired = select_expired(await list_times_s(repository, repository.incarnation), points_s, now_s)
+    expired = select_expired(await list_times_s(repository, repository.incarnation), points_s)
     await repository.open_folder(_FOLDER).remove_many([_name_state(at_s) for at_s in expired])

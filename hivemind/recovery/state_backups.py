@@ -134,7 +134,7 @@ class StateBackups:
         listing = await repository.list_points(incarnation=repository.incarnation)
         if listing.problems:
             raise StoreError(f"an unreadable recovery point may need them: {listing.problems[0]}")
-        await saved_states.prune_states(repository, [point.at_s for point in listing.points], clock.now_s())
+        await saved_states.prune_states(repository, [point.at_s for point in listing.points])
         needed = {digest for point in listing.points for digest in point.images}
         needed.update(digest for row in images.values() for each in row.versions for digest in each.blobs)
 
@@ -162,7 +162,8 @@ class StateBackups:
     async def _list_others(self) -> list[Incarnation]:
         repository = self._open()
         others = set(await repository.list_incarnations()) - {repository.incarnation}
-        return [found for each in others if (found := await saved_states.read_incarnation(repository, each))]
+        found = [await saved_states.read_incarnation(repository, each, exact=False) for each in others]
+        return [each for each in found if each is not None]
 
     async def _attempt(self, subject: str, headline: str, work: Callable[[], Awaitable[None]]) -> str:
         """Return the error of `work`, or "". The second error in a row raises an alert."""

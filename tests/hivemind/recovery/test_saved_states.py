@@ -1,5 +1,7 @@
 """Which states are kept, which cluster is restored, and which daemon settings come back."""
 
+import math
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -9,6 +11,7 @@ from hivemind.config import load
 from hivemind.recovery import declared, portable_settings
 from hivemind.recovery.incarnations import choose_cluster, describe_duplicate, list_history
 from hivemind.recovery.saved_states import Incarnation, Lineage, select_expired, select_time_s
+from hivemind.recovery.state_order import Position, sort_states
 from hivemind.settings import SETTINGS
 from tests.hivemind.test_config import _VALUES
 
@@ -17,13 +20,30 @@ TIMES = st.integers(0, 1000).map(lambda number: number * 600.0)
 
 
 @pytest.mark.slow
-@given(st.sets(TIMES, min_size=50), st.lists(TIMES, max_size=5), TIMES)
-def test_retention_is_bounded_and_keeps_the_state_of_each_point(times_s, points_s, now_s):
-    before = sorted(times_s, reverse=True)
-    after = sorted(times_s - set(select_expired(before, points_s, now_s)), reverse=True)
-    for at_s in (*points_s, now_s):
+@given(st.lists(TIMES, min_size=50, unique=True), st.lists(TIMES, max_size=5), st.booleans())
+def test_retention_is_bounded_and_keeps_the_state_of_each_point(times_s, points_s, is_clock_right):
+    before = sorted(times_s, reverse=True) if is_clock_right else times_s
+    expired = set(select_expired(before, points_s))
+    after = [at_s for at_s in before if at_s not in expired]
+    for at_s in (*points_s, math.inf):
         assert select_time_s(after, at_s) == select_time_s(before, at_s)
-    assert sum(at_s <= now_s for at_s in after) <= 10 + 24 + len(points_s)
+    assert after[:10] == before[:10]
+    assert len(after) <= 10 + 24 + len(points_s)
+
+
+@pytest.mark.parametrize(
+    ("written", "expected"),
+    [
+        pytest.param([(5, 1, "a"), (90, 2, "ab"), (6, 3, "bc")], [6, 90, 5], id="ahead"),
+        pytest.param([(5, 1, "a"), (6, 2, "b"), (1, 3, "cb")], [1, 6, 5], id="behind"),
+        pytest.param([(5, 1, "a"), (6, 9, "a"), (7, 2, "ab")], [7, 6, 5], id="reverted-disk"),
+        pytest.param([(90, 1, "a"), (6, 2, "ba"), (7, None, "")], [7, 6, 90], id="damaged"),
+    ],
+)
+def test_states_without_a_recorded_order_are_sorted_by_their_contents(written, expected):
+    """A state has its time, its index, and a letter for each session, of which the last has the highest time."""
+    states = [Position(at_s, index, {name: rank for rank, name in enumerate(names)}) for at_s, index, names in written]
+    assert sort_states(states) == sort_states(states[::-1]) == expected
 
 
 def cluster(ids, first_day, last_day):
@@ -39,6 +59,8 @@ def cluster(ids, first_day, last_day):
         pytest.param([cluster("a", 0, 5), cluster("ab", 6, 7), cluster("ac", 8, 9)], "c", id="restored-twice"),
         pytest.param([cluster("a", 0, 9), cluster("ab", 6, 7)], None, id="restore-abandoned"),
         pytest.param([cluster("a", 0, 8.99), cluster("ab", 6, 9)], None, id="both-ran-to-the-end"),
+        pytest.param([cluster("a", 3, 5), cluster("ab", 1, 9)], "b", id="restored-with-a-slow-clock"),
+        pytest.param([cluster("a", 3, 5), cluster("ab", 1, 2)], None, id="slow-clock-to-the-end"),
         pytest.param([cluster("a", 0, 5), cluster("x", 6, 9)], None, id="unrelated"),
     ],
 )

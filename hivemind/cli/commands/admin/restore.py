@@ -183,12 +183,16 @@ def _restore_repository(
 
 
 def _show_state(done: Restoration) -> None:
+    from consensus.clock import TOLERANCE_S
     from consensus.encoding.timestamp import format_utc
     from consensus.model.quantity import duration_text
 
     click.echo(f"Restored {done.apps} apps and {done.users} users from index {done.index} as cluster {done.cluster}.")
-    date, age = format_utc(done.date_s)[:16].replace("T", " "), duration_text(max(1.0, time.time() - done.date_s))
-    click.echo(f"The backup is from {date} UTC, {age} ago. Later changes are lost, including password changes.")
+    date, age_s = format_utc(done.date_s)[:16].replace("T", " "), time.time() - done.date_s
+    age = f"{duration_text(max(1.0, age_s))} ago"
+    if age_s < -TOLERANCE_S:
+        age = "which is in the future: its clock was wrong, or this machine's is"
+    click.echo(f"The backup is from {date} UTC, {age}. Later changes are lost, including password changes.")
     ranges, encryption = ", ".join((*done.network.ranges, *done.network.ranges6)), done.network.encryption
     click.echo(f"Its network is as before: {ranges}, services {done.network.service_range}, encryption {encryption}.")
 
