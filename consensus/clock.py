@@ -15,6 +15,10 @@ TOLERANCE_S = 10.0
 """Clocks that are closer agree, and a smaller step of a clock is followed at once."""
 SETTLED_S = 300.0
 """A clock that no other one confirms or contradicts counts after it has run evenly for so long."""
+LEAP_S = 1800.0
+"""A daemon that starts this much later than the last recorded time doubts its clock, until that is reliable."""
+DOUBTED_PAUSE_S = 10.0
+"""How often work that waits for the end of that doubt looks again."""
 
 
 class Reading(Struct, frozen=True):
@@ -60,16 +64,29 @@ class Clock:
         """The machine's clock minus the steady clock at the last look; None before `start`."""
         self._even_since_s = 0.0
         self._earliest_s = 0.0
+        self._doubt_s: float | None = None
+        """While the time of the start is in doubt, the last recorded time minus the steady clock."""
+        self._is_continuous = False
 
-    def start(self, earliest_s: float = 0.0) -> None:
+    def start(self, earliest_s: float = 0.0, last_s: float | None = None) -> None:
         """Begin to look for jumps of the machine's clock.
 
         `earliest_s` is the Unix time from which the node's certificate is valid. A node with an earlier time accepts no
         other node, and so cannot learn the right one: a jump past `earliest_s` is taken as the correction.
+
+        `last_s` is the time that the previous daemon has recorded. If the machine's clock is earlier, the time goes on
+        from there, as after a jump.
         """
         self._earliest_s = earliest_s
         self._even_since_s = self._steady_s()
         self._seen_s, self._held_s, self.is_confirmed = self._machine_s() - self._even_since_s, None, False
+        self._doubt_s, self._is_continuous = None, False
+        if last_s is not None:
+            recorded_s = last_s - self._even_since_s
+            self._is_continuous = -TOLERANCE_S <= self._seen_s - recorded_s <= LEAP_S
+            if not self._is_continuous:
+                self._doubt_s = recorded_s
+                self._hold(max(recorded_s, self._seen_s))
 
     def stop(self) -> None:
         """Be the machine's clock again."""
@@ -87,7 +104,10 @@ class Clock:
                 self._even_since_s = steady_s
                 former_s = seen_s if self._held_s is None else self._held_s
                 is_correction = not self.is_confirmed and former_s + steady_s < self._earliest_s <= machine_s
-                self._hold(base_s if is_correction else former_s)
+                # After a jump at the start, one back towards the recorded time is the correction.
+                doubt_s = self._doubt_s
+                is_return = doubt_s is not None and doubt_s - TOLERANCE_S <= base_s < max(former_s, doubt_s + LEAP_S)
+                self._hold(base_s if is_correction or is_return else former_s)
         return machine_s if (held_s := self._held_s) is None else held_s + steady_s
 
     @property
@@ -100,6 +120,21 @@ class Clock:
     def is_reliable(self) -> bool:
         """Whether the time is good enough to sign a node's certificate, without which no other node would answer."""
         return self._seen_s is None or self.is_confirmed or self.read().even_s >= SETTLED_S
+
+    @property
+    def is_doubted(self) -> bool:
+        """Whether the clock has jumped since the previous daemon, and nothing has confirmed that yet."""
+        return self._doubt_s is not None and self._seen_s is not None
+
+    @property
+    def is_trusted(self) -> bool:
+        """Whether the time is good enough to correct the stored ones."""
+        return self.is_confirmed or (not self.error_s and (self._is_continuous or self.is_reliable))
+
+    def limit_s(self, time_s: float) -> float:
+        """Return `time_s`, or while the clock is doubted at most the time that has certainly been reached."""
+        doubt_s = self._doubt_s
+        return time_s if doubt_s is None or self._seen_s is None else min(time_s, doubt_s + self._steady_s())
 
     def read(self) -> Reading:
         agreed_s = self.now_s()
@@ -123,6 +158,8 @@ class Clock:
         elif own.even_s >= SETTLED_S:
             self._set(own.machine_s)
         self.is_confirmed = is_majority
+        if is_majority or calmest.even_s >= SETTLED_S:
+            self._doubt_s = None
 
     def confirm(self, leader: Reading) -> bool:
         """Return whether the leader's reading settles the comparison, so that no other node need be asked."""
@@ -132,7 +169,7 @@ class Clock:
 
     def follow_machine(self) -> None:
         """Take the machine's time, because a time service has just set it for the first time."""
-        self._held_s = None
+        self._held_s = self._doubt_s = None
 
     def _set(self, time_s: float) -> None:
         base_s = time_s - self._steady_s()
@@ -156,3 +193,8 @@ CLOCK = Clock()
 def now_s() -> float:
     """Return the time by which to decide, in Unix seconds."""
     return CLOCK.now_s()
+
+
+def expiry_s(time_s: float) -> float:
+    """Return the time by which to delete old data: the current time `time_s`, unless the clock is doubted."""
+    return CLOCK.limit_s(time_s)

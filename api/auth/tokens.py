@@ -23,6 +23,8 @@ from consensus.store.state import State
 _ALGORITHM = "EdDSA"
 PASSWORD = "password"
 """The login of a token that names none: earlier releases had no other."""
+_MAX_AHEAD_S = 2 * 86400.0
+"""Tokens last a day. One that begins and ends later than this was issued by a clock that was ahead."""
 _REQUIRED = ["sub", "jti", "iat", "exp", "ver"]
 
 
@@ -112,6 +114,8 @@ def check(claims: TokenClaims, *, state: State, now_s: float) -> User:
     """
     if claims.expires_at_s <= now_s:
         raise AuthenticationFailed("the token has expired; log in again")
+    if min(claims.issued_at_s, claims.expires_at_s) > now_s + _MAX_AHEAD_S:
+        raise AuthenticationFailed("the token was issued while a clock was wrong; log in again")
     if claims.token_id in state.revoked_tokens:
         raise AuthenticationFailed("the token was revoked; log in again")
     user = state.users.get(claims.user_id)

@@ -25,10 +25,11 @@ from api.routes import delegation
 from api.routes.second_factor_checks import Code, check_login_code
 from api.views.container import time_or_none
 from api.views.fields import same_fields
+from consensus import clock
 from consensus.apply.user import find_with_descendants
 from consensus.commands import CreateApiKey, DeleteApiKey, RevokeToken, RotateTokenKey
 from consensus.encoding.timestamp import format_utc
-from consensus.log.features import BOUND_CREDENTIALS
+from consensus.log.features import BOUND_CREDENTIALS, CORRECTED_TIMES
 from consensus.model.node import NodeStatus
 from consensus.model.quantity import Duration, duration_s
 from consensus.model.user import ApiKey, Role, User, trace_lineage
@@ -217,7 +218,8 @@ async def logout(call: Call) -> Response:
     identity = call.identity
     if identity.token_id is None or identity.token_expires_at_s is None:
         raise InvalidRequest("there is no token to revoke: the request was authenticated by a password or an API key")
-    await call.propose(RevokeToken(token_id=identity.token_id, expires_at_s=identity.token_expires_at_s))
+    is_doubted = clock.expiry_s(call.now_s) < call.now_s and call.state.feature_level >= CORRECTED_TIMES
+    await call.propose(RevokeToken(identity.token_id, identity.token_expires_at_s, keeps_expired=is_doubted))
     return Response(Message(message="Logged out successfully"))
 
 

@@ -15,7 +15,7 @@ backup_policy.py   the backup policy, and the backups of stacks
 batch.py           atomic batches of commands
 catalog_source.py  catalog sources
 certificate.py     certificates of domains
-clock.py           schedules that have run ahead with a wrong clock
+clock.py           schedules and timestamps that have run ahead with a wrong clock
 clone.py           the isolation of clones, and restore tests
 cloud.py           cloud providers, and the machines that the cluster creates there; node_pool.py: node pools
 cluster.py         cluster creation, and the cluster's own secrets
@@ -225,6 +225,7 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.RenewCopy: copy_record.renew,
     commands.ReportReversion: copy_record.report_reversion,
     commands.RewindSchedules: clock.rewind,
+    commands.RewindTimes: clock.rewind_times,
     commands.KeepForUndo: copy_record.keep_for_undo,
     commands.ReportComparisons: copy_record.report_comparisons,
     commands.ExpireKeptCopy: copy_record.expire,

@@ -7,12 +7,20 @@ from msgspec.structs import asdict, replace
 from consensus import commands
 from consensus.apply import alert
 from consensus.apply.draft import Draft
+from consensus.log.features import CORRECTED_TIMES
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.backup_policy import POLICY_ID, BackupPolicy, PointResult, PointRun, StackBackup
 from consensus.model.event import EventType
+from consensus.model.namespace import short
 from consensus.model.recovery_point import make_point_id
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
-from consensus.queries.stack_backups import NO_POLICY, explain_suspension, get_stack_backup, is_covered
+from consensus.queries.stack_backups import (
+    NO_POLICY,
+    explain_suspension,
+    get_stack_backup,
+    is_covered,
+    list_data_volumes,
+)
 
 _FAILED = AlertKind.STACK_BACKUP_FAILED
 
@@ -92,6 +100,10 @@ def end(draft: Draft, command: commands.EndStackBackup) -> AnyOutcome:
         return conflict(f"backup {command.point} of stack {stack} is not running")
     result = PointResult(**asdict(row.running), ended_at_s=draft.time_s, report=report)
     if not report.error:
+        if draft.state.feature_level >= CORRECTED_TIMES:
+            saved = (each for each in list_data_volumes(draft.state, stack) if short(each.name) in report.volumes)
+            postdated_s = tuple(each.created_at_s for each in saved if each.created_at_s > draft.time_s)
+            result = replace(result, postdated_s=postdated_s)
         draft.put(replace(row, running=None, last=result, last_good=result, failures=0))
         _emit(draft, EventType.STACK_BACKUP_COMPLETED, stack, result.point, report.warning)
         alert.resolve_kind(draft, _FAILED, stack)

@@ -41,7 +41,7 @@ from consensus.store.declaration import Table
 from consensus.store.indexes import list_awaited_completions
 from consensus.store.persistent_map import EMPTY, Map
 from consensus.store.state import State
-from consensus.store.tables import TABLE_OF, find_resource_namespace
+from consensus.store.tables import TABLE_OF, TABLES, find_resource_namespace
 from consensus.store.tenancy import compute_changed_uses, list_counted_rows
 
 K = TypeVar("K")
@@ -162,6 +162,16 @@ class Draft:
     def delete(self, kind: type[Struct], key: Any) -> None:
         """Delete a row of type `kind`. Raises KeyError if it does not exist, and TypeError as `put` does."""
         self._delete(_require_unindexed(kind).name, key)
+
+    def put_retimed(self, table: str, row: Any) -> None:
+        """Replace a row of any table by one that differs only in its timestamps, on which no index depends."""
+        if table == "cluster":
+            self.put_cluster(row)
+            return
+        match row:
+            case App(name=owner) | Job(name=owner) | Task(app=owner) | Run(owner=owner):
+                self.touched_apps.add(owner)
+        self._put(table, getattr(row, TABLES[table].key), row)
 
     def put_cluster(self, cluster: Cluster) -> None:
         self.written["cluster", ""] = None
@@ -482,8 +492,9 @@ class Draft:
                 use = use.delete(namespace)
             self.state = msgspec.structs.replace(self.state, use_by_namespace=use)
 
-    def put_revoked_token(self, token: RevokedToken) -> None:
-        for old in [t.id for t in self.state.revoked_tokens.values() if t.expires_at_s <= self.time_s]:
+    def put_revoked_token(self, token: RevokedToken, *, keeps_expired: bool = False) -> None:
+        tokens = () if keeps_expired else self.state.revoked_tokens.values()
+        for old in [t.id for t in tokens if t.expires_at_s <= self.time_s]:
             self._delete("revoked_tokens", old)
         self._put("revoked_tokens", token.id, token)
 

@@ -163,5 +163,5 @@ def revoke_keys(draft: Draft, key_ids: Set[str]) -> None:
 
 
 def revoke_token(draft: Draft, command: RevokeToken) -> AnyOutcome:
-    draft.put_revoked_token(RevokedToken(command.token_id, command.expires_at_s))
+    draft.put_revoked_token(RevokedToken(command.token_id, command.expires_at_s), keeps_expired=command.keeps_expired)
     return Done()

@@ -121,7 +121,7 @@ from consensus.commands.certificate import (
     ReportOrder,
     RequestCertificate,
 )
-from consensus.commands.clock import RewindSchedules
+from consensus.commands.clock import RewindSchedules, RewindTimes
 from consensus.commands.clone import BeginRestoreTest, CreateClone, DeleteTestClone, EndRestoreTest, RequestRestoreTests
 from consensus.commands.cloud import (
     CreateCloudMachine,
@@ -408,6 +408,7 @@ AnyCommand = (
     | ClaimCopy
     | RenewCopy
     | RewindSchedules
+    | RewindTimes
     | ReportReversion
     | KeepForUndo
     | ReportComparisons

@@ -41,5 +41,8 @@ class DeleteApiKey(Command, frozen=True):
 
 
 class RevokeToken(Command, frozen=True):
+    """`keeps_expired`: the proposer doubts its clock, so the revocations that seem to have expired stay."""
+
     token_id: str
     expires_at_s: float
+    keeps_expired: bool = False

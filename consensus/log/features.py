@@ -82,7 +82,7 @@ from consensus.commands.certificate import (
     ReportOrder,
     RequestCertificate,
 )
-from consensus.commands.clock import RewindSchedules
+from consensus.commands.clock import RewindSchedules, RewindTimes
 from consensus.commands.cloud import CreateCloudMachine, DeleteCloudMachine, ForgetCloudMachine, ReportCloudMachine
 from consensus.commands.cluster import FoundCluster, RotateMemberKey, StepCaRotation
 from consensus.commands.cluster_image import ForgetImages, PushImage, RemoveImageName, ReportImageHolders
@@ -175,7 +175,7 @@ from consensus.commands.tenant import (
     SuspendTenant,
     UpdateTenant,
 )
-from consensus.commands.user import DeleteUser, UpdateUser
+from consensus.commands.user import DeleteUser, RevokeToken, UpdateUser
 from consensus.commands.volume import (
     BindVolume,
     ClaimCopy,
@@ -415,6 +415,8 @@ STARTABLE_SUCCESSORS = 7
 """From this level on, no operation stops a serving replica whose successor could not start."""
 GUARDED_BACKUPS = 7
 """From this level on, a policy keeps all recent points, and restore tests that prove nothing raise an alert."""
+CORRECTED_TIMES = 7
+"""From this level on, the leader corrects the timestamps that a wrong clock has dated in the future."""
 SAFE_RESTARTS = 7
 """From this level on, no move stops a replica that is initializing its data, and such replicas keep their hostname."""
 SYNC_INTERVALS = 7
@@ -543,6 +545,7 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     DelayReplica: GROWING_PROTECTION,
     ReportReversion: COMPARED_AGES,
     RewindSchedules: COMPARED_AGES,
+    RewindTimes: CORRECTED_TIMES,
     KeepForUndo: UNDO,
     ReportComparisons: COMPARED_FAILOVERS,
     UndoVolume: UNDO,
@@ -630,6 +633,7 @@ _REPLICA = (
     "sidecars",
 )
 FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
+    (RevokeToken, "keeps_expired"): CORRECTED_TIMES,
     (Ownership, "chosen_by"): INPUT_AUTHORS,
     (StackDeploy, "adoption"): ADOPTIONS,
     (PolicySettings, "keep_hours"): GUARDED_BACKUPS,

@@ -125,11 +125,12 @@ class PointReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
     added_bytes: int = 0
 
 
-class PointResult(PointRun, frozen=True, kw_only=True):
-    """A backup that has ended."""
+class PointResult(PointRun, frozen=True, kw_only=True, omit_defaults=True):
+    """A backup that has ended. `postdated_s`: its volumes' creation times that a wrong clock has put after its end."""
 
     ended_at_s: float
     report: PointReport
+    postdated_s: tuple[float, ...] = ()
 
 
 class StackBackup(Struct, frozen=True, kw_only=True, omit_defaults=True):

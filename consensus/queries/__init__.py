@@ -21,6 +21,7 @@ endpoints.py        whether the name of a service leads to its virtual address, 
 first_start.py      whether the first replicas of a new app work
 followed_apps.py    apps that restart after an app that they depend on was updated or restarted
 git_stacks.py       the stacks that follow a git repository; stack_drift.py: how they differ from their commit
+future_times.py     the timestamps that a wrong clock has dated in the future
 hostnames.py        the hostname that a replica with data passes on to its successors
 image_policy.py     what the security policies say of images
 image_updates.py    which tags of an app are watched, and which new images it lacks

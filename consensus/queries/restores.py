@@ -246,4 +246,4 @@ def may_prune(state: State, stack: str, now_s: float) -> bool:
     """Return whether recovery points may expire: not while one is read, or a person may be trying one after another."""
     if any(row.source.stack == stack and row.source.point for row in list_open_restores(state)):
         return False
-    return not any(row.source.point and now_s < row.created_at_s + _TRIAL_S for row in list_restores(state, stack))
+    return not any(row.source.point and abs(now_s - row.created_at_s) < _TRIAL_S for row in list_restores(state, stack))

@@ -75,8 +75,9 @@ def _has_data(state: State, volume: Volume) -> bool:
 def find_last_point(state: State, volume: Volume) -> PointResult | None:
     """Return the stack's last good backup, if that has the volume, and not an earlier one of the same name."""
     good = get_stack_backup(state, volume.namespace).last_good
-    has_volume = good is not None and short(volume.name) in good.report.volumes
-    return good if good is not None and has_volume and good.ended_at_s >= volume.created_at_s else None
+    if good is None or short(volume.name) not in good.report.volumes:
+        return None
+    return good if good.ended_at_s >= volume.created_at_s or volume.created_at_s in good.postdated_s else None
 
 
 def has_backup(state: State, volume: Volume) -> bool:

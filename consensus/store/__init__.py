@@ -8,5 +8,6 @@ names.py              resolves names to rows
 persistent_map.py     an immutable mapping whose changed copies share most of their memory with it
 state.py              the replicated state: immutable tables and their indexes
 tables.py             the tables that the fields of `State` declare, and what follows from their declarations
+timestamps.py         every stored timestamp, and what happens to it after a clock was ahead
 tenancy.py            how much each namespace and tenant uses, by the specs of its rows
 """

@@ -83,9 +83,10 @@ class StackRun:
             drop = warn_of_drop(points) if points and points[0].id == self._run.point else ""
             if not may_prune(fsm.state, stack, clock.now_s()):
                 return drop
-            protect = {*list_last_of_replaced(points, began_s), *stack_backups.list_points_in_use(fsm.state)}
-            protect.update(list_fallback_points(fsm.state, stack, points, began_s))
-            protect.update(list_recent(points, policy.settings.keep_hours), list_before_drops(points, began_s))
+            expiry_s = clock.expiry_s(began_s)
+            protect = {*list_last_of_replaced(points, expiry_s), *stack_backups.list_points_in_use(fsm.state)}
+            protect.update(list_fallback_points(fsm.state, stack, points, expiry_s))
+            protect.update(list_recent(points, policy.settings.keep_hours), list_before_drops(points, expiry_s))
             await repository.prune(stack, policy.settings.keep, before_s=began_s, protect=protect)
         except StoreError as error:
             return "; ".join(filter(None, (drop, f"expired recovery points were not deleted: {error}")))

@@ -44,7 +44,7 @@ def plan_step(cluster: Cluster, keys: MemberKeys, ready: list[str], now_s: float
     rotation = cluster.ca_rotation or CaRotation(step=0, lasting_key_sealed=keys.seal(lasting))
     certificate_pem, key_sealed = cluster.ca_certificate_pem, cluster.ca_key_sealed
     if rotation.is_done:
-        new = ClusterCA.make(cluster.id, now_s=now_s)
+        new = ClusterCA.make(cluster.id, now_s=now_s, any_clock=True)
         coming = NextCa(
             certificate_pem=new.certificate_pem.encode(),
             key_sealed=keys.seal(new.key_pem.encode()),

@@ -52,7 +52,7 @@ async def found_cluster(
         member_keys: those of another cluster, to go on opening its sealed secrets; empty for a new key.
     """
     cluster_id = secrets.token_hex(8)
-    ca = ClusterCA.make(cluster_id, now_s=now_s)
+    ca = ClusterCA.make(cluster_id, now_s=now_s, any_clock=True)
     key_pem = make_key()
     member_key, *others = member_keys or (secrets.token_bytes(SecretBox.KEY_SIZE),)
     password = admin_password or secrets.token_urlsafe(_PASSWORD_BYTES)

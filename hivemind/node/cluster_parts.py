@@ -13,9 +13,10 @@ from consensus.log.features import FIELDS_SINCE
 from consensus.store.state import State
 from hivemind.api_server import upkeep
 from hivemind.api_server.upkeep import Upkeep
-from hivemind.cluster import link_watch, orchestrator_deps, state_check, view
+from hivemind.cluster import last_time, link_watch, orchestrator_deps, state_check, view
 from hivemind.cluster.clock_watch import ClockWatch
 from hivemind.cluster.duplicates import DuplicateGuard
+from hivemind.cluster.future_times import correct_future_times
 from hivemind.cluster.gossip_exchange import serve_exchanges
 from hivemind.cluster.known_peers import PeerKeeper
 from hivemind.cluster.link_watch import LinkWatch
@@ -114,6 +115,10 @@ class ClusterParts:
         self.ping = Ping(channel)
         self.upkeep = Upkeep(core.raft, channel, folder=config.data_dir)
         self.clocks = ClockWatch(node_id, CLOCK, channel, fsm, core.proposer, partial(_list_peers, core))
+        self._keep_time = partial(last_time.keep, config.data_dir, CLOCK)
+        self._correct_times = partial(
+            correct_future_times, CLOCK, fsm, core.leader_proposer, lambda: core.raft.is_leader
+        )
         self._report_reversions = partial(report_reversions, core.raft, fsm, core.proposer)
         self._report_crashes = partial(report_crashes, node_id, core.crashes, fsm, core.proposer, self.view.caught_up)
         self._memory_watch = MemoryWatch(
@@ -165,6 +170,8 @@ class ClusterParts:
             Part("quorum-watch", self.quorum.run, optional=False),
             Part("link-watch", self._link_watch.run),
             Part("slow-disk-watch", self._slow_disk_watch.run),
+            Part("last-time", self._keep_time, optional=False),
+            Part("future-times", self._correct_times),
             Part("reversions", self._report_reversions),
             Part("crash-reports", self._report_crashes, optional=False),
             Part("memory-watch", self._memory_watch.run),

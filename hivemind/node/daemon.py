@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from consensus.clock import CLOCK
 from consensus.raft.errors import describe_rejoin
 from consensus.replica.row_encoding import prepare_encoding
+from hivemind.cluster import last_time
 from hivemind.cluster.gossip_meta import Intent
 from hivemind.lifecycle import clones, first_steps, leaving
 from hivemind.lifecycle.errors import StartupError
@@ -66,7 +67,7 @@ class Daemon:
             current_problems.set(parts.cluster.problems)
             # All else that holds the event loop for long comes before this node takes part in gossip, too.
             heap.exclude_objects()
-            CLOCK.start(self.core.identity.valid_from_s)
+            CLOCK.start(self.core.identity.valid_from_s, last_time.load(self.core.config.data_dir))
             try:
                 async with trio.open_nursery() as nursery:
                     await self._start(parts, nursery)
@@ -225,6 +226,7 @@ class Daemon:
             await parts.cluster.presence.announce_restart()
             await parts.containers.fences.extend(self.core.config.restart_grace_s)
         await parts.api.wait_ended()
+        await last_time.save(self.core.config.data_dir, CLOCK)
 
     async def _clean_up(self, parts: Parts) -> None:
         """Returns when this node's containers and networks are gone from the machine, or after a time limit."""

@@ -9,7 +9,7 @@ from pathlib import Path
 import structlog
 
 from consensus.store.state import State
-from hivemind.cluster import known_peers
+from hivemind.cluster import known_peers, last_time
 from hivemind.lifecycle.errors import StartupError
 from hivemind.node import engine_memory
 from hivemind.peer import identity
@@ -56,6 +56,7 @@ def forget_cluster(data_dir: Path, state: State, node_id: str) -> None:
     for name in ("identity", "raft", "membership"):
         shutil.rmtree(data_dir / name, ignore_errors=True)
     (data_dir / known_peers.FILE).unlink(missing_ok=True)
+    (data_dir / last_time.FILE).unlink(missing_ok=True)
     engine_memory.forget(data_dir)
     if images := sorted({row.id for row, _ in sole_copies(state, node_id)}):
         log.warning("left_with_images", images=images, folder=str(data_dir / "registry"))

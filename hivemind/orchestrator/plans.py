@@ -14,6 +14,7 @@ from typing import TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
+from consensus import clock
 from consensus.commands import AnyCommand
 from consensus.model.node import ConditionKind, HostPort, Node, NodeStatus, Taint
 from consensus.model.wait import AwaitsApps
@@ -69,6 +70,8 @@ GLOBAL_APPS, JOBS, RUNS, ALERTS, REPLICAS, ROLLING = "global apps", "jobs", "run
 NEW_VERSIONS, IMAGE_ALERTS, FOLLOWERS = "new versions", "image alerts", "followers"
 """The stages that look only at apps and jobs that changed."""
 SIZE_OF_APP = 10
+
+_Plan = TypeVar("_Plan")
 
 
 class Job(Struct, frozen=True):
@@ -305,7 +308,7 @@ class Plans:
         is_same = bool(self._undo_judged_by) and all(map(operator.is_, basis, self._undo_judged_by))
         if is_same and wall_s < self._undo_due_at_s:
             return None
-        commands, self._undo_due_at_s = undo_copies.plan(state, wall_s)
+        commands, self._undo_due_at_s = _plan_expiries(undo_copies.plan, state, wall_s)
         self._undo_judged_by = () if commands else basis
         return _decided("undo copies", commands)
 
@@ -318,7 +321,7 @@ class Plans:
         return _decided("pipelines", [*scheduled, *commands])
 
     def _previews(self, state: State, now_s: float, wall_s: float) -> Job | None:
-        commands, self._previews_due_at_s = previews.plan(state, wall_s)
+        commands, self._previews_due_at_s = _plan_expiries(previews.plan, state, wall_s)
         return _decided("previews", commands)
 
     def _failure_alerts(self, state: State, now_s: float, wall_s: float) -> Job:
@@ -382,6 +385,15 @@ class Plans:
             return rebalancing.plan(state, names, node_metrics, self._reserved, wall_s)
 
         return Job("rebalancing", size, lambda: leave_out_failing("app", apps, balance))
+
+
+def _plan_expiries(
+    plan: Callable[[State, float], tuple[_Plan, float]], state: State, wall_s: float
+) -> tuple[_Plan, float]:
+    """Plan by the time that has certainly been reached, and look again soon while the clock is doubted."""
+    expiry_s = clock.expiry_s(wall_s)
+    commands, due_s = plan(state, expiry_s)
+    return commands, due_s if expiry_s == wall_s else wall_s + clock.DOUBTED_PAUSE_S
 
 
 def _decided(name: str, commands: Sequence[AnyCommand]) -> Job | None:

@@ -24,6 +24,7 @@ CERTIFICATE_LIFETIME_S = 90 * 86_400
 CA_LIFETIME_S = 20 * 365 * 86_400
 CLOCK_SKEW_S = 3_600
 """How far in the past a new certificate's validity begins, so that a node whose clock is slow accepts it."""
+_KNOWN_PAST_S = datetime(2024, 1, 1, tzinfo=UTC).timestamp()
 
 _SIGNATURE = x509.KeyUsage(
     digital_signature=True,
@@ -57,8 +58,12 @@ class ClusterCA:
         self._key = key
 
     @classmethod
-    def make(cls, cluster_id: str, *, now_s: float) -> ClusterCA:
-        """Make a new CA for the cluster. `now_s` is in seconds since the epoch."""
+    def make(cls, cluster_id: str, *, now_s: float, any_clock: bool = False) -> ClusterCA:
+        """Make a new CA for the cluster. `now_s` is in seconds since the epoch.
+
+        With `any_clock`, it is valid even if that time is wrong: a CA that begins too late would lock all nodes out.
+        """
+        start_s, end_s = sorted((now_s, _KNOWN_PAST_S)) if any_clock else (now_s, now_s)
         if not 0 < len(cluster_id) <= 64:
             raise CertificateInvalid("a cluster id has 1 to 64 characters (X.509's limit for O)")
         key = ec.generate_private_key(ec.SECP256R1())
@@ -74,8 +79,8 @@ class ClusterCA:
             .issuer_name(name)
             .public_key(key.public_key())
             .serial_number(x509.random_serial_number())
-            .not_valid_before(_utc(now_s - CLOCK_SKEW_S))
-            .not_valid_after(_utc(now_s + CA_LIFETIME_S))
+            .not_valid_before(_utc(start_s - CLOCK_SKEW_S))
+            .not_valid_after(_utc(end_s + CA_LIFETIME_S))
             .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
             .add_extension(_CERT_SIGN, critical=True)
             .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)

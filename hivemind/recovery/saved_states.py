@@ -1,7 +1,7 @@
 """The cluster states in a backup repository: their format, their retention, and which cluster wrote them.
 
-A state is named by its time, which may be wrong. The object `order` lists the states in the order of writing. Those that
-it lacks were written later, by an older version or an interrupted upload, and are ordered by their contents.
+A state is named by its time, which may be wrong. The object `order` lists the states in the order of writing. Those
+that it lacks were written later, by an older version or an interrupted upload, and are ordered by their contents.
 """
 
 from __future__ import annotations

@@ -14,7 +14,8 @@ from api.dispatch.call import Services
 from api.http.errors import Conflict, Timeout, Unavailable, translate, translate_refusal
 from api.restores.calls import make_author_call
 from api.restores.swap import commit_swap, rehearse_swap
-from consensus.commands import AdvanceRestore, AnyCommand, PlaceRestore, PushImage
+from consensus import clock
+from consensus.commands import AdvanceRestore, AnyCommand, PlaceRestore, PushImage, ReleaseRestore
 from consensus.model.cluster_image import ImageVersion
 from consensus.model.recovery_point import RepositoryAccess
 from consensus.model.restore import Restore, RestoreStatus
@@ -100,6 +101,8 @@ class RestoreDriver:
         decision = await self._decide(self._fsm.state, row)
         if isinstance(decision, Wait):
             return decision
+        if isinstance(decision, ReleaseRestore) and clock.CLOCK.is_doubted:
+            return Wait(self._deps.now_s() + clock.DOUBTED_PAUSE_S)
         if isinstance(decision, PlaceRestore) or decision is Step.STOP:
             # After a cluster restore, no node holds the stack's images. One that stays lost must not block the data.
             images = list_keys(self._fsm.state, "cluster_images", row.stack)

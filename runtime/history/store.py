@@ -82,6 +82,10 @@ class UsageStore:
         requests: RequestSamples = _NO_REQUESTS,
     ) -> None:
         """Add the samples of a slot, which is later than all before."""
+        if self.node.end - slot > KEPT_SLOTS:
+            # All that is kept has the times of a clock that was ahead, and would block new samples until then.
+            self._drop_old(self.node.end + KEPT_SLOTS)
+            self.node = Series(slot)
         if not len(self.node.figures[0]):
             self.node.start = slot
         if slot < self.node.end:

@@ -10,6 +10,7 @@ import structlog
 import trio
 from msgspec import Struct
 
+from consensus import clock
 from consensus.model.image_settings import ImageSettings
 from consensus.model.setting import section_of
 from consensus.replica.state_machine import StateMachine
@@ -161,7 +162,7 @@ class ImageCleaner:
         removed. Raises EngineError.
         """
         async with self._one_at_a_time:
-            images, now_s = await self.all(), self._now_s()
+            images, now_s = await self.all(), clock.expiry_s(self._now_s())
             least_s = min(unused_s, SPARED_S) if want_bytes else unused_s
             due = [
                 image

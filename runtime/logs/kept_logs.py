@@ -190,7 +190,7 @@ class KeptLogs:
 
     def _delete_old(self) -> None:
         entries = self._known()
-        for old in _too_many(entries, self._now_s()):
+        for old in _too_many(entries, clock.expiry_s(self._now_s())):
             del entries[old]
             shutil.rmtree(self._folder / old, ignore_errors=True)
 

@@ -95,7 +95,7 @@ class RegistryUpkeep:
 
     async def _forget(self) -> None:
         """Forget the images that nothing uses, if this is the node that does it."""
-        state, now_s = self._fsm.state, self._now_s()
+        state, now_s = self._fsm.state, clock.expiry_s(self._now_s())
         if not (collection.is_first(state, self._node_id) and collection.has_unused(state, now_s)):
             return
         images = list(state.cluster_images.values())

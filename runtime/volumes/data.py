@@ -18,6 +18,7 @@ from typing import IO, cast
 import structlog
 import trio
 
+from consensus import clock
 from consensus.commands import ReportReversion
 from consensus.model.copy_record import copy_id, is_pooled
 from consensus.queries.copy_records import find_live_copy, records_copies
@@ -275,7 +276,9 @@ class VolumeData:
         """Copy the edits of a client's folder to the volume, which containers may use. See `folder_sync`."""
         async with self._guarding(name, is_write=not dry_run) as (directory, guard):
             read, volume = cast(IO[bytes], ThreadReader(pieces)), self._provider.find(name)
-            created_at_s = 0.0 if volume is None else volume.created_at_s
+            # If a clock was ahead, what containers have written would seem older than the volume.
+            is_dated = volume is not None and volume.created_at_s <= clock.now_s() + clock.TOLERANCE_S
+            created_at_s = volume.created_at_s if volume is not None and is_dated else 0.0
             return await trio.to_thread.run_sync(
                 partial(sync_folder, directory, read, dry_run=dry_run, created_at_s=created_at_s, guard=guard)
             )

@@ -131,3 +131,28 @@ def test_only_the_listed_modules_read_the_clock_of_the_machine():
     ]
     assert [name for name in found if not name.startswith(tuple(OWN_CLOCK))] == [], "use consensus.clock.now_s"
     assert [start for start in OWN_CLOCK if not any(name.startswith(start) for name in found)] == []
+
+
+def boot(error_s, off_s):
+    """Start a single node whose previous daemon had the right time, `off_s` ago."""
+    machines = Machines(error_s)
+    machines.clocks[0].start(last_s=machines.true_s - off_s)
+    return machines, machines.clocks[0]
+
+
+@pytest.mark.parametrize("error_s", ERRORS_S)
+def test_a_wrong_clock_at_a_boot_neither_goes_back_nor_expires_anything(error_s):
+    machines, clock = boot(error_s, off_s=60)
+    machines.compare(100)
+    assert (clock.is_doubted, clock.is_trusted) == (True, False)
+    assert clock.limit_s(clock.now_s()) == machines.true_s - 60 <= clock.now_s()
+    machines.errors_s[0] = 0
+    assert machines.list_errors() == [0]
+
+
+def test_a_long_outage_is_believed_once_the_clock_has_settled():
+    assert not boot(0, off_s=60)[1].is_doubted
+    machines, clock = boot(0, off_s=3e7)
+    assert (machines.list_errors(), clock.is_doubted) == ([0], True)
+    machines.compare(SETTLED_S)
+    assert clock.limit_s(machines.true_s) == machines.true_s

@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+import shutil
 import sysconfig
 import time
 from collections.abc import Iterator, Sequence
+from pathlib import Path
 from typing import Any
 
 import pytest
 
+from hivemind.peer.identity import Identity
+from hivemind.recovery import offline
 from runtime.volumes.backups.names import parse_name
-from tests.support.cluster import Cluster, Node
+from tests.support.cluster import PROGRAM, Cluster, Node
 from tests.support.leaders import NOT_YET, followers, leader, wait_all_voting
+from tests.support.released import LAST_RELEASE, released_program
 from tests.support.waiting import wait_until
 from tests.sweep.stand_ins import archive
 
@@ -22,7 +27,7 @@ ROLES = ("leader", "follower", "starting")
 
 
 class Site(Cluster):
-    """Three nodes, each with a volume that is backed up every two seconds."""
+    """Nodes whose clocks can be set."""
 
     def make_node(self, number: int, address: str, argv: Sequence[str]) -> Node:
         self.set_clock(number, "+0")
@@ -51,6 +56,7 @@ class Site(Cluster):
 
 @pytest.fixture(scope="module")
 def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+    """Three nodes, each with a volume that is backed up every two seconds."""
     with Site(data_dir=tmp_path_factory.mktemp("clocks"), executed=True) as made:
         wait_all_voting(made)
         (made.data_dir / "backups").mkdir()
@@ -113,3 +119,42 @@ def test_nothing_is_lost_and_all_works_again(site: Site, role: str, offset: str,
         newest = site.ask(number, "GET", f"/backup-schedules/v{number}/backups")["backups"][0]["name"]
         assert newest not in before
     assert max(parse_name(name).began_s for name in site.list_backups()) < time.time() + 60
+
+
+@pytest.mark.parametrize("release", [None, pytest.param(LAST_RELEASE, marks=pytest.mark.soak)])
+def test_a_single_node_boots_much_later_and_is_then_restored(tmp_path: Path, release: str | None) -> None:
+    """A year later, its certificate has expired. The last release would refuse to start then, so it gets 30 days."""
+    program = PROGRAM if release is None else released_program(tmp_path / "released", release)
+    (tmp_path / "passphrase").write_text("correct horse battery")
+    (tmp_path / "repository").mkdir()
+    location = (str(tmp_path / "repository"), "--passphrase-file", str(tmp_path / "passphrase"))
+    with Site(data_dir=tmp_path / "cluster", nodes=1, program=program, executed=True) as site:
+        node = site.node(1)
+
+        def run(*words: str) -> str:
+            done = site.cli(1, *words)
+            assert done.returncode == 0, done.stdout + done.stderr
+            return done.stdout
+
+        def boot(offset: str) -> None:
+            assert node.sigterm() == 0
+            site.set_clock(1, offset)
+            node.start()
+            site.wait_ready([1])
+
+        run("backup", "init", *location)
+        site.ask(1, "POST", "/volumes/create", json={"name": "deleted"})
+        boot("+365d" if release is None else "+30d")
+        run("backup", "run")
+        assert not Identity.load(node.data_dir).expired(time.time() + (365 if release is None else 30) * 86400)
+        boot("+0")
+        site.ask(1, "DELETE", "/volumes/deleted")
+        site.ask(1, "POST", "/volumes/create", json={"name": "newer"})
+        run("backup", "run")
+        assert not Identity.load(node.data_dir).is_early(time.time())
+        node.kill9()
+        shutil.rmtree(node.data_dir)
+
+        site.program = PROGRAM
+        assert "in the future" not in run("admin", "restore", *location, "--data-dir", str(node.data_dir))
+        assert list(offline.replay(node.data_dir / "raft").state.volumes) == ["newer"]

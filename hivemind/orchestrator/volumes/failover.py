@@ -18,6 +18,8 @@ from consensus.store.state import State
 from hivemind.orchestrator.volumes.leases import Leases
 from runtime.volumes.mirrors.services import MirrorStatus
 
+_CLOCK_SLACK_S = 60.0
+
 
 class Choice(Struct, frozen=True):
     """The copy to promote, and its rounds and snapshots by volume. `promised_s`: as in `MirrorStatus`."""
@@ -65,6 +67,9 @@ def choose_copy(
         return f"there is no complete copy ({', '.join(lacks) or 'no other node has had one'})"
 
     damaged = {node_id for node_id in complete if is_damaged(state, group.keys, node_id)}
+    # If the writer's clock was wrong for one of the copies, only their ages can be compared.
+    statuses = (status for found in complete.values() for status in found.values())
+    are_dated = all(-_CLOCK_SLACK_S <= wall_s - each.data_at_s <= each.age_s + _CLOCK_SLACK_S for each in statuses)
 
     def rank(choice: Choice) -> tuple[bool, int, bool, float, float, str]:
         # A former writer that was cut off may have sent later data, but of a history that has been given up.
@@ -75,7 +80,7 @@ def choose_copy(
             promotion.node_id in damaged,
             -epoch,
             lacks_commits,
-            -promotion.data_at_s,
+            -promotion.data_at_s if are_dated else 0.0,
             promotion.lag_s,
             promotion.node_id,
         )

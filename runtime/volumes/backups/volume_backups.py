@@ -13,6 +13,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 from nacl.exceptions import CryptoError
 
+from consensus import clock
 from consensus.log.features import COMPARED_AGES
 from consensus.model.backup import BackupResult, BackupRun, BackupSchedule, BackupSpec, S3Target
 from consensus.model.namespace import short, word
@@ -174,7 +175,7 @@ class VolumeBackups:
             known = backups_of(spec.volume, [stored.name for stored in await store.stored() if is_own(stored.name)])
             kept = set(known)
             # The cluster's time, as in the names: by this node's clock, if it is wrong, all old backups may be expired.
-            for old in expired(known, spec.keep, run.started_at_s):
+            for old in expired(known, spec.keep, clock.expiry_s(run.started_at_s)):
                 # Backups without a mark from a time when the clock was ahead look newer than this one.
                 if old.text != name:
                     await store.remove(old.text)

@@ -34,6 +34,12 @@ def test_a_token_is_read_until_it_expires() -> None:
         read(token(), now_s=1060.0)
 
 
+def test_a_token_of_a_clock_that_was_far_ahead_is_refused() -> None:
+    early = tokens.issue(USER, key=KEY, token_id="t1", now_s=3e7, lifetime_s=60.0)[0]
+    with pytest.raises(AuthenticationFailed, match="while a clock was wrong"):
+        read(early)
+
+
 def unsigned() -> str:
     """RFC 8725, 2.1: the "none" algorithm."""
     parts = ({"alg": "none", "typ": "JWT"}, {"sub": "u", "jti": "t", "iat": 1, "exp": 9_999_999_999, "ver": 1})

@@ -70,6 +70,13 @@ def test_a_clock_that_is_set_back_or_far_ahead_does_no_harm() -> None:
     assert [row.usage.cpu for row in store.read(query(slot, slot))] == [[float(slot)]]
 
 
+def test_samples_of_a_clock_that_was_far_ahead_do_not_block_later_ones() -> None:
+    store = UsageStore("n1")
+    for slot in (100 + 10 * KEPT_SLOTS, 100):
+        store.add(slot, NODE, {"web.1.aa": (WEB, sample(slot))})
+    assert [row.usage.cpu for row in store.read(query(100, 100))] == [[100.0]]
+
+
 def test_many_containers_shorten_the_history(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(stores, "MAX_SAMPLES", 1000)
     store = UsageStore("n1")

@@ -1,0 +1,131 @@
+"""Every timestamp in the replicated state, and what happens to it after a clock was ahead. Pure.
+
+`RewindTimes` is applied by this table, so a released entry may change only with a new feature level.
+"""
+
+from __future__ import annotations
+
+import enum
+import typing
+from collections.abc import Callable, Iterator, Mapping
+from functools import cache
+from typing import Any
+
+import msgspec
+from msgspec import Struct
+
+from consensus.store.state import State
+from consensus.store.tables import TABLES
+
+
+class Use(enum.Enum):
+    """What depends on a field. See `consensus.apply.clock` for the first five."""
+
+    EVENT = enum.auto()
+    """When something happened. It orders rows, or starts their retention."""
+    WAIT = enum.auto()
+    """When a timeout, a grace period or a backoff began."""
+    DEADLINE = enum.auto()
+    """When a lockout, a backoff or a grace period ends."""
+    EXPIRY = enum.auto()
+    """When a credential ends, which was chosen at its `created_at_s`."""
+    SCHEDULE = enum.auto()
+    """Up to when a schedule has been handled."""
+    IDENTITY = enum.auto()
+    """It is also on disks, in names or in signatures, and so never changes. Comparisons must allow for the future."""
+    RECORD = enum.auto()
+    """It describes something outside the state, such as a backup or a certificate, and stays as it is."""
+    DURATION = enum.auto()
+    """Not a timestamp."""
+
+
+_FIELDS: Mapping[Use, str] = {
+    Use.EVENT: """
+        created_at_s updated_at_s started_at_s ended_at_s finished_at_s at_s
+        acknowledged_at_s begun_at_s checked_at_s closed_at_s completed_at_s first_served_at_s joined_at_s kept_at_s
+        last_used_s logged_in_at_s passed_at_s pushed_at_s read_at_s replaced_at_s requested_at_s scanned_at_s
+        seen_at_s set_at_s stopped_at_s stored_at_s swapped_at_s OnceRecord.time_s StoredResponse.time_s
+    """,
+    Use.WAIT: """
+        since_s began_at_s failed_at_s free_at_s phase_since_s serving_since_s status_since_s step_at_s
+        token_key_since_s Autoscaled.at_s FailedOrder.at_s Setback.at_s ExportMark.begin_s
+    """,
+    Use.DEADLINE: "locked_until_s previous_token_key_until_s retry_at_s Joining.until_s Standby.until_s",
+    Use.EXPIRY: "ApiKey.expires_at_s JoinToken.expires_at_s",
+    Use.SCHEDULE: "scheduled_until_s verified_until_s",
+    Use.IDENTITY: """
+        BackupPolicy.created_at_s BackupSchedule.created_at_s Cluster.created_at_s Pipeline.created_at_s
+        Restore.created_at_s StackDeploy.created_at_s User.created_at_s Volume.created_at_s PointResult.postdated_s
+    """,
+    Use.RECORD: """
+        AuditRecord.time_s BackupResult.started_at_s BackupResult.ended_at_s BackupRun.started_at_s
+        CopySize.changed_at_s DataKey.created_at_s ImageScan.data_updated_at_s IssuedCertificate.not_after_s
+        IssuedCertificate.not_before_s PointResult.started_at_s PointResult.ended_at_s PointRun.started_at_s
+        Promotion.data_at_s PullRequest.changed_at_s RemovedNode.removed_at_s RestoreSource.at_s
+        RevokedToken.expires_at_s Run.scheduled_at_s TaskStatus.started_at_s TaskStatus.finished_at_s
+        VolumeRestore.until_s
+    """,
+    Use.DURATION: "lag_s long_lease_s max_loss_s most_lost_s retry_delay_s sync_interval_s timeout_s",
+}
+USES: Mapping[str, Use] = {name: use for use, names in _FIELDS.items() for name in names.split()}
+"""By ``Struct.field``, or by ``field`` for all other structs."""
+_CORRECTED = (Use.EVENT, Use.WAIT, Use.DEADLINE, Use.EXPIRY)
+
+Change = Callable[[Any, Use, float], float]
+"""Gets a struct, and the use and value of one of its fields. Returns the new value."""
+
+
+def find_use(kind: type[Struct], field: str) -> Use | None:
+    return USES.get(f"{kind.__name__}.{field}") or USES.get(field)
+
+
+def list_rows(state: State) -> Iterator[tuple[str, Struct]]:
+    """Yield the rows that may have timestamps to correct, each with its table."""
+    if state.cluster is not None:
+        yield "cluster", state.cluster
+    for table in TABLES.values():
+        if _list_fields(table.row):
+            yield from ((table.name, row) for row in getattr(state, table.name).values())
+
+
+def change_times(value: Any, change: Change) -> Any:
+    """Apply `change` to the timestamps to correct in a row or a part of one. Returns `value` itself if none differs."""
+    if isinstance(value, Struct):
+        changes = {}
+        for name, use in _list_fields(type(value)):
+            if (old := getattr(value, name)) is None:
+                continue
+            new = change_times(old, change) if use is None else change(value, use, old)
+            if new is not old:
+                changes[name] = new
+        return msgspec.structs.replace(value, **changes) if changes else value
+    if isinstance(value, dict):
+        values = list(value.values())
+        changed = change_times(values, change)
+        return value if changed is values else dict(zip(value, changed, strict=True))
+    if isinstance(value, list | tuple):
+        items = [change_times(each, change) for each in value]
+        return value if all(new is old for new, old in zip(items, value, strict=True)) else type(value)(items)
+    return value
+
+
+@cache
+def _list_fields(kind: type[Struct]) -> list[tuple[str, Use | None]]:
+    """Return the fields to correct with their uses, and with None those that may contain such fields."""
+    found: list[tuple[str, Use | None]] = []
+    for field in msgspec.structs.fields(kind):
+        if (use := find_use(kind, field.name)) in _CORRECTED:
+            found.append((field.name, use))
+        elif _has_times(field.type, {kind}):
+            found.append((field.name, None))
+    return found
+
+
+def _has_times(hint: Any, seen: set[type]) -> bool:
+    if not (isinstance(hint, type) and issubclass(hint, Struct)):
+        return any(_has_times(each, seen) for each in typing.get_args(hint))
+    if hint in seen:
+        return False
+    seen.add(hint)
+    fields = msgspec.structs.fields(hint)
+    return any(find_use(hint, each.name) in _CORRECTED or _has_times(each.type, seen) for each in fields)
