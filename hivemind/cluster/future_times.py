@@ -42,7 +42,7 @@ async def correct_future_times(clock: Clock, fsm: StateMachine, proposer: Propos
             if state.feature_level < COMMANDS_SINCE[RewindTimes]:
                 continue
             # What has happened since the correction of the clock must stay later.
-            command = make_rewind(state, seen_s, max(right_since_s, seen_s - 2 * SETTLED_S))
+            command = make_rewind(state, seen_s, max(right_since_s - 1.0, seen_s - 2 * SETTLED_S))
             if await _is_needed(state, command):
                 log.warning("future_times_found", action="setting them back")
                 if not (await try_command(proposer, command)).is_answered:

@@ -60,8 +60,7 @@ def test_disaster_recovery_restores_the_last_state(simulate, tmp_path, error_s, 
     cluster.node(1).sigterm()
     fault.heal()
     restart(cluster)
-    if duration_s > SETTLED_S:
-        time.sleep(duration_s)
+    time.sleep(duration_s)
 
     site.run("stack", "rm", "gone", "--volumes")
     site.deploy("shop")
