@@ -56,7 +56,6 @@ ABOUT_ALL = {
 """The requests whose answers or effects are about all rows, with the reason."""
 COMMANDS_ABOUT_ALL = {
     "RewindSchedules": "a wrong clock concerns all schedules",
-    "RewindTimes": "a wrong clock concerns all rows",
     "ReportReversion": "concerns all volumes of a node",
     "DeleteTenant": "counts or deletes all that the tenant has",
     "DeleteUser": "passes on all that acts for the user",

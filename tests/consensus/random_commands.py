@@ -618,7 +618,6 @@ _SELDOM: list[_Maker] = [
     lambda rng, _: c.ClaimCopy(rng.choice(_VOLUMES), rng.choice(_NODES), rng.choice(["", *_COPIES])),
     lambda rng, _: c.RenewCopy(rng.choice(_VOLUMES), rng.choice(_NODES), rng.choice(_COPIES)),
     lambda rng, _: c.ReportReversion(rng.choice(_NODES), "its log is shorter"),
-    lambda rng, _: c.RewindTimes(rng.uniform(1000, 1200), 1000.0, rng.random() < 0.5),
     lambda rng, _: c.RewindSchedules(rng.uniform(1000, 1200)),
     database_command,
     _load_dump,
