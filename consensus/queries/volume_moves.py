@@ -10,6 +10,7 @@ from consensus.model.namespace import in_command, short
 from consensus.model.node import NodeStatus
 from consensus.model.task import Task
 from consensus.model.volume_group import VolumeGroup
+from consensus.queries.architectures import warn_of_move
 from consensus.queries.copy_records import is_away
 from consensus.queries.operations import describe_wait, find_move_conflict
 from consensus.queries.resumption import find_interrupted_node
@@ -111,7 +112,8 @@ def explain_move(state: State, group: VolumeGroup) -> Hold:
     if handover is not None:
         is_complete = any(mirror.node_id == handover.to and mirror.current for mirror in group.mirrors)
         data = "the latest changes are" if is_complete else "all its data is"
-        return Hold(name, f"{volume} moves to node {handover.to}: {data} being copied")
+        warnings = warn_of_move(state, group.keys, group.writer, handover.to)
+        return Hold(name, "; ".join([f"{volume} moves to node {handover.to}: {data} being copied", *warnings]))
     if not all(is_in_pool(state, each) for each in group.volumes):
         message = (
             f"{volume} has no copy yet, because it is not in the storage pool:"

@@ -30,6 +30,7 @@ from consensus.outcomes import Refusal
 from consensus.queries.alerts import raise_alert
 from consensus.queries.copy_records import find_live_copy
 from consensus.queries.volume_groups import find_group, has_lost_writer, is_in_pool
+from consensus.queries.volume_moves import explain_move
 from consensus.store.indexes import rebuild_indexes
 from hivemind.orchestrator import placement, replicas, rescheduling
 from hivemind.orchestrator.scheduler.node_metrics import NodeMetrics
@@ -429,6 +430,8 @@ def test_copies_prefer_the_architecture_of_the_writer_and_a_database_even_over_z
     cluster.settle()
     cluster.complete()
     assert list_targets(cluster.state, cluster.group, Layout(cluster.state).make_hosts(["data"])) == ["n3", "n2"]
+    cluster.accepted(c.BeginHandover("data", "n2", "drain"))
+    assert "written on amd64, and node n2 is arm64" in explain_move(cluster.state, cluster.group).message
     cluster.lose_writer()
     assert cluster.choose(n2=12, n3=12).promotion.node_id == "n3"
 
