@@ -127,3 +127,37 @@ def test_a_voter_without_a_leader_also_greets_as_a_learner(bench):
     """It may have been removed while it was away. Its log does not say so, and no leader sends to it."""
     bench.tick(bench.settings.leader_fallback_s + 0.1)
     assert {target for target, _ in bench.take("learner")} == {"b", "c"}
+
+
+def test_no_timeout_runs_and_no_pre_vote_is_granted_while_a_vote_is_synced(bench):
+    bench.receive("c", "request_vote", term=3, transfer=False, **LAST)
+    bench.tick(4.0)
+    bench.receive("b", "pre_vote", term=4, from_term=3, **LAST)
+    assert not {body["type"] for _, body in bench.links.sent} & {"pre_vote", "pre_vote_answer"}
+    bench.flush()
+    bench.tick(4.0)
+    assert not bench.take("pre_vote"), "the other voters need about as long"
+    bench.tick(4.0)
+    assert bench.take("pre_vote")
+
+
+def test_timeouts_grow_with_terms_that_have_no_leader_and_shrink_with_one(bench):
+    for term in (1, 2, 3):
+        bench.receive("c", "request_vote", term=term, transfer=False, **LAST)
+        bench.flush()
+    bench.tick(bench.settings.election_timeout_max_s)
+    assert not bench.take("pre_vote")
+    bench.append("c", 3, (1, 0), [])
+    bench.tick(bench.settings.election_timeout_max_s)
+    assert bench.take("pre_vote")
+
+
+def test_a_closed_link_to_the_leader_starts_an_election_before_the_timeout(bench):
+    bench.append("b", 1, (1, 0), [])
+    bench.core.link_down("b")
+    bench.tick(bench.settings.heartbeat_s / 2)
+    assert bench.take("pre_vote")
+    assert bench.core._getLeader().id == "b", "the link alone may have failed"
+    bench.append("b", 1, (1, 0), [])
+    bench.receive("c", "pre_vote_answer", term=2, granted=True, current=1)
+    assert bench.core.raftCurrentTerm == 1
