@@ -15,7 +15,7 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import short
 from consensus.model.stack_deploy import StackDeployStatus
 from consensus.queries import data_uses
-from consensus.queries.stack_deploys import find_newest_deploy
+from consensus.queries.stack_deploys import find_newest_deploy, list_deploys
 from consensus.queries.stack_state import find_current_deploy
 from consensus.store.state import State
 from consensus.store.tables import list_keys
@@ -44,14 +44,34 @@ def warn_of_lost_routes(state: State, stack: str, planned: Sequence[Planned], no
             yield f"this {noun} removes guards from {name_route(route)}: {', '.join(missing)}"
 
 
-def _warn_of_manual_changes(state: State, stack: str, planned: Sequence[Planned]) -> Iterator[str]:
+def map_deployed_apps(state: State, stack: str) -> dict[str, AppSpec]:
+    """Return the apps of the current deploy without manual changes.
+
+    A change of settings deploys what runs, including such changes. So only the fields that it changed count.
+    """
     current, newest = find_current_deploy(state, stack), find_newest_deploy(state, stack)
-    # After any other result, the stack also differs by what that deploy has left.
     settled = (StackDeployStatus.SUCCEEDED, StackDeployStatus.ROLLED_BACK)
     if current is None or (newest is not None and newest.status not in settled):
-        return
+        # The apps also differ by what that deploy has changed, so nothing is known to be manual.
+        return {}
+    apps = {name: spec for name, spec in current.objects.apps.items() if spec is not None}
+    rows = [] if current.restore else [row for row in list_deploys(state, stack) if row.number <= current.number]
+    changed: dict[str, set[str]] = {}
+    for row in (row for row in reversed(rows) if row.status is not StackDeployStatus.ROLLED_BACK):
+        if not row.source.settings:
+            for name, spec in apps.items():
+                if row.status is StackDeployStatus.SUCCEEDED and (earlier := row.objects.apps.get(name)) is not None:
+                    apps[name] = replace(earlier, **{field: getattr(spec, field) for field in changed.get(name, ())})
+            break
+        for each in (each for each in row.changes if each.kind == "app"):
+            changed.setdefault(each.name, set()).update(each.fields)
+    return apps
+
+
+def _warn_of_manual_changes(state: State, stack: str, planned: Sequence[Planned]) -> Iterator[str]:
+    apps = map_deployed_apps(state, stack)
     for each in planned:
-        deployed = current.objects.apps.get(each.name) if each.kind == "app" else None
+        deployed = apps.get(each.name) if each.kind == "app" else None
         if deployed is None or not (isinstance(each.before, AppSpec) and isinstance(each.after, AppSpec)):
             continue
         specs = [_normalize(spec) for spec in (deployed, as_written(state, each.before), each.after)]

@@ -23,11 +23,12 @@ from consensus.log.features import (
     MEASURED_STATES,
     PUBLISH_MODES,
     RETURNS_TO_STANDBY,
+    STACK_SETTINGS,
     STACK_STATES,
     WHOLE_DEPLOYS,
 )
 from consensus.model.app import App, Revision, Standby
-from consensus.model.app_spec import AppSpec, Port
+from consensus.model.app_spec import STACK_LABEL, AppSpec, Port
 from consensus.model.deployment import Change, Deployment, DeploymentStatus, steps_of
 from consensus.model.event import EventType
 from consensus.model.image import image_fields
@@ -95,7 +96,9 @@ def new_specs(app: App, deployment: Deployment) -> list[AppSpec]:
 def alike(state: State, one: AppSpec, other: AppSpec) -> bool:
     """Whether replicas of one spec are also valid replicas of the other."""
     same = {name: getattr(one, name) for name in _NOT_OF_REPLICAS}
-    if state.feature_level >= PUBLISH_MODES and _differ_only_on_nodes(state, one.ports, other.ports):
+    if (state.feature_level >= PUBLISH_MODES and _differ_only_on_nodes(state, one.ports, other.ports)) or (
+        state.feature_level >= STACK_SETTINGS and _differ_only_for_routes(state, one, other)
+    ):
         same["ports"] = one.ports
     return without_live_pins(one) == without_live_pins(replace(other, **same))
 
@@ -106,6 +109,20 @@ def keeps_replicas(state: State, before: AppSpec, after: AppSpec) -> bool:
     A route that moves to another port needs new replicas: it then stays where it works until they listen there.
     """
     return alike(state, before, after) and not (state.feature_level >= MEASURED_STATES and moves_route(before, after))
+
+
+def _differ_only_for_routes(state: State, one: AppSpec, other: AppSpec) -> bool:
+    """Whether a stack's service gains or loses only the ports that a domain has brought with it.
+
+    Docker's containers are reachable at all their ports. The process engine assigns each port at the start.
+    """
+    if one.ports == other.ports or STACK_LABEL not in one.labels:
+        return False
+    routed = set(map(Port, one.routed_ports ^ other.routed_ports))
+    if [port for port in one.ports if port not in routed] != [port for port in other.ports if port not in routed]:
+        return False
+    nodes = (state.nodes.get(task.node_id) for task in state.list_app_tasks(one.name) if task.node_id)
+    return all(node is not None and node.facts.engine == "docker" for node in nodes)
 
 
 def _differ_only_on_nodes(state: State, before: Sequence[Port], after: Sequence[Port]) -> bool:

@@ -350,7 +350,11 @@ def _select(wanted: Wanted, names: Collection[str]) -> Wanted:
 def _describe_source(state: State, stack: str, body: StackSettingsBody) -> DeploySource:
     """Return the source of the code that runs, with the names of the changed settings."""
     newest, current = find_newest_deploy(state, stack), find_current_deploy(state, stack)
-    is_running = newest is not None and (current is None or not newest.status.is_final)
+    # A deploy that has failed without a rollback has left its code.
+    has_stayed = newest is not None and bool(newest.failures) and newest.rollback_changes is None
+    is_running = newest is not None and (
+        current is None or not newest.status.is_final or (has_stayed and not current.restore)
+    )
     source = newest.source if newest is not None and is_running else current.source if current else DeploySource()
     return replace(
         source,

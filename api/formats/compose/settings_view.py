@@ -10,6 +10,7 @@ import msgspec
 import trio
 from msgspec import Struct
 
+from api.deploy_engine.reverts import map_deployed_apps
 from api.deploy_engine.settings_merge import SettingsMerge
 from api.deploy_engine.settings_store import find_git_config, load_settings
 from api.deploy_engine.wanted import Wanted
@@ -28,7 +29,6 @@ from consensus.model.http_route import HttpRoute
 from consensus.model.secret_references import PREFIX, REFERENCE, SHORTEST
 from consensus.model.stack_settings import Amount, FileValues, StackSettings, Variable
 from consensus.queries.stack_deploys import find_row
-from consensus.queries.stack_state import find_current_deploy
 
 Source = Literal["setting", "files", "template", "secret", "manual"]
 
@@ -91,9 +91,9 @@ async def describe_settings(call: Call, stack: str) -> StackSettingsAnswer:
     """Raises ApiError."""
     state, settings, files = call.state, load_settings(call, stack), await load_files(call, stack)
     hidden = {value for _, value in list_secret_variables(call, stack) if len(value) >= SHORTEST}
-    config, current = find_git_config(state, stack), find_current_deploy(state, stack)
+    config = find_git_config(state, stack)
     origin: Source = "files" if find_row(state, "secrets", stack, TEMPLATE_SECRET) is None else "template"
-    deployed = {} if current is None else current.objects.apps
+    deployed = map_deployed_apps(state, stack)
 
     def describe() -> StackSettingsAnswer:
         running = describe_running(state, stack)

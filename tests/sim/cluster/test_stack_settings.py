@@ -309,6 +309,7 @@ def test_each_variable_names_its_source_and_manual_changes_stay_until_the_files_
     assert shop.list_variables()["web", "DEBUG"]["source"] == "manual"
     assert "reverts manual changes of env.DEBUG" in shop.run("stack", "diff", shop.name, "-f", shop.file)
     assert "--service" in shop.env("set", "STRIPE=x")
+    assert shop.list_variables()["web", "DEBUG"]["source"] == "manual"
     shop.env("set", "GREETING=hi")
     assert shop.read("GREETING", "DEBUG") == ["hi", "1"]
     rows = shop.list_variables()

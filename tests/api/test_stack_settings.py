@@ -1,0 +1,90 @@
+"""The settings of stacks with templates, previews and older clusters, and the containers that a domain leaves alone."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from consensus import commands
+from consensus.model.app_spec import STACK_LABEL, Port
+from consensus.model.deployment import Change
+from consensus.model.http_route import HttpRoute
+from tests.api.permissions.team import Team, install
+from tests.api.test_previews import PROJECT, Shop, github
+from tests.consensus.making import Feed, spec
+from tests.hivemind.orchestrator.test_reconcilers import serve_all
+
+SETTINGS = "/stacks/shop/settings"
+
+
+@pytest.mark.slow
+async def test_a_templates_value_and_the_stack_variable_replace_each_other(world: Any, admin: Any) -> None:
+    team = await Team().start(world)
+
+    async def read_title() -> tuple[str, str]:
+        rows = (await admin.get(SETTINGS))["variables"]
+        (row,) = (each for each in rows if (each["service"], each["name"]) == (None, "TITLE"))
+        assert world.fsm.state.apps["shop/panel"].spec.env["TITLE"] == row["value"]
+        assert all(each["value"] is None for each in rows if each["name"].startswith("PASS"))
+        return row["value"], row["source"]
+
+    await team.send(admin, install(TITLE="first"))
+    assert await read_title() == ("first", "template")
+    route = {"domain": "panel.example.com", "port": 80}
+    change = {"variables": {"TITLE": "second"}, "services": {"panel": {"routes": [route]}}}
+    await team.send(admin, ("PATCH", SETTINGS, change), install())
+    assert await read_title() == ("second", "setting")
+    await team.send(admin, install(TITLE="third"))
+    assert await read_title() == ("third", "template")
+    assert world.fsm.state.apps["shop/panel"].spec.domains == {"panel.example.com"}
+
+
+async def test_a_preview_gets_added_services_but_no_variable_or_domain_of_production(world: Any, admin: Any) -> None:
+    shop = await Shop(world, admin).open()
+    await shop.must("PUT", "/stacks/shop", {"compose": PROJECT})
+    cache = {
+        "name": "cache",
+        "image": "redis",
+        "env": {"PASSWORD": "real"},
+        "volumes": [{"name": "rows", "mount_path": "/data"}],
+    }
+    web = {
+        "variables": {"PLAIN": "real", "TOKEN": {"value": "real", "secret": True}},
+        "routes": [{"domain": "shop.example.com", "allow_from": ["10.0.0.0/8"]}],
+    }
+    await shop.must("PATCH", SETTINGS, {"services": {"web": web, "cache": {"spec": cache}}})
+    await shop.send(github())
+    assert await admin.get("/stacks/shop-pr-7/variables") == {"variables": {}}
+    await shop.must("PUT", "/stacks/shop-pr-7", {"compose": PROJECT})
+    web, cache = (shop.state.apps[f"shop-pr-7/{name}"].spec for name in ("web", "cache"))
+    assert (web.env, web.secrets, cache.env, "shop-pr-7/rows" in shop.state.volumes) == ({}, [], {}, True)
+    assert [(each.domain, each.allow_from) for each in web.routes] == [
+        ("shop-pr-7.preview.example.com", ("10.0.0.0/8",))
+    ]
+    status, error = await admin.send("PATCH", "/stacks/shop-pr-7/settings", {"variables": {"A": "b"}})
+    assert (status, "is a preview" in error["message"]) == (409, True)
+
+
+async def test_a_change_waits_for_a_deploy_that_has_yet_to_delete_services(world: Any, admin: Any) -> None:
+    for name in ("web", "front"):
+        body = {"compose": {"services": {name: {"image": "web:1"}}}, "prune": True, "atomic": True}
+        assert (await admin.send("PUT", "/stacks/shop", body))[0] == 200
+    status, error = await admin.send("PATCH", SETTINGS, {"variables": {"A": "b"}})
+    assert (status, "deploy 2 of stack 'shop' is in progress" in error["message"]) == (409, True)
+
+
+@pytest.mark.parametrize(
+    ("engine", "level", "stays"), [("docker", 7, True), ("process", 7, False), ("docker", 6, False)]
+)
+def test_the_port_of_a_new_domain_needs_no_new_container(engine: str, level: int, stays: bool) -> None:
+    feed = Feed(level=level)
+    feed.add_nodes(1, engine=engine, **{"hivemind.trusts": "*"})
+    before = spec("web", 1, labels={STACK_LABEL: "default"})
+    feed.accepted(commands.DeployApp(before))
+    serve_all(feed)
+    assert [task.node_id for task in feed.tasks()] == ["n1"]
+    after = replace(before, ports=[*before.ports, Port(8000)], routes=[HttpRoute(domain="a.example", port=8000)])
+    feed.accepted(commands.CreateDeployment("web", Change(spec=after), execute=True))
+    assert [each.in_place for each in feed.state.deployments.values()] == [stays]
