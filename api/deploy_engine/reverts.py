@@ -12,13 +12,13 @@ from api.deploy_engine.wanted import Wanted
 from api.specs.image_pins import unpin
 from consensus.apply.naming import as_written
 from consensus.model.app_spec import AppSpec
+from consensus.model.http_route import wildcard_of
 from consensus.model.namespace import short
 from consensus.model.stack_deploy import StackDeployStatus
 from consensus.queries import data_uses
-from consensus.queries.stack_deploys import find_newest_deploy, list_deploys
+from consensus.queries.stack_deploys import find_newest_deploy, find_row, list_deploys
 from consensus.queries.stack_state import find_current_deploy
 from consensus.store.state import State
-from consensus.store.tables import list_keys
 
 
 def warn_of_reverts(state: State, stack: str, planned: Sequence[Planned], wanted: Wanted) -> list[str]:
@@ -30,13 +30,16 @@ def warn_of_reverts(state: State, stack: str, planned: Sequence[Planned], wanted
 def warn_of_lost_routes(state: State, stack: str, planned: Sequence[Planned], noun: str = "deploy") -> Iterator[str]:
     changes = {each.name: each.after or each.spec for each in planned if each.kind == "app" and each.operation}
     deleted = {each.name for each in planned if (each.kind, each.verb) == ("app", "delete") and not changes[each.name]}
-    if not changes:
-        return
-    running = {short(key): state.apps[key].spec for key in list_keys(state, "apps", stack)}
+    changed = filter(None, (find_row(state, "apps", stack, name) for name in changes))
+    domains = {domain for app in changed for domain in app.spec.domains}
+    domains |= {domain for spec in changes.values() if isinstance(spec, AppSpec) for domain in spec.domains}
+    domains |= set(map(wildcard_of, domains))
+    specs = (state.apps[key].spec for domain in sorted(domains) for key in state.apps_by_domain.get(domain, ()))
+    running = {short(spec.name): spec for spec in specs if spec.namespace == stack}
     coming = running | {name: spec for name, spec in changes.items() if isinstance(spec, AppSpec)}
     before = {route.key: route for spec in running.values() for route in spec.routes}
     after = {route.key: route for name, spec in coming.items() if name not in deleted for route in spec.routes}
-    for route in (after | before).values():
+    for route in (each for each in (after | before).values() if each.domain in domains):
         old, new = find_serving(before, route), find_serving(after, route)
         if new is None:
             yield f"this {noun} removes the domain {name_route(route)}"

@@ -77,6 +77,7 @@ STACK = {
         "files": {"web.env": {"content": f"TOKEN={VARIABLE}"}},
     },
 }
+SETTINGS = {**ENV, "KEY": {"value": SECRET, "secret": True}}
 MANIFEST = {"kind": "Secret", "apiVersion": "v1", "metadata": {"name": "applied"}, "stringData": {"key": SECRET}}
 CHART = {"chart": "nginx", "repo": "https://charts.test", "username": "ann", "password": SECRET}
 PEM = making.made("own", None, "it.test", now_s=NOW_S, days=60)
@@ -100,6 +101,8 @@ PLANTED: list[tuple[str, Any]] = [
     ("POST /deployments", {"app_name": "it", "environment": {"OTHER": VARIABLE}}),
     ("POST /jobs", {"name": "job", "image": "x", "env": ENV, "init_containers": [SIDE]}),
     ("PUT /stacks/stack", STACK),
+    ("PATCH /stacks/tuned/settings", {"variables": SETTINGS, "services": {"web": {"variables": SETTINGS}}}),
+    ("PUT /stacks/tuned", {**STACK, "variables": ENV}),
     (
         "PUT /stacks/encrypted",
         {

@@ -80,8 +80,8 @@ async def test_a_change_waits_for_a_deploy_that_has_yet_to_delete_services(world
 )
 def test_the_port_of_a_new_domain_needs_no_new_container(engine: str, level: int, stays: bool) -> None:
     feed = Feed(level=level)
-    feed.add_nodes(1, engine=engine, **{"hivemind.trusts": "*"})
-    before = spec("web", 1, labels={STACK_LABEL: "default"})
+    feed.add_nodes(1, engine=engine)
+    before = spec("web", 1, command=["serve"], labels={STACK_LABEL: "default"})
     feed.accepted(commands.DeployApp(before))
     serve_all(feed)
     assert [task.node_id for task in feed.tasks()] == ["n1"]
