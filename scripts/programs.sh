@@ -32,6 +32,7 @@ full git-lfs git-lfs
 full pebble pebble
 full lego lego
 full sqlite3 sqlite3
+full restic restic
 full faketime faketime
 full systemd-analyze systemd
 full cloud-init cloud-init service

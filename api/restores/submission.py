@@ -38,6 +38,7 @@ from consensus.queries.stack_history import describe_reverted_deploys
 from consensus.rights.access import SEE_ENV, Access, Need
 from consensus.store.state import State
 
+_CHECK_S = 10.0
 _REPLACE_DATA = Need(Access.OPERATE, "volumes:update")
 _READ_BACKUPS = Need(Access.VIEW, "backups:read")
 
@@ -66,7 +67,9 @@ def authorise_restore(call: Call, stack: str) -> None:
         raise translate_refusal(refuse_level(call.state.feature_level, RESTORES))
 
 
-async def read_point(call: Call, stack: str, wanted: str | None, access: RepositoryAccess | None = None) -> FoundPoint:
+async def read_point(
+    call: Call, stack: str, wanted: str | None, access: RepositoryAccess | None = None, *, salvages: bool = False
+) -> FoundPoint:
     """Return the point that `wanted` selects, from the backup policy's repository or that of `access`."""
     authorise_restore(call, stack)
     call.identity.authorise_in(_READ_BACKUPS, stack)
@@ -76,7 +79,11 @@ async def read_point(call: Call, stack: str, wanted: str | None, access: Reposit
             is_by_time = access is None and find_time_limit(wanted) is not None
             points = prefer_own(cluster, listing.points) if cluster and is_by_time else listing.points
             point = replace(listing, points=points).select(wanted)
-            await repository.check_point(point)
+            await repository.check_manifest(point)
+            # The index of a large stack takes longer than a client waits. The download then finds what is missing.
+            with trio.move_on_after(_CHECK_S):
+                if not salvages:
+                    await repository.check_volumes(point)
             contents = await trio.to_thread.run_sync(decode_contents, await repository.read_contents(point))
     except NoSuchPoint as error:
         raise NotFound(f"stack {stack!r}: {error}") from error
@@ -90,7 +97,9 @@ async def read_point(call: Call, stack: str, wanted: str | None, access: Reposit
     volumes = list_point_volumes(point)
     if len(local.intersection(each.name for each in volumes)) < len(volumes):
         raise Conflict("the recovery point is invalid: its data does not match its volumes")
-    source = RestoreSource(stack=stack, point=point.id, incarnation=point.incarnation, at_s=point.at_s, access=access)
+    source = RestoreSource(
+        stack=stack, point=point.id, incarnation=point.incarnation, at_s=point.at_s, access=access, salvages=salvages
+    )
     visible = [each for each in listing.points if is_admin or has_same_owner(call.state, each)]
     return FoundPoint(
         point,

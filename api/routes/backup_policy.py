@@ -141,6 +141,7 @@ async def _provide_repository(
         return await Repository.create(location, passphrase, cluster.id), []
     except RepositoryExists:
         repository = await Repository.unlock(location, passphrase, cluster.id)
+        await repository.admit_restic(passphrase)
     if set(await repository.list_incarnations()) <= {cluster.id, *cluster.earlier_ids}:
         return repository, []
     return repository, [

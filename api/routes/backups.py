@@ -171,7 +171,7 @@ async def _free_deleted_stack(call: Call, repository: Repository, stack: str) ->
     """The next backup of a stack frees the data of deleted points, but a deleted stack has no next backup."""
     if stack_backups.list_workloads(call.state, stack) or get_stack_backup(call.state, stack).running is not None:
         return
-    await repository.prune(stack, PointRetention(last=sys.maxsize), before_s=call.now_s)
+    await repository.prune(stack, PointRetention(last=sys.maxsize), before_s=call.now_s, resumes=False)
     if not (await repository.list_points(stack, repository.incarnation)).points:
         await remove_stack_wal(repository, stack)
 

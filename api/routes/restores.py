@@ -57,12 +57,14 @@ class StackRestoreBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         dry_run: whether to only check the restore, and report what it would change.
         skip_migrations: whether to start the services without running their migrations. A recovery point of version
             0.6.0 may hold a migration that was rolled back.
+        salvage: whether to restore a damaged point, with zeros in place of the lost data. The warnings name the files.
     """
 
     point: PointChoice | None = None
     repository: RestoreRepository | None = None
     dry_run: bool = False
     skip_migrations: bool = False
+    salvage: bool = False
 
 
 class StackUndoBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -101,7 +103,7 @@ async def restore_stack(call: Call) -> Response:
         raise Conflict(f"{NO_POLICY}, or read another cluster's backups with --from (`repository` in the API)")
     submission.authorise_restore(call, stack)
     access = None if body.repository is None else await _unlock(call, body.repository)
-    found = await submission.read_point(call, stack, body.point, access)
+    found = await submission.read_point(call, stack, body.point, access, salvages=body.salvage)
     if body.point is None and found.doubt:
         raise Conflict(f"point: expected a recovery point, because {found.doubt}")
     volumes = submission.add_latest_commits(call.state, found) if body.point is None else found.volumes

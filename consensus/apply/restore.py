@@ -12,7 +12,7 @@ from consensus.apply import run as runs
 from consensus.apply.draft import Draft
 from consensus.apply.stack_migrations import skip_one_shots
 from consensus.commands import AdvanceRestore, BeginFetch, BeginRestore, PlaceRestore, ReleaseRestore, ReportFetch
-from consensus.log.features import OPERATIONS, STACK_STATES, STARTABLE_SUCCESSORS
+from consensus.log.features import OPERATIONS, RESTIC_FORMAT, STACK_STATES, STARTABLE_SUCCESSORS
 from consensus.model.namespace import short
 from consensus.model.operation import Activity, Step
 from consensus.model.restore import KEPT_RESTORES, Restore, RestoreStatus, VolumeRestore
@@ -221,6 +221,9 @@ def begin_fetch(draft: Draft, command: BeginFetch) -> AnyOutcome:
         return row
     volume = row.find_volume(command.volume)
     if volume is not None and volume.engine_name == command.engine_name:
+        if command.attempt == volume.attempts + 1 and draft.state.feature_level >= RESTIC_FORMAT:
+            # The node resumes its download. That counts, so that a restore which kills the daemon ends.
+            draft.put(row.with_volume(replace(volume, attempts=command.attempt)))
         return Done()
     if volume is None or volume.is_fetched or command.attempt != volume.attempts + 1:
         return conflict(_CHANGED)

@@ -251,7 +251,7 @@ from consensus.model.ownership import Ownership
 from consensus.model.pipeline import Pipeline, PipelineBuild, PipelineSpec
 from consensus.model.pipeline_run import PipelineRun
 from consensus.model.pipeline_trigger import PipelineTriggers
-from consensus.model.restore import Restore
+from consensus.model.restore import Restore, RestoreSource
 from consensus.model.schedule import has_added_form
 from consensus.model.service import ServiceCheck, ServicePort
 from consensus.model.side_container import SideContainer
@@ -269,6 +269,8 @@ from consensus.store.tables import TABLES, find_command_table
 
 LEVEL = 7
 """The latest release supports level 6. Changes before the next release belong to level 7."""
+RESTIC_FORMAT = 7
+"""From this level on, backups store volumes and dumps in restic's format, and restores resume and salvage them."""
 NAMES_PER_NAMESPACE = 3
 """From this level on, names are unique in their namespace; before, in the whole cluster. Older versions cannot decode
 references such as ``shop/web``."""
@@ -638,6 +640,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (StackDeploy, "adoption"): ADOPTIONS,
     (PolicySettings, "keep_hours"): GUARDED_BACKUPS,
     (RestoreTestResult, "has_failed_start"): GUARDED_BACKUPS,
+    (RestoreSource, "salvages"): RESTIC_FORMAT,
     (Restore, "obstacle"): STARTABLE_SUCCESSORS,
     (StackDeploy, "follows_restore"): OPERATIONS,
     (Restore, "has_stopped"): OPERATIONS,

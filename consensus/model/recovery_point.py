@@ -18,6 +18,8 @@ from consensus.model.namespace import Name, Reference
 POINT_ID = r"[0-9]{8}T[0-9]{6}Z-[0-9a-f]{6}"
 OBJECT_NAME = r"[A-Za-z0-9][A-Za-z0-9._:+-]{0,199}"
 """One part of a path in a repository."""
+SNAPSHOT_PREFIX = "restic/"
+"""Begins the name of data that is a restic snapshot. Version 0.6.0 rejects such a manifest, and so prunes nothing."""
 _DATE = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}")
 _SHOWN_POINTS = 5
 _ObjectName = Annotated[str, Meta(pattern=f"^{OBJECT_NAME}$")]
@@ -66,25 +68,31 @@ class BlockSource(Struct, frozen=True, kw_only=True):
 
 
 class StoredData(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """Data in a repository: one object, or the index of a volume's files with the sources of their blocks.
+    """Data in a repository: a restic snapshot, one object, or an index of files with the sources of their blocks.
 
     Attributes:
-        name, stored_bytes: the object and its size.
+        name, stored_bytes: the object and its size, or the snapshot and the size of its blobs.
         size_bytes, files: what a restore writes. A dump counts with its compressed size.
         added_bytes: how much was uploaded.
+        tree: the root of a snapshot.
+        settled_s: the next backup trusts the times of a snapshot's file only if its ctime is earlier.
     """
 
-    name: _ObjectName
+    name: Annotated[str, Meta(pattern=f"^({OBJECT_NAME}|{SNAPSHOT_PREFIX}[0-9a-f]{{64}})$")]
     stored_bytes: _Count
     size_bytes: _Count = 0
     files: _Count = 0
     added_bytes: _Count = 0
     sources: Annotated[tuple[BlockSource, ...], Meta(max_length=64)] = ()
     warning: str = ""
+    tree: Annotated[str, Meta(pattern="^([0-9a-f]{64})?$")] = ""
+    settled_s: float = 0.0
 
     @property
     def objects(self) -> dict[str, int]:
-        """The stored size of each object that a restore reads."""
+        """The stored size of each object that a restore reads, apart from those of a snapshot."""
+        if self.tree:
+            return {}
         return {self.name: self.stored_bytes} | {each.name: each.stored_bytes for each in self.sources}
 
 
@@ -153,6 +161,15 @@ class RecoveryPoint(Struct, frozen=True, kw_only=True, omit_defaults=True):
         """The stored size of each object that it needs in its stack's data folder."""
         parts = [self.contents, *(part for each in self.volumes for part in (each.data, each.sync_base))]
         return {name: size for part in parts if part is not None for name, size in part.objects.items()}
+
+    @property
+    def snapshots(self) -> dict[str, StoredData]:
+        """The volumes and dumps in its stack's restic repository, by the id of their snapshot."""
+        return {each.data.name.removeprefix(SNAPSHOT_PREFIX): each.data for each in self.volumes if each.data.tree}
+
+    @property
+    def stored_bytes(self) -> int:
+        return sum(self.objects.values()) + sum(each.stored_bytes for each in self.snapshots.values())
 
 
 def make_point_id(at_s: float, seed: str) -> str:

@@ -50,6 +50,7 @@ class RestoreSource(Struct, frozen=True, kw_only=True, omit_defaults=True):
         at_s: the time of the data.
         access: the repository, until the restore ends; None for that of the backup policy.
         undoes: the number of the restore that this one undoes.
+        salvages: whether damaged files are restored as far as possible, instead of failing the restore.
     """
 
     stack: str
@@ -58,6 +59,7 @@ class RestoreSource(Struct, frozen=True, kw_only=True, omit_defaults=True):
     at_s: float = 0.0
     access: RepositoryAccess | None = None
     undoes: int = 0
+    salvages: bool = False
 
 
 class VolumeRestore(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -68,7 +70,7 @@ class VolumeRestore(Struct, frozen=True, kw_only=True, omit_defaults=True):
         app: the database that loads the dump, or whose WAL is replayed.
         replays_wal: whether a database also gets the commits that were archived after the recovery point.
         node_id: where the data goes; "" until the leader has chosen.
-        engine_name: the new copy. Each attempt has its own, so a node with an outdated state overwrites nothing.
+        engine_name: the new copy. An attempt that cannot resume has its own, so an outdated node overwrites nothing.
         until_s: up to when the WAL was replayed; 0 if none was.
         kept_copy: the id of the copy that the swap has replaced; "" if the volume had no data.
     """

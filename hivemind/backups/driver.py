@@ -21,6 +21,7 @@ from hivemind.backups.run import RunDeps, StackRun
 from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
 from runtime.supervision.containment import contain, contained, explain
+from runtime.volumes.backups.retries import fail_fast
 
 log = structlog.get_logger()
 
@@ -131,8 +132,9 @@ class _Term:
                 self._active[stack] = set()
                 await insist(self._proposer, EndStackBackup(stack, run.point, report))
                 # The remains of failed backups may be what has filled the target.
-                if not report.is_stored and (warning := await work.prune()):
-                    log.info("stack_backup_not_pruned", stack=stack, reason=warning)
+                with fail_fast():
+                    if not report.is_stored and (warning := await work.prune()):
+                        log.info("stack_backup_not_pruned", stack=stack, reason=warning)
         del self._active[stack]
 
     async def _make(self, stack: str, run: PointRun, work: StackRun) -> PointReport:

@@ -205,7 +205,9 @@ class ContainerParts:
         self.backup_runner = BackupRunner(
             node_id, fsm, core.proposer, backups, caught_up, slots=slots, crashes=core.crashes.count
         )
-        self.repositories = Repositories(lambda: fsm.state, keys.member_keys.unseal, urls)
+        self.repositories = Repositories(
+            lambda: fsm.state, keys.member_keys.unseal, urls, config.data_dir / "backup-cache"
+        )
         self.backup_slots = self.backup_runner.slots
         capture_deps = CaptureDeps(
             node_id=node_id,

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from pathlib import Path
 
+from consensus.log.features import RESTIC_FORMAT
 from consensus.model.recovery_point import RepositoryAccess
 from consensus.queries.stack_backups import NO_POLICY
 from consensus.store.state import State
@@ -15,7 +17,14 @@ from runtime.volumes.backups.store import StoreError
 class Repositories:
     """Keeps the policy's repository open, with its connections and its cache. `urls` checks guarded endpoints."""
 
-    def __init__(self, get_state: Callable[[], State], unseal: Callable[[bytes], bytes], urls: UserUrls) -> None:
+    def __init__(
+        self,
+        get_state: Callable[[], State],
+        unseal: Callable[[bytes], bytes],
+        urls: UserUrls,
+        cache: Path | None = None,
+    ) -> None:
+        self._cache = cache
         self._get_state = get_state
         self._unseal = unseal
         self._urls = urls
@@ -30,11 +39,16 @@ class Repositories:
             raise StoreError(NO_POLICY)
         if self._own is None or self._own[0] != policy.access:
             self._own = policy.access, self._open(policy.access)
+        self._own[1].writes_restic = self._get_state().feature_level >= RESTIC_FORMAT
         return self._own[1]
 
     def _open(self, access: RepositoryAccess) -> Repository:
         state, get_state, urls = self._get_state(), self._get_state, self._urls
         incarnation = "" if state.cluster is None or state.is_rehearsal else state.cluster.id
         return open_repository(
-            access, self._unseal, incarnation, lambda host, port: urls.addresses(host, port, cluster=get_state())
+            access,
+            self._unseal,
+            incarnation,
+            lambda host, port: urls.addresses(host, port, cluster=get_state()),
+            self._cache,
         )

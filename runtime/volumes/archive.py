@@ -83,16 +83,22 @@ def write_archive(
         Exception: any error of `write`.
     """
     sink = cast(BinaryIO, _Sink(write))
-    inode = _inode(root)
-    with open_compressor(sink, compression) as packed:
+    with require_same_directory(root), open_compressor(sink, compression) as packed:
         plain = _Sink(packed.write)
         warning = make_writer(str(root), plain.write).write_all()
         plain.flush()
+    sink.flush()
+    return warning
+
+
+@contextmanager
+def require_same_directory(root: Path) -> Iterator[None]:
+    """Raise ArchiveError if `root` is deleted or replaced during the block."""
+    inode = _inode(root)
+    yield
     if inode is None or _inode(root) != inode:
         # Its files were skipped like others that were deleted meanwhile, so the archive may even be empty.
         raise ArchiveError("the directory was deleted while it was read")
-    sink.flush()
-    return warning
 
 
 def _inode(root: Path) -> tuple[int, int] | None:

@@ -234,23 +234,37 @@ class VolumeData:
                 await self._remove_unfilled(name, new)
 
     @asynccontextmanager
-    async def staging(self, name: str, engine_name: str, origin: str) -> AsyncIterator[tuple[VolumeState, bool]]:
+    async def staging(
+        self, name: str, engine_name: str, origin: str, is_resumable: Callable[[Path], bool] | None = None
+    ) -> AsyncIterator[tuple[VolumeState, bool]]:
         """Yield the new copy `engine_name` of a restore, and whether it is a snapshot of the volume `origin`.
 
-        Otherwise it is empty. It is durable after the block, or removed if that fails.
+        Otherwise it is empty, or as an earlier attempt has left it. It is durable after the block. If that fails, it
+        is removed, unless it `is_resumable`; then the end of the restore discards it.
         """
         source = await self.locate(origin) if origin and is_pooled(engine_name) else None
         is_snapshot = source is not None and await _fits_snapshot(origin, source)
-        async with self._filling(name, engine_name):
+        created = None if is_resumable is None else await self.find_staged(engine_name)
+
+        def is_kept() -> bool:
+            return created is not None and is_resumable is not None and is_resumable(Path(created.path))
+
+        async with self._filling(name, engine_name, is_kept):
             with self._engine_errors():
                 if source is not None and is_snapshot:
                     created = await self._provider.create_from(name, engine_name, Path(source.path), like=name)
-                else:
+                elif created is None:
                     created = await self._provider.create_copy(name, engine_name, like=name)
             directory = self._directory(name, created)
             yield created, is_snapshot
             with disk_errors(name):
                 await trio.to_thread.run_sync(btrfs.sync, directory)
+
+    async def find_staged(self, engine_name: str) -> VolumeState | None:
+        """Return a copy that `staging` has created, if it still exists."""
+        with self._engine_errors():
+            copies = await (self._provider.list_pooled() if is_pooled(engine_name) else self._provider.list_plain())
+        return (copies or {}).get(engine_name)
 
     async def copy_files(self, source: str, copy: VolumeState) -> None:
         """Give an empty copy from `staging` the files of a volume."""
@@ -474,13 +488,16 @@ class VolumeData:
         return is_wanted and can_have_pool(state, self._node_id)
 
     @asynccontextmanager
-    async def _filling(self, name: str, engine_name: str) -> AsyncIterator[None]:
-        """Enter this context to create and fill a new copy. It is removed if that fails."""
+    async def _filling(
+        self, name: str, engine_name: str, is_kept: Callable[[], bool] = lambda: False
+    ) -> AsyncIterator[None]:
+        """Enter this context to create and fill a new copy. It is removed if that fails, unless it `is_kept`."""
         self._cleaner.filling(engine_name)
         try:
             yield
         except BaseException:
-            await self._remove_unfilled(name, engine_name)
+            if not is_kept():
+                await self._remove_unfilled(name, engine_name)
             raise
         finally:
             self._cleaner.filled(engine_name)

@@ -1,4 +1,4 @@
-"""Derives keys from passphrases by argon2id, one at a time, and remembers them.
+"""Derives keys from passphrases by argon2id or scrypt, one at a time, and remembers them.
 
 The memory that a derivation takes is about all that a small server has to spare. So it runs in a child process, which
 the kernel kills before any container or the daemon if memory runs out. The lock and the cache belong to the process,
@@ -15,13 +15,20 @@ from collections import OrderedDict
 
 KEY_BYTES = 32
 _MOST_KEYS = 1024
+_SCRYPT = 0
+"""In place of the number of argon2id's operations."""
 _CHILD = """
 import contextlib, json, sys
 with contextlib.suppress(OSError), open("/proc/self/oom_score_adj", "w") as file:
     file.write("1000")
 sys.path[:], size, passphrase, salt, operations, memory = json.load(sys.stdin)
-from nacl.pwhash.argon2id import kdf
-print(kdf(size, bytes.fromhex(passphrase), bytes.fromhex(salt), opslimit=operations, memlimit=memory).hex())
+passphrase, salt = bytes.fromhex(passphrase), bytes.fromhex(salt)
+if operations:
+    from nacl.pwhash.argon2id import kdf
+    print(kdf(size, passphrase, salt, opslimit=operations, memlimit=memory).hex())
+else:
+    from hashlib import scrypt
+    print(scrypt(passphrase, salt=salt, n=memory >> 10, r=8, p=1, maxmem=memory + (1 << 20), dklen=2 * size).hex())
 """
 
 _Request = tuple[bytes, bytes, int, int]
@@ -46,6 +53,11 @@ def derive(passphrase: bytes, salt: bytes, operations: int, memory_bytes: int) -
             if len(_keys) > _MOST_KEYS:
                 _keys.popitem(last=False)
     return key
+
+
+def derive_scrypt(passphrase: bytes, salt: bytes, cost: int) -> bytes:
+    """Return 64 bytes, as restic derives them with N = `cost`, r = 8 and p = 1. Raises DerivationFailed."""
+    return derive(passphrase, salt, _SCRYPT, cost << 10)
 
 
 def _recall(request: _Request) -> bytes | None:

@@ -25,6 +25,7 @@ _HOLE = bytes(64 * 1024)
 _READ_BYTES = 64 * 1024
 _SPOOLED_BYTES = 1 << 20
 _TIME = re.compile(r"(-?[0-9]{1,10})\.([0-9]{1,9})")
+_ESCAPE = re.compile("%(25|3D|[89A-F][0-9A-F])")
 _FOLDER_FIELDS = ("name", "mode", "uid", "gid", "mtime", "pax_headers")
 
 
@@ -231,9 +232,13 @@ class _Extraction:
         os.utime(file, ns=(time_ns, time_ns))
 
 
+def _unescape(found: re.Match[str]) -> str:
+    return bytes.fromhex(found[1]).decode("ascii", "surrogateescape")
+
+
 def _set_attributes(path: str, member: tarfile.TarInfo) -> None:
     given = {
-        name.removeprefix(ATTRIBUTE).replace("%3D", "=").replace("%25", "%"): text.encode("utf-8", "surrogateescape")
+        _ESCAPE.sub(_unescape, name.removeprefix(ATTRIBUTE)): text.encode("utf-8", "surrogateescape")
         for name, text in member.pax_headers.items()
         if name.startswith(ATTRIBUTE)
     }

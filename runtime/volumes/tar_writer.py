@@ -8,9 +8,11 @@ from __future__ import annotations
 
 import errno
 import os
+import re
 import stat
 import sys
 import tarfile
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing
 
@@ -26,6 +28,8 @@ LEAST_HOLES_BYTES = 64 * 1024
 _PIECE_BYTES = 256 * 1024
 _NAMED_FILES = 5
 _PATH_MAX = 4096
+_ESCAPED = re.compile("[%=\udc80-\udcff]")
+"""The characters of an attribute's name that a pax keyword cannot have, including bytes that are not UTF-8."""
 _CHANGED = (errno.ENOENT, errno.ENOTDIR, errno.ENXIO)
 """The errors of a file that was deleted, or replaced by one of another kind, since its directory was listed."""
 _TYPES = {
@@ -100,22 +104,28 @@ class _OpenFolder:
         self._name, self._descriptor = "", None
 
 
-class TarWriter:
-    """Passes one tar of the directory `root` to `write`. `files` counts its members other than directories."""
+class TreeWalker(ABC):
+    """Visits each entry of the directory `root`, before those below it. `files` counts all but directories."""
 
-    def __init__(self, root: str, write: Callable[[bytes], object]) -> None:
+    _order: Callable[[str], str | bytes] = str
+    """The key by which the names in a directory are sorted."""
+
+    def __init__(self, root: str) -> None:
         self.files = 0
         self._root = root
         self._folder = _OpenFolder(root)
-        self._write = write
-        self._linked: dict[tuple[int, int], str] = {}
         self._shrunk: list[str] = []
-        self._sparse_files = 0
 
-    def write_all(self) -> str:
-        """Write the tar, and return a warning, or "". Files that are deleted meanwhile are left out.
+    @abstractmethod
+    def _visit(
+        self, name: str, status: os.stat_result, given: Mapping[str, bytes], target: str, descriptor: int | None
+    ) -> None:
+        """Handle an entry such as `./a/b`, with its attributes, a link's target, and a regular file's descriptor."""
 
-        Raises OSError with the name of the file, and the errors of `write`.
+    def walk(self) -> str:
+        """Return a warning, or "". Files that are deleted meanwhile are left out.
+
+        Raises OSError with the name of the file, and the errors of `_visit`.
         """
         waiting = ["."]
         with closing(self._folder):
@@ -127,13 +137,7 @@ class TarWriter:
                     raise OSError(error.errno, error.strerror, name.removeprefix("./")) from error
                 if below:
                     waiting.extend(f"{name}/{each}" for each in reversed(below))
-        if warning := self._describe_shrunk():
-            # A header needs a member, and every reader takes a directory twice.
-            top = _describe(".", os.stat(self._root), attributes(self._root))
-            top.pax_headers = {**top.pax_headers, "comment": WARNING + warning}
-            self._write(_encode(top))
-        self._write(bytes(2 * tarfile.BLOCKSIZE))
-        return warning
+        return self._describe_shrunk()
 
     def _describe_shrunk(self) -> str:
         if not self._shrunk:
@@ -160,36 +164,60 @@ class TarWriter:
                 if stat.S_ISSOCK(status.st_mode):
                     return []
                 given, is_folder = attributes(path), stat.S_ISDIR(status.st_mode)
-                below = sorted(os.listdir(self._folder.enter(name))) if is_folder else []
+                below = sorted(os.listdir(self._folder.enter(name)), key=type(self)._order) if is_folder else []
                 target = os.readlink(path).replace(os.sep, "/") if stat.S_ISLNK(status.st_mode) else ""
             except OSError as error:
                 if error.errno not in _CHANGED and not (error.errno == errno.EINVAL and not os.path.islink(path)):
                     raise
                 return []
             self.files += not is_folder
-            first = name
-            if status.st_nlink > 1 and not is_folder:
-                first = self._linked.setdefault((status.st_dev, status.st_ino), name)
-            if first == name and descriptor is not None and stat.S_ISREG(status.st_mode):
-                self._add_contents(name, descriptor, status, given)
-            else:
-                member = _describe(name, status, given)
-                member.type, member.linkname = (member.type, target) if first == name else (tarfile.LNKTYPE, first)
-                self._write(_encode(member))
+            self._visit(name, status, given, target, descriptor)
             return below
         finally:
             if descriptor is not None:
                 os.close(descriptor)
 
-    def _add_contents(self, name: str, descriptor: int, status: os.stat_result, given: Mapping[str, bytes]) -> None:
-        parts, stored_bytes = [(0, status.st_size)], status.st_size
-        if stored_bytes < LEAST_HOLES_BYTES or count_hole_bytes(status) < LEAST_HOLES_BYTES:
-            self._write(_encode_file(name, status, given))
+
+class TarWriter(TreeWalker):
+    """Passes one tar of the directory `root` to `write`."""
+
+    def __init__(self, root: str, write: Callable[[bytes], object]) -> None:
+        super().__init__(root)
+        self._write = write
+        self._linked: dict[tuple[int, int], str] = {}
+        self._sparse_files = 0
+
+    def write_all(self) -> str:
+        """Write the tar, and return the warning of `walk`. Raises its errors, and those of `write`."""
+        if warning := self.walk():
+            # A header needs a member, and every reader takes a directory twice.
+            top = _describe(".", os.stat(self._root), attributes(self._root))
+            top.pax_headers = {**top.pax_headers, "comment": WARNING + warning}
+            self._write(encode_member(top))
+        self._write(bytes(2 * tarfile.BLOCKSIZE))
+        return warning
+
+    def _visit(
+        self, name: str, status: os.stat_result, given: Mapping[str, bytes], target: str, descriptor: int | None
+    ) -> None:
+        first = name
+        if status.st_nlink > 1 and not stat.S_ISDIR(status.st_mode):
+            first = self._linked.setdefault((status.st_dev, status.st_ino), name)
+        if first == name and descriptor is not None and stat.S_ISREG(status.st_mode):
+            self._add_contents(name, descriptor, status, given)
         else:
-            parts = list(_find_data(descriptor, status.st_size))
-            stored_bytes = sum(size for _, size in parts)
+            member = _describe(name, status, given)
+            member.type, member.linkname = (member.type, target) if first == name else (tarfile.LNKTYPE, first)
+            self._write(encode_member(member))
+
+    def _add_contents(self, name: str, descriptor: int, status: os.stat_result, given: Mapping[str, bytes]) -> None:
+        if parts := find_parts(descriptor, status):
             self._sparse_files += 1
-            self._write(_encode_sparse(_describe(name, status, given), parts, status.st_size, self._sparse_files))
+            self._write(encode_sparse(_describe(name, status, given), parts, status.st_size, self._sparse_files))
+        else:
+            parts = [(0, status.st_size)]
+            self._write(_encode_file(name, status, given))
+        stored_bytes = sum(size for _, size in parts)
         file = FileReader(descriptor)
         self._add_data(name, file, status, parts)
         self._write(bytes(-stored_bytes % tarfile.BLOCKSIZE))
@@ -214,25 +242,35 @@ def _open_unfollowed(path: str) -> int:
 
 
 def _describe(name: str, status: os.stat_result, given: Mapping[str, bytes]) -> tarfile.TarInfo:
-    """Return a header without the owner's names, which may mean other users on another machine."""
-    member = tarfile.TarInfo(name)
-    member.type, member.mode = _TYPES[stat.S_IFMT(status.st_mode)], translate_mode(status.st_mode)
-    member.uid, member.gid, member.mtime = status.st_uid, status.st_gid, status.st_mtime_ns // 10**9
+    numbers = translate_mode(status.st_mode), status.st_uid, status.st_gid
+    member = describe_member(name, stat.S_IFMT(status.st_mode), numbers, status.st_mtime_ns, given)
     if sys.platform != "win32" and (member.ischr() or member.isblk()):
         member.devmajor, member.devminor = os.major(status.st_rdev), os.minor(status.st_rdev)
+    return member
+
+
+def describe_member(
+    name: str, kind: int, numbers: tuple[int, int, int], mtime_ns: int, given: Mapping[str, bytes]
+) -> tarfile.TarInfo:
+    """Return a header with the mode, uid and gid in `numbers`. The owner's names may mean others on another machine."""
+    member = tarfile.TarInfo(name)
+    member.type, member.mtime = _TYPES[kind], mtime_ns // 10**9
+    member.mode, member.uid, member.gid = numbers
     # tarfile encodes text with escaped bytes as binary.
     headers = {
-        ATTRIBUTE + key.replace("%", "%25").replace("=", "%3D"): value.decode("utf-8", "surrogateescape")
+        ATTRIBUTE + _ESCAPED.sub(lambda found: f"%{ord(found[0]) & 0xFF:X}", key): value.decode(
+            "utf-8", "surrogateescape"
+        )
         for key, value in given.items()
     }
-    seconds, fraction_ns = divmod(abs(status.st_mtime_ns), 10**9)
+    seconds, fraction_ns = divmod(abs(mtime_ns), 10**9)
     if fraction_ns:
-        headers["mtime"] = f"{'-' if status.st_mtime_ns < 0 else ''}{seconds}.{fraction_ns:09}"
+        headers["mtime"] = f"{'-' if mtime_ns < 0 else ''}{seconds}.{fraction_ns:09}"
     member.pax_headers = headers
     return member
 
 
-def _encode(member: tarfile.TarInfo) -> bytes:
+def encode_member(member: tarfile.TarInfo) -> bytes:
     return member.tobuf(tarfile.PAX_FORMAT, "utf-8", "surrogateescape")
 
 
@@ -242,7 +280,14 @@ def _encode_file(name: str, status: os.stat_result, given: Mapping[str, bytes]) 
         return headers
     member = _describe(name, status, given)
     member.size = status.st_size
-    return _encode(member)
+    return encode_member(member)
+
+
+def find_parts(descriptor: int, status: os.stat_result) -> Parts:
+    """Return the parts of a sparse file; none if it is to be read as a whole."""
+    if status.st_size < LEAST_HOLES_BYTES or count_hole_bytes(status) < LEAST_HOLES_BYTES:
+        return []
+    return list(_find_data(descriptor, status.st_size))
 
 
 def _find_data(descriptor: int, size: int) -> Iterator[tuple[int, int]]:
@@ -264,14 +309,14 @@ def _find_data(descriptor: int, size: int) -> Iterator[tuple[int, int]]:
     yield size, 0
 
 
-def _encode_sparse(member: tarfile.TarInfo, parts: Parts, size: int, number: int) -> bytes:
+def encode_sparse(member: tarfile.TarInfo, parts: Parts, size: int, number: int) -> bytes:
     """Return the headers and the map of a file with holes, in version 1.0 of GNU tar's format."""
     layout = "".join([f"{len(parts)}\n", *(f"{start}\n{length}\n" for start, length in parts)]).encode()
     layout += bytes(-len(layout) % tarfile.BLOCKSIZE)
     marks = {"major": "1", "minor": "0", "name": member.name, "realsize": str(size)}
     member.pax_headers = {**member.pax_headers, **{f"GNU.sparse.{key}": text for key, text in marks.items()}}
     member.name = f"./GNUSparseFile.0/{number}"
-    headers = bytearray(_encode(member))
+    headers = bytearray(encode_member(member))
     # The size goes into the last block, also from 8 GiB on: tarfile misreads a pax size beside the map.
     block, stored = len(headers) - tarfile.BLOCKSIZE, len(layout) + sum(length for _, length in parts)
     headers[block + 124 : block + 136] = b"%011o\0" % stored if stored < 8**11 else b"\x80" + stored.to_bytes(11, "big")

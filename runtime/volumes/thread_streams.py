@@ -27,7 +27,7 @@ class ThreadReader:
     def __init__(self, pieces: AsyncIterator[bytes], *, gathers: bool = False) -> None:
         self._pieces = pieces
         self._most_gathered_bytes = _GATHERED_BYTES if gathers else 0
-        self._received_bytes = 0
+        self.received_bytes = 0
         self._ahead = memoryview(b"")
         self._ended = False
         self._failure: Exception | None = None
@@ -42,11 +42,11 @@ class ThreadReader:
         return bytes(data)
 
     async def _receive(self) -> bytes:
-        gathered, end = [], self._received_bytes + max(1, min(self._received_bytes, self._most_gathered_bytes))
+        gathered, end = [], self.received_bytes + max(1, min(self.received_bytes, self._most_gathered_bytes))
         try:
-            while self._received_bytes < end:
+            while self.received_bytes < end:
                 gathered.append(await anext(self._pieces))
-                self._received_bytes += len(gathered[-1])
+                self.received_bytes += len(gathered[-1])
         except StopAsyncIteration:
             self._ended = True
         except Exception as error:

@@ -1,11 +1,14 @@
 """Compares the backup repository with restic: a first backup, one after 1 % of the files has changed, and a restore.
 
-    .venv/bin/python -m scripts.bench.repository [--gigabytes 2] [--latency-ms 50] [--rounds 1]
+    .venv/bin/python -m scripts.bench.repository [--gigabytes 2] [--latency-ms 50] [--rounds 1] [--database-mb 100]
 
 Each gigabyte has 50,000 files, which compress to a half. Both contenders encrypt, and reach Garage through a relay that
 adds the latency to each round trip. Each step is a new process, whose time, CPU time and peak memory are reported; the
 files are in the page cache. Like a daemon, Hivemind's process is given the key, while restic derives it in about 0.5 s.
 Run it at two sizes to see whether the memory grows.
+
+Then 100 rows with random keys are inserted into a SQLite database, which is backed up to a directory. The frozen pass
+after those inserts is compared with that of the format before feature level 7.
 """
 
 from __future__ import annotations
@@ -16,6 +19,7 @@ import queue
 import random
 import socket
 import socketserver
+import sqlite3
 import statistics
 import subprocess
 import sys
@@ -24,15 +28,21 @@ import threading
 import time
 from collections import defaultdict
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from urllib.parse import urlsplit
 
+import trio
+
+from consensus.model.recovery_point import make_point_id
+from runtime.backups.repository.repository import Repository
 from runtime.volumes.backups.increment_format import SETTLED_S
 from scripts.bench.requirements import require_programs
 from tests.support.garage import BUCKET, serve_garage, why_no_garage
+from tests.support.repositories import back_up, make_repository
+from tests.support.restic import run_restic
 
-_FILE_BYTES = 20_000
+_FILE_BYTES, _ROW_BYTES = 20_000, 210
 _STEP = """
 import os, sys, trio
 from pathlib import Path
@@ -46,7 +56,7 @@ async def main(url, bucket, prefix, key_file, action, path=""):
     location = S3Location(target, os.environ["AWS_SECRET_ACCESS_KEY"])
     if action == "init":
         return Path(key_file).write_bytes((await Repository.create(location, "x", "bench")).key)
-    repository = Repository(location, Path(key_file).read_bytes(), "bench")
+    repository = Repository(location, Path(key_file).read_bytes(), "bench", Path(f"{key_file}-cache"))
     if action == "backup":
         return await back_up(repository, "shop", {"data": Path(path)})
     point = await repository.find_point("shop")
@@ -156,11 +166,54 @@ def compare(folder: Path, files: int, latency_s: float, rounds: int) -> None:
         )
 
 
+def insert_rows(path: Path, count: int) -> None:
+    with closing(sqlite3.connect(path)) as database, database:
+        database.execute("CREATE TABLE IF NOT EXISTS rows (key TEXT UNIQUE, body TEXT)")
+        rows = ((os.urandom(16).hex(), os.urandom(30).hex() * 2) for _ in range(count))
+        database.executemany("INSERT INTO rows VALUES (?, ?)", rows)
+
+
+def measure_folder(folder: Path) -> int:
+    return sum(each.stat().st_size for each in folder.rglob("*") if each.is_file())
+
+
+async def time_freeze(repository: Repository, root: Path) -> float:
+    async with repository.begin_files("frozen", make_point_id(time.time(), ""), None, volume="data") as backup:
+        await backup.upload(root)
+        insert_rows(root / "app.db", 100)
+        began_s = time.perf_counter()
+        await backup.stage(root)
+        return time.perf_counter() - began_s
+
+
+def compare_increments(folder: Path, megabytes: float) -> None:
+    (root := folder / "database").mkdir()
+    insert_rows(root / "app.db", round(megabytes * 1e6 / _ROW_BYTES))
+    ours, theirs, sizes = folder / "ours", folder / "theirs", []
+    repository = trio.run(make_repository, ours)
+    run_restic(theirs, "init")
+    for count in (0, 100):
+        insert_rows(root / "app.db", count)
+        trio.run(back_up, repository, "shop", {"data": root})
+        run_restic(theirs, "backup", root)
+        sizes.append((measure_folder(ours) / 1e6, measure_folder(theirs) / 1e6))
+    print(f"SQLite with {measure_folder(root) / 1e6:.0f} MB, hivemind / restic:")
+    increments = sizes[1][0] - sizes[0][0], sizes[1][1] - sizes[0][1]
+    for step, (a, b) in (("first backup", sizes[0]), ("100 inserts", increments)):
+        print(f"{step}: {a:.1f} / {b:.1f} MB = {a / b:.2f}")
+    times_s: dict[bool, list[float]] = {True: [], False: []}
+    for repository.writes_restic in (True, False) * 3:
+        times_s[repository.writes_restic].append(trio.run(time_freeze, repository, root))
+    new_s, old_s = map(min, times_s.values())
+    print(f"frozen pass, restic's format / the earlier one: {new_s:.3f} / {old_s:.3f} s = {new_s / old_s:.2f}")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--gigabytes", type=float, default=2.0)
     parser.add_argument("--latency-ms", type=float, default=50.0)
     parser.add_argument("--rounds", type=int, default=1)
+    parser.add_argument("--database-mb", type=float, default=100.0)
     settings = parser.parse_args()
     files = round(settings.gigabytes * 1e9 / _FILE_BYTES)
     if files < 1 or settings.rounds < 1 or settings.latency_ms < 0:
@@ -170,6 +223,7 @@ def main() -> None:
         sys.exit(problem)
     with tempfile.TemporaryDirectory(prefix="hivemind-repository-", dir="/var/tmp") as folder:
         compare(Path(folder), files, settings.latency_ms / 1000, settings.rounds)
+        compare_increments(Path(folder), settings.database_mb)
 
 
 if __name__ == "__main__":

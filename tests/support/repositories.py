@@ -27,13 +27,15 @@ async def back_up(
     *,
     at_s: float | None = None,
     contents: bytes = b"{}",
+    is_doubtful: bool = False,
     **fields: Any,
 ) -> RecoveryPoint:
     """Store a recovery point of the stack `name`. `volumes` has the directory of each volume."""
     at_s = time.time() if at_s is None else at_s
     point_id, entries = make_point_id(at_s, secrets.token_hex()), []
     for volume, root in volumes.items():
-        async with repository.begin_files(name, point_id, await repository.find_previous(name, volume)) as backup:
+        previous = await repository.find_previous(name, volume)
+        async with repository.begin_files(name, point_id, previous, volume=volume, is_doubtful=is_doubtful) as backup:
             await backup.upload(root)
             entries.append(VolumeEntry(name=volume, consistency="stopped", data=await backup.finish()))
     point = RecoveryPoint(

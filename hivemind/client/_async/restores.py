@@ -32,12 +32,21 @@ class AsyncRestoreMethods(AsyncOperations):
         repository: Mapping[str, Any] | None = None,
         dry_run: bool | None = None,
         skip_migrations: bool | None = None,
+        salvage: bool | None = None,
     ) -> models.RestoreStarted:
         """Restore the specs, secrets and data of a stack or namespace from a recovery point. It need not exist.
 
         The stack keeps serving while the data is fetched. It is then stopped, replaced atomically, and started.
         """
-        body = given({"point": point, "repository": repository, "dry_run": dry_run, "skip_migrations": skip_migrations})
+        body = given(
+            {
+                "point": point,
+                "repository": repository,
+                "dry_run": dry_run,
+                "skip_migrations": skip_migrations,
+                "salvage": salvage,
+            }
+        )
         return typed(await self.post(f"/stacks/{path_part(name)}/restores", body), models.RestoreStarted)
 
     async def undo_stack_restore(

@@ -9,7 +9,8 @@ from api.formats.text_files import decode_file
 from hivemind.recovery.export.point import ExportError
 from runtime.backups.repository.errors import NoRepository, WrongPassphrase
 from runtime.backups.repository.key_file import read_key_file
-from runtime.backups.repository.repository import CLUSTERS, Repository
+from runtime.backups.repository.repository import Repository
+from runtime.backups.repository.sealed_store import CLUSTERS
 from runtime.volumes.archive import ArchiveError
 from runtime.volumes.backups.location import Location
 from runtime.volumes.backups.store import BackupStore, StoreError

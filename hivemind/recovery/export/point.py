@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from pathlib import Path
+from types import MappingProxyType
 
 from msgspec import Struct
 
@@ -48,11 +49,17 @@ class Point(ABC):
 
     Each one reads to the checksum, so what it has passed on is good only once it has returned. `doubt` says why it
     should not be chosen by default. Unless it `is_automatic`, it is chosen only by its id or kind.
+
+    Attributes:
+        salvages: whether to pass over the files that are damaged, where the format allows that.
+        damaged_files: the paths of those that were found, as keys. Only a stack has any.
     """
 
     summary: Summary
     doubt = ""
     is_automatic = True
+    salvages = False
+    damaged_files: Mapping[str, None] = MappingProxyType({})
 
     @abstractmethod
     async def verify(self) -> None: ...

@@ -5,7 +5,8 @@ from __future__ import annotations
 import os
 import re
 import shlex
-from collections.abc import Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
 
@@ -22,7 +23,7 @@ from hivemind.recovery.export.location import reading
 from hivemind.recovery.export.outputs import create_directory, create_file
 from hivemind.recovery.export.point import ExportError, FileFacts, Point, Summary, Write
 from hivemind.recovery.export.volumes import DumpPoint, FilesPoint, normalize_path
-from runtime.backups.repository.errors import RepositoryDamaged
+from runtime.backups.repository.errors import FilesDamaged, RepositoryDamaged
 from runtime.backups.repository.repository import Repository
 from runtime.registry.manifests import Manifest
 from runtime.volumes.backups.commands import build_environment, build_preset_command
@@ -63,21 +64,37 @@ _Dumper.add_representer(str, _Dumper.represent_text)
 
 
 class StackPoint(Point):
+    damaged_files: dict[str, None]
+
     def __init__(self, repository: Repository, point: RecoveryPoint) -> None:
         self._repository, self._point, self._images = repository, point, StoredImages(repository, point)
-        self.is_automatic = point.complete
+        self.is_automatic, self.damaged_files = point.complete, {}
         self.summary = Summary(
             name=point.name,
             kind="stack" if point.complete else "incomplete stack",
             point=point.id,
             at_s=int(point.at_s),
             encrypted=True,
-            size_bytes=sum(point.objects.values()),
+            size_bytes=point.stored_bytes,
         )
 
     def open_volume(self, entry: VolumeEntry) -> FilesPoint | DumpPoint:
-        kind = DumpPoint if entry.dump else FilesPoint
-        return kind(self.summary, partial(self._repository.read_volume, self._point, entry))
+        @asynccontextmanager
+        async def read(only: str | None = None) -> AsyncIterator[AsyncIterator[bytes]]:
+            lost: list[str] = []
+            try:
+                async with self._repository.read_volume(
+                    self._point, entry, only, lost=lost if self.salvages else None
+                ) as pieces:
+                    yield pieces
+            except FilesDamaged as error:
+                lost = list(error.paths)
+                raise
+            finally:
+                folder = next(path for path, each in self._map_entries().items() if each == entry)
+                self.damaged_files.update(dict.fromkeys(folder if entry.dump else f"{folder}/{each}" for each in lost))
+
+        return DumpPoint(self.summary, read) if entry.dump else FilesPoint(self.summary, read, read)
 
     async def verify(self) -> None:
         for part in (await self._plan()).parts.values():
@@ -85,6 +102,7 @@ class StackPoint(Point):
         with reading(self._point.id):
             for digest in self._point.images:
                 await self._images.copy(digest, lambda _: None)
+            await self._repository.check_for_restic(self._point)
 
     async def list_files(self, show: Callable[[str], object]) -> None:
         plan = await self._plan()

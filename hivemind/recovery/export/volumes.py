@@ -54,16 +54,21 @@ async def read_scheduled(
         yield pieces
 
 
+_Opened = AbstractAsyncContextManager[AsyncIterator[bytes]]
+
+
 class _StoredPoint(Point):
-    """`read` yields its compressed contents."""
+    """`read` yields its compressed contents. `read_part` may leave out all but the path that it is given."""
 
-    def __init__(self, summary: Summary, read: Callable[[], AbstractAsyncContextManager[AsyncIterator[bytes]]]) -> None:
-        self.summary, self._open = summary, read
+    def __init__(
+        self, summary: Summary, read: Callable[[], _Opened], read_part: Callable[[str], _Opened] | None = None
+    ) -> None:
+        self.summary, self._open, self._open_part = summary, read, read_part
 
-    async def _read(self, use: Callable[[IO[bytes]], T]) -> T:
+    async def _read(self, use: Callable[[IO[bytes]], T], only: str = "") -> T:
         """Call `use` in a thread with the contents."""
         with reading(self.summary.point):
-            async with self._open() as pieces:
+            async with self._open_part(only) if only and self._open_part else self._open() as pieces:
                 return await trio.to_thread.run_sync(use, cast(IO[bytes], ThreadReader(pieces)))
 
 
@@ -109,7 +114,7 @@ class FilesPoint(_StoredPoint):
         await self._read(walk)
 
     async def copy_file(self, path: str, write: Write) -> FileFacts:
-        member = await self._read(partial(_copy_member, path=normalize_path(path), write=write))
+        member = await self._read(partial(_copy_member, path=normalize_path(path), write=write), normalize_path(path))
         if member is not None and member.islnk():
             # The contents are with the file's first name, which the stream has passed.
             member = await self._read(partial(_copy_member, path=normalize_path(member.linkname), write=write))

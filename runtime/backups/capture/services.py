@@ -28,7 +28,7 @@ class Step(Struct, frozen=True, kw_only=True):
 class Opening(Step, frozen=True, kw_only=True):
     """Plain volumes are uploaded while their containers run, except for those that will be `dumped`.
 
-    With `is_full`, no data of earlier recovery points is reused.
+    With `is_full`, no data of earlier recovery points is reused without reading it.
     """
 
     dumped: tuple[str, ...] = ()

@@ -26,6 +26,7 @@ from runtime.backups.capture.services import Dumping, Freezing, Opening, Progres
 from runtime.backups.capture.writers import Freeze, list_writers
 from runtime.backups.opening import Repositories
 from runtime.backups.repository.files import FilesBackup
+from runtime.backups.repository.restic.backup import SnapshotBackup
 from runtime.backups.repository.sealed_store import MOST_BYTES
 from runtime.engine.base import Engine
 from runtime.volumes.backups.dumps import DumpCommands, StderrTail
@@ -79,7 +80,7 @@ class _Volume:
     is_quiet: bool = False
     done_bytes: int = 0
     consistency: Consistency = "live"
-    files: FilesBackup | None = None
+    files: FilesBackup | SnapshotBackup | None = None
     snapshot: tuple[Path, float] | None = None
     dump: tuple[Dump, StoredData] | None = None
     witness: SnapshotWitness | None = None
@@ -145,13 +146,19 @@ class Session:
     def _select(self, step: Step) -> list[_Volume]:
         return [self._volumes[name] for name in step.volumes]
 
-    async def _open_files(self, step: Step, volume: _Volume) -> FilesBackup:
+    async def _open_files(self, step: Step, volume: _Volume) -> FilesBackup | SnapshotBackup:
         if volume.files is None:
             repository = self._deps.repositories.open()
-            previous = None if self._is_full else await repository.find_previous(step.stack, short(volume.name))
+            previous = await repository.find_previous(step.stack, short(volume.name))
             volume.files = await self._stack.enter_async_context(
                 repository.begin_files(
-                    step.stack, step.point, previous, scratch=self._deps.scratch, progress=volume.count
+                    step.stack,
+                    step.point,
+                    previous,
+                    volume=short(volume.name),
+                    is_doubtful=self._is_full,
+                    scratch=self._deps.scratch,
+                    progress=volume.count,
                 )
             )
         return volume.files
@@ -220,9 +227,12 @@ class Session:
         (volume,), commands, stderr = self._select(step), self._deps.dumps, StderrTail()
         try:
             task = await commands.find_replica(volume.name, step.dump.app)
+            repository, name = self._deps.repositories.open(), short(volume.name)
             async with commands.dump_approved(volume.name, step.dump, task, stderr) as pieces:
-                repository, counted = self._deps.repositories.open(), _Counted(pieces, volume)
-                data = await repository.write_dump(step.stack, step.point, counted, volume.scan.size_bytes)
+                counted, size_bytes = _Counted(pieces, volume), volume.scan.size_bytes
+                data = await repository.write_dump(
+                    step.stack, step.point, counted, size_bytes, volume=name, is_doubtful=self._is_full
+                )
         except DumpFailed as error:
             raise DumpFailed(stderr.explain(str(error))) from error
         volume.dump, volume.consistency, volume.warning = (step.dump, data), "dump", "; ".join(stderr.warnings)

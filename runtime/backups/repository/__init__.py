@@ -1,12 +1,14 @@
 """The encrypted repository of recovery points. It uses the stores and formats of `runtime.volumes.backups`.
 
-Each incarnation of a cluster writes and prunes only its own folder, so the repository needs no locks.
+Each incarnation of a cluster writes and prunes only its own folder, so clusters need no locks.
 
 repository     the interface for everything else
 key_file       the repository's random key, encrypted with the passphrase
 sealed_store   a folder whose objects are encrypted, and bound to their paths
 manifests      lists, reads and writes the manifests of recovery points
-files          incremental backups of a directory
+restic/        volumes and dumps, in restic's format
+snapshots      the restic repositories of all stacks, and their key files
+files          the format of volumes below feature level 7
 names          the names of image blobs and base backups
 errors         what can be wrong with a repository
 """

@@ -2,7 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from runtime.volumes.backups.store import StoreError
+
+DUMP_PATH = "."
+"""The path of a damaged dump, which is the root of its snapshot."""
+SALVAGED = "damaged files have zeros in place of the lost data, and damaged directories are empty"
+_MAX_LISTED_CHARACTERS = 800
 
 
 class NoRepository(StoreError):
@@ -23,3 +30,28 @@ class RepositoryDamaged(StoreError):
 
 class ObjectLost(RepositoryDamaged):
     """The object does not exist."""
+
+
+class FilesDamaged(RepositoryDamaged):
+    """Some files of a volume cannot be read, and the others can. `paths` has all of them; a directory's ends with /."""
+
+    def __init__(self, paths: Sequence[str], cause: str) -> None:
+        if paths[0] == DUMP_PATH:
+            what, advice = "the dump", "`backup export --salvage` extracts the rest, which no restore loads"
+        else:
+            what, advice = describe_paths(paths), "with `--salvage`, `backup restore` and `backup export` use the rest"
+        super().__init__(f"{what} cannot be read, because {cause}; {advice}")
+        self.paths = paths
+
+
+def describe_paths(paths: Sequence[str]) -> str:
+    """The result fits into the message of a restore."""
+    names: list[str] = []
+    for path in paths:
+        if sum(map(len, names)) + 2 * len(names) > _MAX_LISTED_CHARACTERS:
+            break
+        names.append(f"{path!r:.300}")
+    more = (
+        f" and {len(paths) - len(names)} more, which `backup export --verify` lists" if len(paths) > len(names) else ""
+    )
+    return f"{len(paths)} file{'s' * (len(paths) > 1)} ({', '.join(names)}{more})"

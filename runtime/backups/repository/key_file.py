@@ -46,12 +46,16 @@ def _compute_checksum(repository_id: str, salt: bytes, wrapped: bytes) -> str:
     return hashlib.sha256(repository_id.encode() + salt + wrapped).hexdigest()
 
 
-async def _derive_box(passphrase: str, salt: bytes) -> SecretBox:
-    # After a disaster, the passphrase is typed again, in another editor and on another system.
+def normalize_passphrase(passphrase: str) -> bytes:
+    """After a disaster, the passphrase is typed again, in another editor and on another system."""
     text = unicodedata.normalize("NFC", passphrase.removeprefix("\ufeff").replace("\r\n", "\n").strip())
     if not text:
         raise WrongPassphrase("the passphrase is empty")
-    return SecretBox((await trio.to_thread.run_sync(sealing.derive_key, text.encode(), salt)).secret)
+    return text.encode()
+
+
+async def _derive_box(passphrase: str, salt: bytes) -> SecretBox:
+    return SecretBox((await trio.to_thread.run_sync(sealing.derive_key, normalize_passphrase(passphrase), salt)).secret)
 
 
 async def wrap_key(key: bytes, passphrase: str) -> KeyFile:

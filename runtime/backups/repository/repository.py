@@ -10,8 +10,9 @@ import io
 import re
 import secrets
 import tempfile
+import time
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator
-from contextlib import AbstractAsyncContextManager, ExitStack, aclosing, asynccontextmanager, contextmanager
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, aclosing, asynccontextmanager, contextmanager
 from functools import partial
 from pathlib import Path
 from typing import IO, Self
@@ -31,25 +32,36 @@ from consensus.model.recovery_point import (
     StoredData,
     VolumeEntry,
     list_expired,
+    make_point_id,
     parse_id_time,
     sort_points,
 )
 from runtime.backups.repository import key_file
-from runtime.backups.repository.errors import NoRepository, RepositoryDamaged, RepositoryExists
+from runtime.backups.repository.errors import NoRepository, ObjectLost, RepositoryDamaged, RepositoryExists
 from runtime.backups.repository.files import FilesBackup, Progress, check_objects, name_object, read_tar
 from runtime.backups.repository.manifests import Manifests, PointListing, name_manifest
-from runtime.backups.repository.sealed_store import MOST_BYTES, SealedStore
-from runtime.volumes.archive import ArchiveError, compress_pieces, unpack_tar
+from runtime.backups.repository.restic import reading
+from runtime.backups.repository.restic.backup import SnapshotBackup
+from runtime.backups.repository.restic.blobs import Blobs, open_blobs
+from runtime.backups.repository.restic.index import run_blocking
+from runtime.backups.repository.restic.pruning import Pruner
+from runtime.backups.repository.restic.restoring import restore_snapshot
+from runtime.backups.repository.restic.store import SNAPSHOTS
+from runtime.backups.repository.sealed_store import CLUSTERS, MOST_BYTES, SealedStore
+from runtime.backups.repository.snapshots import ResticStores, hash_passphrase
+from runtime.volumes import archive
+from runtime.volumes.archive import PIECE_BYTES, ArchiveError, compress_pieces, unpack_tar
 from runtime.volumes.backups.dump_format import DumpPacker, unpack_dump
 from runtime.volumes.backups.location import Location, open_location
 from runtime.volumes.backups.retries import fail_fast
 from runtime.volumes.backups.s3_addresses import Resolve
 from runtime.volumes.backups.store import StoreError, read_start, write_bytes
 from runtime.volumes.results import VolumeContents
-from runtime.volumes.thread_streams import in_turn, open_pieces
+from runtime.volumes.thread_streams import in_turn, join_pieces, open_pieces
 
-CLUSTERS = "clusters"
 _POINTS, _DATA = "points", "data"
+RESUMABLE_S = 7 * 86400.0
+"""How long the uploads of failed backups are kept for the next attempt."""
 
 
 class Pruned(Struct, frozen=True):
@@ -60,12 +72,22 @@ class Pruned(Struct, frozen=True):
 
 
 class Repository:
-    """All methods raise StoreError or a subclass from `errors`. Without an `incarnation`, nothing can be added."""
+    """All methods raise StoreError or a subclass from `errors`. Without an `incarnation`, nothing can be added.
 
-    def __init__(self, location: Location, key: bytes, incarnation: str = "") -> None:
+    Attributes:
+        writes_restic: False while the cluster has nodes that cannot read that format.
+
+    Args:
+        cache: a directory on disk, for what backups and prunes would otherwise download each time.
+    """
+
+    def __init__(self, location: Location, key: bytes, incarnation: str = "", cache: Path | None = None) -> None:
         self.location, self.key, self.incarnation = location, key, incarnation
         self.id = key_file.identify_key(key)
+        self.writes_restic = True
         self._manifests: dict[str, Manifests] = {}
+        self._restic = ResticStores(location, key, self.check, cache)
+        self._scratch = None if cache is None else cache.parent
 
     @classmethod
     async def create(cls, location: Location, passphrase: str, incarnation: str) -> Self:
@@ -73,10 +95,11 @@ class Repository:
         repository = cls(location, secrets.token_bytes(key_file.KEY_BYTES), incarnation)
         await repository._refuse_existing()
         await _probe(location)
-        wrapped = await key_file.wrap_key(repository.key, passphrase)
+        wrapped, passkey = await key_file.wrap_key(repository.key, passphrase), await hash_passphrase(passphrase)
         # The derivation takes long enough for another request to get ahead.
         await repository._refuse_existing()
         await key_file.write_key_file(location, wrapped)
+        await repository._restic.set_passkey(passkey)
         return repository
 
     async def _refuse_existing(self) -> None:
@@ -109,7 +132,7 @@ class Repository:
 
     async def change_passphrase(self, passphrase: str) -> None:
         """Encrypt the key with a new passphrase. This also replaces a lost or damaged key file."""
-        wrapped = await key_file.wrap_key(self.key, passphrase)
+        wrapped, passkey = await key_file.wrap_key(self.key, passphrase), await hash_passphrase(passphrase)
         try:
             await key_file.read_key_file(self.location)
         except (NoRepository, RepositoryDamaged):
@@ -119,14 +142,24 @@ class Repository:
         else:
             await self.check()
         await key_file.write_key_file(self.location, wrapped)
+        await self._restic.set_passkey(passkey)
+
+    async def admit_restic(self, passphrase: str) -> None:
+        """Let restic read a repository of an earlier version. `passphrase` must have unlocked it."""
+        if await self._restic.read_passkey() is None:
+            await self._restic.set_passkey(await hash_passphrase(passphrase))
 
     async def list_incarnations(self) -> list[str]:
         return await SealedStore(self.location, self.key, [CLUSTERS]).list_folders()
 
+    def _require_incarnation(self) -> str:
+        if not self.incarnation:
+            raise StoreError(f"the backup repository at {self.location} was opened read-only")
+        return self.incarnation
+
     def open_folder(self, *folders: str, incarnation: str | None = None, expected_bytes: int = 0) -> SealedStore:
         """Return a folder of this incarnation, or a read-only folder of another one."""
-        if not (owner := incarnation or self.incarnation):
-            raise StoreError(f"the backup repository at {self.location} was opened read-only")
+        owner = incarnation or self._require_incarnation()
         check = self.check if owner == self.incarnation else None
         return SealedStore(self.location, self.key, [CLUSTERS, owner, *folders], check, expected_bytes)
 
@@ -152,11 +185,17 @@ class Repository:
         point_id: str,
         previous: StoredData | None,
         *,
+        volume: str,
+        is_doubtful: bool = False,
         scratch: Path | None = None,
         progress: Progress | None = None,
-    ) -> AsyncIterator[FilesBackup]:
-        """Yield a new backup of a volume of the stack `name`. Its temporary files are in `scratch`, without names."""
-        with ExitStack() as stack:
+    ) -> AsyncIterator[FilesBackup | SnapshotBackup]:
+        """Yield a new backup of a volume of the stack `name`. Its temporary files are in `scratch`, without names.
+
+        Args:
+            is_doubtful: whether stored data may be damaged, so that none is reused without reading it.
+        """
+        async with AsyncExitStack() as stack:
 
             def open_scratch() -> IO[bytes]:
                 return stack.enter_context(tempfile.TemporaryFile(dir=scratch))
@@ -164,15 +203,42 @@ class Repository:
             def open_store(expected_bytes: int) -> SealedStore:
                 return self.open_folder(_DATA, name, expected_bytes=expected_bytes)
 
-            backup = FilesBackup(open_store, point_id, open_scratch, progress)
-            if previous is not None:
-                await backup.build_on(previous)
-            yield backup
+            if self.writes_restic:
+                blobs = await stack.enter_async_context(self._begin_snapshot(name, point_id, is_doubtful=is_doubtful))
+                snapshot = SnapshotBackup(blobs, name, volume, point_id, open_scratch=open_scratch, progress=progress)
+                if previous is not None and not is_doubtful:
+                    snapshot.build_on(previous)
+                yield snapshot
+            else:
+                backup = FilesBackup(open_store, point_id, open_scratch, progress)
+                if previous is not None and not is_doubtful:
+                    await backup.build_on(previous)
+                yield backup
+
+    @asynccontextmanager
+    async def _begin_snapshot(self, name: str, point_id: str, *, is_doubtful: bool) -> AsyncIterator[Blobs]:
+        store = self._restic.open(self._require_incarnation(), name, is_writable=True, is_cached=not is_doubtful)
+        await store.initialize(await self._restic.read_passkey())
+        async with open_blobs(store, self._scratch) as blobs:
+            await blobs.adopt(point_id)
+            blobs.doubtful = set(blobs.index.list_packs() if is_doubtful else ())
+            yield blobs
 
     async def write_dump(
-        self, name: str, point_id: str, pieces: AsyncIterator[bytes], expected_bytes: int = 0
+        self,
+        name: str,
+        point_id: str,
+        pieces: AsyncIterator[bytes],
+        expected_bytes: int = 0,
+        *,
+        volume: str,
+        is_doubtful: bool = False,
     ) -> StoredData:
-        """Store a dump in the form of `dump_format`. Above 100 GB, S3 needs an estimate of its size."""
+        """Store a dump that is in the form of `dump_format`. The options are those of `begin_files`."""
+        if self.writes_restic:
+            async with self.begin_files(name, point_id, None, volume=volume, is_doubtful=is_doubtful) as backup:
+                assert isinstance(backup, SnapshotBackup)
+                return await backup.write_dump(pieces)
         dump = name_object(point_id, "dump")
         size = await self.open_folder(_DATA, name, expected_bytes=expected_bytes).write(dump, pieces)
         return StoredData(name=dump, stored_bytes=size, size_bytes=size, added_bytes=size)
@@ -195,7 +261,19 @@ class Repository:
         stored = await self.write_record(point.name, point.id, "contents", contents)
         point = replace(point, contents=stored, sequence=1 + max((each.sequence for each in earlier), default=0))
         check_objects(store, point.objects, await store.list_sizes())
+        restic = self._restic.open(point.incarnation, point.name, is_writable=True)
+        if point.snapshots and (lost := point.snapshots.keys() - await restic.list_sizes(SNAPSHOTS)):
+            raise ObjectLost(f"{restic.describe(SNAPSHOTS, min(lost))} is missing")
         await manifests.write(point)
+        # A prune that takes this backup for a failed one either sees the manifest, or has deleted a snapshot by now.
+        if point.snapshots and point.snapshots.keys() - (names := await restic.list_sizes(SNAPSHOTS)):
+            try:
+                async with self._open_pruner(point.name, point.incarnation, point.at_s) as pruner:
+                    await pruner.check_whole(point)
+            except RepositoryDamaged:
+                await self.open_folder(_POINTS).remove(name_manifest(point))
+                raise
+            await restic.provide_snapshots([point], names)
         return point
 
     async def list_points(self, name: str | None = None, incarnation: str | None = None) -> PointListing:
@@ -222,6 +300,27 @@ class Repository:
 
     async def check_point(self, point: RecoveryPoint) -> None:
         """Check that the manifest is intact, and that its objects exist with their sizes. No data is read."""
+        await self.check_manifest(point)
+        await self.check_volumes(point)
+
+    async def check_volumes(self, point: RecoveryPoint) -> None:
+        """The part of `check_point` that reads the stack's whole index."""
+        if point.snapshots:
+            async with self._open_blobs(point) as blobs:
+                for entry in (each for each in point.volumes if each.data.tree):
+                    try:
+                        await run_blocking(reading.check_presence, blobs, entry.data)
+                    except RepositoryDamaged as error:
+                        raise RepositoryDamaged(f"volume {entry.name}: {error}") from error
+
+    async def check_for_restic(self, point: RecoveryPoint) -> None:
+        """Check the objects that only restic needs for a restore."""
+        if point.snapshots:
+            async with self._open_blobs(point) as blobs:
+                await reading.check_files(blobs, point.snapshots)
+
+    async def check_manifest(self, point: RecoveryPoint) -> None:
+        """The part of `check_point` that takes a few requests."""
         await self._open_manifests(point.incarnation).read(name_manifest(point))
         store = self._open_data(point)
         check_objects(store, point.objects, await store.list_sizes())
@@ -239,29 +338,57 @@ class Repository:
                 limit = min(record.size_bytes, MOST_BYTES)
                 return await trio.to_thread.run_sync(_unpack_contents, pieces, limit)
 
+    def _open_blobs(self, point: RecoveryPoint) -> AbstractAsyncContextManager[Blobs]:
+        """A reader marks the damage that it finds in this incarnation, so that the next backup repairs it."""
+        store = self._restic.open(point.incarnation, point.name, is_writable=point.incarnation == self.incarnation)
+        return open_blobs(store, self._scratch)
+
     async def restore_files(
-        self, point: RecoveryPoint, entry: VolumeEntry, directory: Path, progress: Progress | None = None
+        self,
+        point: RecoveryPoint,
+        entry: VolumeEntry,
+        directory: Path,
+        progress: Progress | None = None,
+        *,
+        lost: list[str] | None = None,
     ) -> VolumeContents:
-        """Unpack a volume into an empty directory, which the caller discards after an error. Also raises OSError."""
+        """Unpack a volume into an empty directory, or continue in one that `is_resumable`. Also raises OSError.
+
+        Args:
+            lost: salvage a damaged snapshot, and add the paths of its damaged files here. They have zeros in place of
+                what cannot be read.
+        """
         with _translate_damage(self._open_data(point), entry.data):
-            async with self.read_tar(point, entry, progress) as pieces:
+            if entry.data.tree:
+                async with self._open_blobs(point) as blobs:
+                    await restore_snapshot(blobs, entry.data, directory, progress, lost)
+                return await trio.to_thread.run_sync(archive.contents, directory)
+            async with read_tar(self._open_data(point), entry.data, progress) as pieces:
                 return await trio.to_thread.run_sync(unpack_tar, directory, open_pieces(pieces))
 
-    def read_tar(
-        self, point: RecoveryPoint, entry: VolumeEntry, progress: Progress | None = None
-    ) -> AbstractAsyncContextManager[Iterator[bytes]]:
-        """Yield a volume's files as an uncompressed tar, in pieces for a worker thread."""
-        return read_tar(self._open_data(point), entry.data, progress)
-
     @asynccontextmanager
-    async def read_volume(self, point: RecoveryPoint, entry: VolumeEntry) -> AsyncIterator[AsyncIterator[bytes]]:
-        """Yield a volume as a compressed tar, or as a dump in the form of `dump_format`."""
-        if entry.dump:
-            async with self._open_data(point).read(entry.data.name) as pieces:
-                yield pieces
-        else:
-            async with self.read_tar(point, entry) as tar, aclosing(in_turn(compress_pieces(tar, "zstd"))) as pieces:
-                yield pieces
+    async def read_volume(
+        self, point: RecoveryPoint, entry: VolumeEntry, only: str | None = None, *, lost: list[str] | None = None
+    ) -> AsyncIterator[AsyncIterator[bytes]]:
+        """Yield a volume as a compressed tar, or as a dump in the form of `dump_format`.
+
+        Args:
+            only: a path such as `a/b`. The tar may then lack what is neither above nor below it.
+            lost: as for `restore_files`.
+        """
+        async with AsyncExitStack() as stack:
+            if entry.data.tree:
+                blobs = await stack.enter_async_context(self._open_blobs(point))
+                entries = reading.list_entries(blobs, entry.data, f"./{only}" if only else None)
+                items = await stack.enter_async_context(reading.read_items(blobs, entries, lost=lost))
+                tar = join_pieces(reading.encode_tar(items), PIECE_BYTES)
+                packed = _pack_dump(reading.encode_dump(items)) if entry.dump else compress_pieces(tar, "zstd")
+            elif entry.dump:
+                packed = await stack.enter_async_context(self._open_data(point).read_blocking(entry.data.name))
+            else:
+                tar = await stack.enter_async_context(read_tar(self._open_data(point), entry.data))
+                packed = compress_pieces(tar, "zstd")
+            yield await stack.enter_async_context(aclosing(in_turn(packed)))
 
     async def remove_point(self, point: RecoveryPoint) -> None:
         """Delete a recovery point at a person's request.
@@ -272,19 +399,36 @@ class Repository:
         def open_writable(*folders: str) -> SealedStore:
             return SealedStore(self.location, self.key, [CLUSTERS, point.incarnation, *folders], self.check)
 
-        unused: set[str] = set()
-        if point.incarnation != self.incarnation:
-            others = [each for each in await self._list_intact(point.name, point.incarnation) if each.id != point.id]
-            unused = point.objects.keys() - _list_objects(others)
+        if point.incarnation == self.incarnation:
+            await open_writable(_POINTS).remove(name_manifest(point))
+            return
+        others = [each for each in await self._list_intact(point.name, point.incarnation) if each.id != point.id]
         await open_writable(_POINTS).remove(name_manifest(point))
-        await open_writable(_DATA, point.name).remove_many(sorted(unused))
+        await open_writable(_DATA, point.name).remove_many(sorted(point.objects.keys() - _list_objects(others)))
+        if point.snapshots:
+            # That cluster may still make backups. If this was its last point of the stack, it is taken to be gone.
+            newest = max(each.id for each in (point, *others))
+            async with self._open_pruner(point.name, point.incarnation, time.time()) as pruner:
+                await pruner.prune(
+                    others, lambda run: not others or run <= newest, lambda run: bool(others) and run > newest
+                )
 
-    async def prune(self, name: str, keep: PointRetention, *, before_s: float, protect: Collection[str] = ()) -> Pruned:
+    @asynccontextmanager
+    async def _open_pruner(self, name: str, incarnation: str, at_s: float) -> AsyncIterator[Pruner]:
+        store = self._restic.open(incarnation, name, is_writable=True, is_cached=incarnation == self.incarnation)
+        async with open_blobs(store, self._scratch) as blobs:
+            blobs.uses_cached_trees = True
+            yield Pruner(blobs, partial(self._list_intact, name, incarnation, reread=False), make_point_id(at_s, ""))
+
+    async def prune(
+        self, name: str, keep: PointRetention, *, before_s: float, protect: Collection[str] = (), resumes: bool = True
+    ) -> Pruned:
         """Delete this incarnation's expired points of a stack, and the data that no point needs.
 
         Args:
             before_s: a time at which no backup of the stack was running. What later runs have stored is kept.
             protect: the ids of points to keep in any case.
+            resumes: whether a later backup may use what failed ones have uploaded since the newest complete point.
         """
 
         def has_ended(object_name: str) -> bool:
@@ -292,21 +436,34 @@ class Repository:
             # Ids have whole seconds, so a run in the second of `before_s` may have begun after it.
             return match is not None and (match[0] in ids or parse_id_time(match[0]) + 1 <= before_s)
 
+        def is_resumable(run: str) -> bool:
+            since_s = max(before_s - RESUMABLE_S, parse_id_time(newest.id) if newest else 0.0)
+            return resumes and run not in ids and parse_id_time(run) >= since_s
+
         store = self.open_folder(_DATA, name)
         points = await self._list_intact(name, self.incarnation)
         ids, sizes = {each.id for each in points}, await store.list_sizes()
         expired = {each.id: each for each in list_expired(points, keep) if each.id not in protect}
-        if expired:
-            # Older points may be the only ones that still restore.
-            check_objects(store, next((each for each in points if each.complete), points[0]).objects, sizes)
-        await self.open_folder(_POINTS).remove_many([name_manifest(each) for each in expired.values()])
-        # A second listing shows what is really gone, and any point that a former leader has completed meanwhile.
-        remaining = await self._list_intact(name, self.incarnation, reread=False)
-        needed = _list_objects([*remaining, *(each for each in points if each.id not in expired)])
-        unused = [each for each in sizes if each not in needed and has_ended(each)]
-        await store.remove_many(unused)
-        await store.clear([], has_ended)
-        return Pruned(list(expired), sum(sizes[each] for each in unused))
+        newest = next((each for each in points if each.complete), None)
+        async with AsyncExitStack() as stack:
+            pruner = None
+            if any(each.snapshots for each in points) or await self._restic.exists(self.incarnation, name):
+                pruner = await stack.enter_async_context(self._open_pruner(name, self.incarnation, before_s))
+            if expired:
+                # Older points may be the only ones that still restore.
+                check_objects(store, (newest or points[0]).objects, sizes)
+                if pruner is not None:
+                    await pruner.check_whole(newest or points[0])
+            await self.open_folder(_POINTS).remove_many([name_manifest(each) for each in expired.values()])
+            # A second listing shows what is really gone, and any point that a former leader has completed meanwhile.
+            remaining = await self._list_intact(name, self.incarnation, reread=False)
+            needed = _list_objects([*remaining, *(each for each in points if each.id not in expired)])
+            unused = [each for each in sizes if each not in needed and has_ended(each)]
+            await store.remove_many(unused)
+            await store.clear([], has_ended)
+            if pruner is not None:
+                await pruner.prune([each for each in points if each.id not in expired], has_ended, is_resumable)
+        return Pruned(list(expired), sum(sizes[each] for each in unused) + (pruner.freed_bytes if pruner else 0))
 
     async def _list_intact(self, name: str, incarnation: str, *, reread: bool = True) -> list[RecoveryPoint]:
         """Nobody knows which data a damaged manifest needs, so no data may be deleted while there is one."""
@@ -317,7 +474,11 @@ class Repository:
 
 
 def open_repository(
-    access: RepositoryAccess, unseal: Callable[[bytes], bytes], incarnation: str = "", resolve: Resolve | None = None
+    access: RepositoryAccess,
+    unseal: Callable[[bytes], bytes],
+    incarnation: str = "",
+    resolve: Resolve | None = None,
+    cache: Path | None = None,
 ) -> Repository:
     """Return a repository without contacting it. `resolve` applies to guarded targets. Raises StoreError."""
     target = access.target
@@ -329,7 +490,7 @@ def open_repository(
     except CryptoError as error:
         raise StoreError("this node cannot decrypt the key of the backup repository") from error
     location = open_location(target, secret_key, resolve if is_guarded else None, has_worked=True)
-    return Repository(location, key, incarnation)
+    return Repository(location, key, incarnation, cache)
 
 
 async def _probe(location: Location) -> None:
@@ -343,17 +504,24 @@ async def _probe(location: Location) -> None:
         await store.remove(name)
 
 
+def _pack_dump(output: Iterable[bytes]) -> Iterator[bytes]:
+    packer = DumpPacker("zstd")
+    for piece in output:
+        yield packer.pack(piece, is_last=False)
+    yield packer.pack(b"", is_last=True)
+
+
 def _list_objects(points: Iterable[RecoveryPoint]) -> set[str]:
     return {name for point in points for name in point.objects}
 
 
 def _unpack_contents(pieces: Iterator[bytes], most_bytes: int) -> bytes:
-    contents = io.BytesIO()
+    plain = io.BytesIO()
     for piece in unpack_dump(open_pieces(pieces)):
-        contents.write(piece)
-        if contents.tell() > most_bytes:
+        plain.write(piece)
+        if plain.tell() > most_bytes:
             raise ArchiveError("it is too large")
-    return contents.getvalue()
+    return plain.getvalue()
 
 
 @contextmanager

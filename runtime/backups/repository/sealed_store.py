@@ -17,6 +17,7 @@ from runtime.volumes.backups.stored_pieces import write_stored
 from runtime.volumes.results import StoredBackup
 from runtime.volumes.thread_streams import ThreadReader, in_turn
 
+CLUSTERS = "clusters"
 MOST_BYTES = 256 << 20
 """The default limit for an object that is read into memory."""
 _NAME = re.compile(OBJECT_NAME)
@@ -26,7 +27,7 @@ def is_valid_name(name: str) -> bool:
     return _NAME.fullmatch(name) is not None
 
 
-def _check_name(name: str) -> str:
+def check_name(name: str) -> str:
     if not is_valid_name(name):
         raise RepositoryDamaged(f"{name!r:.80} is not a valid name in a backup repository")
     return name
@@ -47,7 +48,7 @@ class SealedStore:
         check: Callable[[], Awaitable[None]] | None = None,
         expected_bytes: int = 0,
     ) -> None:
-        self._path = "/".join(map(_check_name, folders))
+        self._path = "/".join(map(check_name, folders))
         self._store = location.open(self._path, expected_bytes=expected_bytes)
         self._location, self._key, self._check = location, key, check
         self._is_prepared = False
@@ -81,7 +82,7 @@ class SealedStore:
     async def remove_many(self, names: Sequence[str]) -> None:
         if names:
             await self._prepare()
-            await self._store.remove_many([_check_name(name) for name in names])
+            await self._store.remove_many([check_name(name) for name in names])
 
     @asynccontextmanager
     async def read(self, name: str) -> AsyncIterator[AsyncIterator[bytes]]:
@@ -114,7 +115,7 @@ class SealedStore:
             raise RepositoryDamaged(damaged) from error
 
     def _derive_key(self, name: str) -> sealing.Key:
-        path = f"{self._path}/{_check_name(name)}".encode()
+        path = f"{self._path}/{check_name(name)}".encode()
         secret = hashlib.blake2b(path, key=self._key, digest_size=32, person=b"hivemind-object").digest()
         return sealing.Key(bytes(sealing.SALT_BYTES), secret)
 

@@ -22,12 +22,14 @@ from consensus.queries.dumps import list_replicas
 from consensus.queries.restores import find_volume_key
 from consensus.queries.stack_deploys import find_row
 from runtime.backups.opening import Repositories
-from runtime.backups.repository.errors import RepositoryDamaged
+from runtime.backups.repository.errors import SALVAGED, RepositoryDamaged, describe_paths
 from runtime.backups.repository.repository import Repository
+from runtime.backups.repository.restic.restoring import is_resumable
 from runtime.databases.point_replay import plan_replay, run_replay
 from runtime.databases.workbench import Workbench
 from runtime.engine.base import VolumeState
 from runtime.node import disks
+from runtime.volumes.archive import contents
 from runtime.volumes.backups.dump_format import unpack_dump
 from runtime.volumes.backups.dump_restores import survey_dump
 from runtime.volumes.backups.dumps import DumpCommands, StderrTail
@@ -72,14 +74,21 @@ class Fetcher:
     def _find_key(self, row: Restore, volume: VolumeRestore) -> str:
         return find_volume_key(self._provider.state(), row.stack, volume.name)
 
-    def name_copy(self, row: Restore, volume: VolumeRestore) -> str:
+    async def name_copy(self, row: Restore, volume: VolumeRestore) -> str:
+        """Return the copy of the last attempt if its download can be resumed, and otherwise a new name."""
+        found = await self._data.find_staged(volume.engine_name) if volume.engine_name else None
+        if found is not None and await trio.to_thread.run_sync(is_resumable, Path(found.path)):
+            return volume.engine_name
         return self._provider.new_name(self._find_key(row, volume), pooled=volume.pooled)
 
     async def fetch(self, row: Restore, volume: VolumeRestore, engine_name: str, tally: Tally) -> None:
         """Create and fill the copy `engine_name`. For a dump it stays empty, and the dump is only checked."""
         origin = volume.origin if volume.source == "snapshot" else ""
         try:
-            async with self._data.staging(self._find_key(row, volume), engine_name, origin) as (copy, is_filled):
+            async with self._data.staging(self._find_key(row, volume), engine_name, origin, is_resumable) as (
+                copy,
+                is_filled,
+            ):
                 with disk_errors(volume.name):
                     if origin and not is_filled:
                         self._claim_space(copy, (await self._data.usage(origin)).size_bytes, tally)
@@ -99,8 +108,12 @@ class Fetcher:
             replay, tally.warnings = await plan_replay(repository, point, entry)
         if replay is not None and replay.chain.backup != point.id:
             _, point, entry = await self._find_entry(row, volume, replay.chain.backup)
-        self._claim_space(copy, entry.data.size_bytes, tally)
-        await repository.restore_files(point, entry, Path(copy.path), tally.add)
+        present_bytes = (await trio.to_thread.run_sync(contents, Path(copy.path))).size_bytes
+        self._claim_space(copy, max(0, entry.data.size_bytes - present_bytes), tally)
+        lost: list[str] | None = [] if row.source.salvages else None
+        await repository.restore_files(point, entry, Path(copy.path), tally.add, lost=lost)
+        if lost:
+            tally.warnings.append(f"volume {volume.name}: {describe_paths(lost)} could not be restored: {SALVAGED}")
         if entry.sync_base is not None:
             base = await repository.read_record(point, entry.sync_base)
             await trio.to_thread.run_sync(write_base, Path(copy.path), base)

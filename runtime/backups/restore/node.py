@@ -1,4 +1,4 @@
-"""Works on the volumes that restores have placed on this node. After a restart, unfinished volumes begin again."""
+"""Works on the volumes that restores have placed on this node. After a restart, downloads resume."""
 
 from __future__ import annotations
 
@@ -103,7 +103,7 @@ class NodeRestores:
 
     async def _fetch(self, row: Restore, volume: VolumeRestore) -> ReportFetch:
         async with self._slots.take(_SLOT_PATIENCE_S):
-            engine_name, tally = self._fetcher.name_copy(row, volume), Tally()
+            engine_name, tally = await self._fetcher.name_copy(row, volume), Tally()
             outcome = await insist(self._proposer, BeginFetch(row.id, volume.name, volume.attempts + 1, engine_name))
             if isinstance(outcome, Refusal):
                 raise VolumeBusy(outcome.message)

@@ -92,14 +92,22 @@ class DirectoryStore:
         """Remove the remains of all interrupted writes in the folders below this one, at any depth."""
 
         def clear_all() -> None:
-            for left_over in self._folder.rglob(f".*{_UNFINISHED}"):
-                left_over.unlink(missing_ok=True)
+            for folder, _, names in os.walk(self._folder):
+                for name in names:
+                    if name.startswith(".") and name.endswith(_UNFINISHED):
+                        Path(folder, name).unlink(missing_ok=True)
 
         with self._store_errors():
             await trio.to_thread.run_sync(clear_all)
 
     async def put(self, name: str, data: bytes) -> None:
-        await write_bytes(self, name, data)
+        try:
+            await write_bytes(self, name, data)
+        except StoreError as error:
+            if not isinstance(error.__cause__, FileNotFoundError):
+                raise
+            # Another node's `clear_nested` may have removed the unfinished file.
+            await write_bytes(self, name, data)
 
     async def write(self, name: str, pieces: AsyncIterator[bytes]) -> int:
         # Two nodes may write the same object to a shared directory at the same time.

@@ -130,6 +130,8 @@ class _Connection:
         self.style, self.has_worked = style, has_worked
         self.client: Any = None
         self.lock = threading.Lock()
+        self.threads = trio.CapacityLimiter(MAX_CONNECTIONS)
+        """A store that hangs must not take the worker threads of the whole daemon."""
 
 
 class S3Store:
@@ -479,7 +481,7 @@ class S3Store:
             return result
 
         # On cancellation, do not wait for a store that does not answer. The abandoned request does no harm.
-        return await trio.to_thread.run_sync(run, abandon_on_cancel=True)
+        return await trio.to_thread.run_sync(run, abandon_on_cancel=True, limiter=self._connection.threads)
 
     def _run_in_accepted_style(self, work: Callable[..., T], *arguments: Any) -> T:
         """Run `work`, and again with the bucket in the host name if the store asks for that."""

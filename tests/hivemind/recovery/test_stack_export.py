@@ -4,6 +4,7 @@ import hashlib
 import io
 import json
 import os
+import random
 import re
 import subprocess
 import sys
@@ -170,13 +171,32 @@ def test_images_and_folders_are_exported_and_any_damage_is_found(repository):
     assert image["RepoTags"] == [yaml.safe_load(Path("out/compose.yaml").read_text())["services"]["web"]["image"]]
     assert Path("out/images", image["Layers"][0]).read_bytes() == layer.getvalue()
     assert Path("out/volumes/cache/index.html").read_text() == "hello"
-    for path in filter(Path.is_file, Path("backups").rglob("*")):
-        path.write_bytes((data := path.read_bytes())[:-3])
+    for path in filter(Path.is_file, [*Path("backups/clusters").rglob("*"), *Path("backups").iterdir()]):
+        path.write_bytes((data := path.read_bytes())[:30])
         assert path.name in export("--verify", status=1).stderr
-        assert path.name in export("--to", "second", status=1).stderr
+        if "restic" in path.parts and "data" not in path.parts:
+            export("--to", path.name)
+        else:
+            assert path.name in export("--to", "second", status=1).stderr
         path.write_bytes(data)
     Path("passphrase.txt").write_text("wrong")
     assert "wrong passphrase" in export(status=1).stderr
+
+
+def test_a_damaged_byte_costs_one_file(repository):
+    files = {f"{number:03}": random.Random(number).randbytes(10_000) for number in range(100)}
+    for name, data in files.items():
+        Path("data", name).write_bytes(data)
+    store(repository, 1)
+    pack = max(Path("backups").glob("*/*/restic/shop/data/*/*"), key=os.path.getsize)
+    pack.write_bytes((data := pack.read_bytes())[:15_000] + bytes([data[15_000] ^ 1]) + data[15_001:])
+    assert export("--file", "volumes/data/099", "--to", "-").stdout_bytes == files["099"]
+    for options in (["--verify"], ["--to", "out"], ["--file", "volumes/data/001", "--to", "out"]):
+        said = export(*options, status=1).stderr
+        assert re.findall("damaged: (.*)", said) == ["volumes/data/001"]
+        assert "--salvage" in said
+    assert "damaged: volumes/data/001\n" in export("--to", "out", "--salvage").stderr
+    assert {name: Path("out/volumes/data", name).read_bytes() for name in files} == files | {"001": bytes(10_000)}
 
 
 def test_a_link_in_a_volume_mounts_nothing_outside(repository, tmp_path):
@@ -187,6 +207,7 @@ def test_a_link_in_a_volume_mounts_nothing_outside(repository, tmp_path):
 
 
 def test_the_documented_format_is_enough_to_read_a_point(repository):
+    repository.writes_restic = False
     point, names = store(repository, 1), {}
     Path("passphrase.txt").write_text(PASSPHRASE)
     page = (Path(__file__).parents[3] / "hivemind/docs/reference/backup-repository.md").read_text()

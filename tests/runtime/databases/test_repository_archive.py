@@ -22,7 +22,7 @@ async def test_wal_is_kept_for_a_week_and_a_later_cluster_only_reads_it(tmp_path
     (volume := tmp_path / "volume").mkdir()
     for number, day in enumerate([1, 30, 35, 36]):
         point = make_point_id(at_s := day * 86400, "seed")
-        async with repository.begin_files("shop", point, None) as files:
+        async with repository.begin_files("shop", point, None, volume="data") as files:
             await files.upload(volume)
             entry = VolumeEntry(name="data", consistency="snapshot", line="ab", data=await files.finish())
         manifest = RecoveryPoint(id=point, incarnation="first", name="shop", at_s=at_s, number=number, volumes=(entry,))

@@ -129,6 +129,9 @@ def test_one_policy_covers_all_stacks_and_reports_what_it_cannot(simulate, tmp_p
     assert list(owner.target.glob("**/data/blog/*"))
     owner.run("backup", "rm", "blog", point["id"])
     assert not list(owner.target.glob("**/data/blog/*"))
+    assert [
+        each.name for each in owner.target.glob("*/*/restic/blog/**/*") if each.is_file() and each.parent.name != "keys"
+    ] == ["config"]
 
 
 def test_a_backup_is_repeated_after_its_leader_and_never_lacks_a_node(simulate, tmp_path, monkeypatch):

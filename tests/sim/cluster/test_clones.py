@@ -163,10 +163,10 @@ def test_without_snapshots_a_rollback_uses_the_last_backup_before_the_deploy(sho
 def test_damage_fails_a_restore_test_and_a_clone_and_leaves_nothing(shop):
     shop.allow_unguarded()
     shop.back_up()
-    files = [path for path in shop.target.rglob("data/**/*") if path.is_file() and path.suffix != ".contents"]
+    files = list(shop.target.glob("*/*/restic/shop/data/*/*"))
     intact = {path: path.read_bytes() for path in files}
     for path, data in intact.items():
-        path.write_bytes(data[:-20] + bytes(20))
+        path.write_bytes(bytes(20) + data[20:])
     assert "volume rows" in shop.run("backup", "verify", fails=True)
     assert "restore-test-failed" in shop.run("alert", "ls")
     shop.run("stack", "clone", "shop", "staging", fails=True)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import random
 import time
 
@@ -14,7 +15,9 @@ from api.restores.contents import collect_contents
 from consensus.queries.restores import find_newest_restore, is_closed
 from hivemind.node.parts import Parts
 from runtime.backups.repository.repository import Repository
+from runtime.backups.repository.restic import reading
 from runtime.node import disks
+from runtime.volumes.backups.directory_store import DirectoryStore
 from tests.sim.cluster.test_backup_policy import Owner
 from tests.support.leaders import wait_all_voting
 from tests.support.waiting import wait_until
@@ -129,12 +132,16 @@ def open_shop(simulate, tmp_path, monkeypatch):
     return lambda nodes=1: Shop(simulate, tmp_path, monkeypatch, nodes)
 
 
+def find_uploads(shop):
+    return next(each.volumes["/data"] for each in shop.cluster.list_running() if "/cache" in each.volumes)
+
+
 def slow_down_fetches(patch, seconds):
     restore_files = Repository.restore_files
 
-    async def restore_slowly(*arguments):
+    async def restore_slowly(*arguments, **options):
         await trio.sleep(seconds)
-        return await restore_files(*arguments)
+        return await restore_files(*arguments, **options)
 
     patch.setattr(Repository, "restore_files", restore_slowly)
 
@@ -206,10 +213,11 @@ def test_a_restore_that_cannot_finish_leaves_the_stack_running(open_shop, tmp_pa
     assert "no restore" in shop.run("backup", "undo", "shop", fails=True)
 
     objects = [each for each in shop.target.glob("*/*/data/shop/*") if each.is_file()]
+    objects += shop.target.glob("*/*/restic/shop/data/*/*")
     assert len(objects) > 3
     for path in objects:
         intact = path.read_bytes()
-        path.write_bytes(intact[:-1] + bytes([intact[-1] ^ 1]))
+        path.write_bytes(bytes([intact[0] ^ 1]) + intact[1:])
         assert path.name in shop.restore(fails=True)
         path.unlink()
         assert path.name in shop.restore(fails=True)
@@ -341,11 +349,60 @@ def test_the_next_deploy_copies_edits_to_a_restored_project_folder(open_shop, tm
     assert read() == "new"
 
 
+def test_a_damaged_file_is_named_salvaged_and_repaired(open_shop):
+    shop = open_shop()
+    shop.release("old")
+    photo = random.Random(0).randbytes(50_000)
+    (find_uploads(shop) / "photo").write_bytes(photo)
+    point = shop.back_up()
+    pack = max(shop.target.glob("*/*/restic/shop/data/*/*"), key=os.path.getsize)
+    pack.write_bytes((data := pack.read_bytes())[:5000] + bytes([data[5000] ^ 1]) + data[5001:])
+    assert "1 file ('photo') cannot be read" in shop.restore(fails=True)
+    assert "1 file ('photo') could not be restored" in shop.restore("--salvage")
+    shop.check("old")
+    assert (find_uploads(shop) / "photo").read_bytes() == bytes(50_000)
+    shop.run("backup", "undo", "shop")
+    shop.back_up()
+    shop.restore("--point", point)
+    assert (find_uploads(shop) / "photo").read_bytes() == photo
+
+
+@pytest.mark.parametrize("end", ["kill9", "sigterm", "cancel"])
+def test_a_download_resumes_after_a_restart(open_shop, monkeypatch, end):
+    shop, read_range, starts = open_shop(), DirectoryStore.read_range, []
+    shop.release("old")
+    photos = {str(number): random.Random(number).randbytes(50_000) for number in range(10)}
+    for name, data in photos.items():
+        (find_uploads(shop) / name).write_bytes(data)
+    shop.back_up()
+
+    async def read_slowly(store, name, start, size):
+        if size >= 50_000 and "data" in store._folder.parts:
+            await trio.sleep(1 + start / 50_000)
+            starts.append(start)
+        return await read_range(store, name, start, size)
+
+    monkeypatch.setattr(reading, "BATCH_BYTES", 1)
+    monkeypatch.setattr(DirectoryStore, "read_range", read_slowly)
+    shop.restore("--detach")
+    wait_until(lambda: len(starts) >= 5, 60, "half of the download", poll_s=0.1)
+    if end == "cancel":
+        shop.run("backup", "undo", "shop")
+    else:
+        getattr(shop.cluster.node(1), end)()
+        shop.cluster.node(1).start()
+        shop.cluster.wait_ready([1])
+        assert shop.wait_restored().find_volume("uploads").attempts == 2
+        assert {name: (find_uploads(shop) / name).read_bytes() for name in photos} == photos
+        assert len(starts) == len(photos)
+    shop.wait_tidy()
+
+
 def test_the_backup_after_a_failed_restore_test_does_not_build_on_damaged_data(open_shop):
     shop = open_shop()
     shop.release("old")
     shop.back_up()
-    for path in shop.target.glob("*/*/data/shop/*.blocks"):
+    for path in shop.target.glob("*/*/restic/shop/data/*/*"):
         path.write_bytes(path.read_bytes()[::-1])
     assert "damaged" in shop.run("backup", "verify", "shop", fails=True)
     shop.back_up()

@@ -31,6 +31,7 @@ _COLUMNS = {"NAME": "name", "KIND": "kind", "TIME": "time", "BYTES": "bytes", "E
 @click.option("--file", "member", metavar="PATH", help="With --to, extract only this file.")
 @click.option("--list", "lists_files", is_flag=True, help="List the files in the recovery point.")
 @click.option("--verify", is_flag=True, help="Verify all recovery points, or only NAME and --point.")
+@click.option("--salvage", is_flag=True, help="With --to, extract a damaged backup, and list the damaged files.")
 @click.option("--passphrase-file", type=SECRET_FILE, help="File with the backup passphrase.")
 @location_options
 @click.option("--output", "-o", type=click.Choice(["table", "json", "yaml"]), default="table", show_default=True)
@@ -42,6 +43,7 @@ def export(
     member: str | None,
     lists_files: bool,
     verify: bool,
+    salvage: bool,
     passphrase_file: Path | None,
     output: str,
     **s3: Any,
@@ -58,11 +60,14 @@ def export(
     from hivemind.recovery.export import finding
     from hivemind.recovery.export.location import Passphrase
     from hivemind.recovery.export.point import ExportError
+    from runtime.backups.repository.errors import SALVAGED
 
     if (destination is not None) + lists_files + verify > 1:
         raise click.UsageError("expected at most one of --to, --list and --verify")
     if member is not None and destination is None:
         raise click.UsageError("--file needs --to, which may be - for standard output")
+    if salvage and destination is None:
+        raise click.UsageError("--salvage needs --to")
     source = _parse_location(location, s3)
 
     async def work(passphrase: Passphrase) -> bool:
@@ -80,10 +85,13 @@ def export(
         chosen = finding.choose_point(points, point)
         if passphrase_file is not None and not chosen.summary.encrypted:
             warn(f"{chosen.summary.point} is not encrypted, so anybody with access to {location} could have written it")
-        if destination is None:
-            await chosen.list_files(_print_path)
-        else:
-            await _extract(chosen, member, destination)
+        chosen.salvages = salvage
+        try:
+            await (chosen.list_files(_print_path) if destination is None else _extract(chosen, member, destination))
+        finally:
+            _print_damage(chosen)
+        if chosen.damaged_files:
+            warn(SALVAGED)
         return True
 
     with report_problems():
@@ -131,6 +139,7 @@ async def _show_points(points: Sequence[Point], output: str, *, verify: bool) ->
                 await point.verify()
                 row |= {"status": "ok", "error": None}
             except ExportError as error:
+                _print_damage(point)
                 print_remark(f"hivemind: {error}")
                 row |= {"status": "failed", "error": str(error)}
         rows.append(row)
@@ -139,9 +148,18 @@ async def _show_points(points: Sequence[Point], output: str, *, verify: bool) ->
     return not any(row.get("error") for row in rows)
 
 
-def _print_path(path: str) -> None:
+def _escape(path: str) -> str:
     """One line for each file, whatever bytes its name has."""
-    click.echo(path if path.isprintable() else path.encode("unicode_escape").decode())
+    return path if path.isprintable() else path.encode("unicode_escape").decode()
+
+
+def _print_path(path: str) -> None:
+    click.echo(_escape(path))
+
+
+def _print_damage(point: Point) -> None:
+    for path in point.damaged_files:
+        print_remark(f"damaged: {_escape(path)}")
 
 
 async def _extract(point: Point, member: str | None, destination: str) -> None:

@@ -39,6 +39,7 @@ detach_option = click.option("-d", "--detach", is_flag=True, help="Do not wait. 
 @passphrase_option(help="File with the passphrase for --from.")
 @location_options
 @click.option("--skip-migrations", is_flag=True, help="Start the services without running their migrations.")
+@click.option("--salvage", is_flag=True, help="Restore a damaged backup, and list the damaged files.")
 @dry_run_option
 @detach_option
 @add_yes_option
@@ -50,6 +51,7 @@ def restore(
     location: str | None,
     passphrase: str | None,
     skip_migrations: bool,
+    salvage: bool,
     dry_run: bool,
     detach: bool,
     yes: bool,
@@ -61,6 +63,7 @@ def restore(
     undo` reverses the restore. STACK may be a deleted stack, or a namespace.
     """
     body: dict[str, Any] = {"point": point} | ({"skip_migrations": True} if skip_migrations else {})
+    body |= {"salvage": True} if salvage else {}
     if location is not None and passphrase is not None:
         body["repository"] = {"target": parse_location(location, s3).body, "passphrase": passphrase}
     elif location is not None:

@@ -21,22 +21,25 @@ from runtime.backups.repository import files
 from runtime.backups.repository.errors import NoRepository, RepositoryDamaged, RepositoryExists, WrongPassphrase
 from runtime.backups.repository.key_file import KEY_FILE
 from runtime.backups.repository.repository import Repository
-from runtime.volumes import sealing
 from runtime.volumes.archive import read_archive
 from runtime.volumes.backups import increment_format
 from runtime.volumes.backups.directory_store import DirectoryStore
 from runtime.volumes.backups.store import StoreError
-from tests.support.repositories import PASSPHRASE, back_up, make_repository
+from tests.support.repositories import PASSPHRASE, back_up
 
 pytestmark = pytest.mark.slow
 DAY_S = 86_400
 ONE = PointRetention(last=1, daily=0, weekly=0, monthly=0)
 
 
-@pytest.fixture
-async def repository(tmp_path, monkeypatch):
-    monkeypatch.setattr(sealing, "MEMORY_BYTES", 8192)
-    return await make_repository(tmp_path / "repository")
+in_old_format = pytest.mark.parametrize("repository", ["level 6"], indirect=True)
+"""For tests that know its objects. Their counterparts are in the files `test_restic_*.py`."""
+
+
+@pytest.fixture(params=["level 6", "restic"])
+async def repository(request, repository):
+    repository.writes_restic = request.param == "restic"
+    return repository
 
 
 @pytest.fixture
@@ -118,6 +121,7 @@ async def test_an_empty_mount_point_is_an_error(repository, root, tmp_path):
     assert not os.listdir(tmp_path / "repository")
 
 
+@in_old_format
 @pytest.mark.parametrize("seed", range(2))
 async def test_a_random_history_restores_and_leaves_no_garbage(repository, root, monkeypatch, seed):
     monkeypatch.setattr(increment_format, "SETTLED_S", -60)
@@ -142,6 +146,7 @@ async def test_a_random_history_restores_and_leaves_no_garbage(repository, root,
         assert len(list_objects(repository)) == len(points) + len({name for each in points for name in each.objects})
 
 
+@in_old_format
 async def test_every_interruption_of_a_backup_and_a_prune(repository, root, tmp_path, monkeypatch):
     old = read_tree(root)
     await back_up(repository, "shop", {"data": root}, at_s=DAY_S)
@@ -183,6 +188,7 @@ async def test_every_interruption_of_a_backup_and_a_prune(repository, root, tmp_
     assert steps > 7
 
 
+@in_old_format
 @pytest.mark.parametrize("damage", ["flipped", "truncated", "emptied", "swapped", "deleted"])
 async def test_damage_to_any_object_is_named(repository, root, damage):
     point = await back_up(repository, "shop", {"data": root})
@@ -199,6 +205,7 @@ async def test_damage_to_any_object_is_named(repository, root, damage):
         path.write_bytes(data)
 
 
+@in_old_format
 async def test_a_damaged_newest_point_is_neither_skipped_nor_trusted(repository, root):
     first, second = [await back_up(repository, "shop", {"data": root}, at_s=day * DAY_S) for day in (1, 2)]
     for pattern in (f"{second.id}*.index", f"shop.{second.id}"):
@@ -212,6 +219,7 @@ async def test_a_damaged_newest_point_is_neither_skipped_nor_trusted(repository,
     assert await repository.find_point("shop", first.id) == await repository.find_point("shop", "1970-01-02") == first
 
 
+@in_old_format
 async def test_a_backup_does_not_build_on_lost_data(repository, root):
     await back_up(repository, "shop", {"data": root})
     second = await back_up(repository, "shop", {"data": root})
@@ -226,7 +234,7 @@ async def test_a_backup_does_not_build_on_lost_data(repository, root):
 
 async def test_a_final_pass_works_offline_and_survives_a_prune(repository, root, tmp_path):
     point_id, counted = make_point_id(DAY_S + 0.7, ""), []
-    async with repository.begin_files("shop", point_id, None, progress=counted.append) as backup:
+    async with repository.begin_files("shop", point_id, None, volume="data", progress=counted.append) as backup:
         await backup.upload(root)
         await repository.prune("shop", ONE, before_s=DAY_S + 0.5)
         (root / "small").write_text("changed")
@@ -250,7 +258,7 @@ async def test_a_read_error_stores_nothing(repository, root, monkeypatch):
     monkeypatch.setattr(os, "pread", fail)
     with pytest.raises(OSError, match="folder/large"):
         await back_up(repository, "shop", {"data": root})
-    assert not list_objects(repository)
+    assert not [each for each in list_objects(repository) if "config" not in each.parts and "keys" not in each.parts]
 
 
 async def test_only_a_person_deletes_the_points_of_another_incarnation(repository, root):
@@ -280,7 +288,7 @@ async def test_a_manifest_is_not_trusted(repository, root):
         {"volumes": [replace(entry, name="../../etc")]},
         {"volumes": [replace(entry, data=replace(entry.data, name="../x"))]},
         {"volumes": [replace(entry, data=replace(entry.data, size_bytes=1))]},
-        {"volumes": [replace(entry, data=replace(entry.data, sources=()))]},
+        {"volumes": [replace(entry, data=replace(entry.data, sources=(), tree=entry.data.tree[::-1]))]},
         {"volumes": [replace(entry, data=point.contents)]},
     ):
         await repository.open_folder("points").put(f"shop.{point.id}", msgspec.json.encode(replace(point, **change)))

@@ -58,6 +58,8 @@ type StackRestore struct {
 	// SkipMigrations: whether to start the services without running their migrations. A recovery point of version 0.6.0
 	// may hold a migration that was rolled back.
 	SkipMigrations bool `json:"skip_migrations,omitempty"`
+	// Salvage: whether to restore a damaged point, with zeros in place of the lost data. The warnings name the files.
+	Salvage bool `json:"salvage,omitempty"`
 }
 
 // RestoreRepository is a backup repository, such as another cluster's. It is only read, and its keys are dropped after

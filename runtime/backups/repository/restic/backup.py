@@ -1,0 +1,185 @@
+"""Stores a volume or a dump: each pack, then its index file, and finally the snapshot."""
+
+from __future__ import annotations
+
+import secrets
+import time
+from collections.abc import AsyncIterator, Callable
+from functools import partial
+from pathlib import Path
+from typing import IO, TypeVar, cast
+
+import trio
+from msgspec import Struct
+from msgspec.structs import replace
+
+from consensus.model.recovery_point import SNAPSHOT_PREFIX, StoredData, parse_id_time
+from runtime.backups.repository.restic.blobs import Blobs
+from runtime.backups.repository.restic.index import run_blocking
+from runtime.backups.repository.restic.packs import Blob, NewPack, make_key
+from runtime.backups.repository.restic.store import SNAPSHOTS
+from runtime.backups.repository.restic.trees import DUMP, Node, TreeBuilder, format_time
+from runtime.backups.repository.restic.walk import BLOCK_BYTES, BlobWriter, DirectoryWriter, Pass
+from runtime.volumes.archive import require_same_directory
+from runtime.volumes.backups import increment_format
+from runtime.volumes.backups.dump_format import unpack_dump
+from runtime.volumes.backups.retries import Backoff, StoreUnavailable
+from runtime.volumes.backups.store import StoreError
+from runtime.volumes.thread_streams import ThreadReader, join_pieces
+from runtime.waiting import open_plain_nursery
+
+T = TypeVar("T")
+_PARALLEL_UPLOADS = 3
+_REPAIRED = "data that the repository has lost, or that is damaged there, was uploaded again"
+
+
+class _Staged(Struct, frozen=True):
+    """A pack in the scratch file."""
+
+    offset: int
+    length: int
+    blobs: list[Blob]
+
+
+class SnapshotBackup:
+    """The backup of one volume while it is made. Methods raise StoreError, and OSError or ArchiveError for local files.
+
+    Args:
+        volume: its bare name, by which restic's users find the snapshot.
+        open_scratch: returns a temporary file, which the caller closes in the end.
+    """
+
+    def __init__(
+        self,
+        blobs: Blobs,
+        stack: str,
+        volume: str,
+        point_id: str,
+        *,
+        open_scratch: Callable[[], IO[bytes]],
+        progress: Callable[[int], object] | None = None,
+    ) -> None:
+        self._blobs, self._stack, self._volume, self._point_id = blobs, stack, volume, point_id
+        self._open_scratch, self._progress = open_scratch, progress
+        self._digest_key = secrets.token_bytes(32)
+        self._uploaded: Pass | None = None
+        self._staged: tuple[Pass, IO[bytes], list[_Staged]] | None = None
+        self._has_repaired = False
+
+    def build_on(self, previous: StoredData) -> None:
+        """Skip the files that are unchanged since `previous`."""
+        if previous.tree:
+            self._uploaded = Pass(tree=previous.tree, settled_s=previous.settled_s)
+
+    async def upload(self, root: Path, began_s: float | None = None) -> None:
+        """Read `root`, and upload its new blobs meanwhile. For a snapshot, `began_s` is a time before it was taken."""
+        read = partial(self._read, root, time.time() if began_s is None else began_s, is_frozen=False)
+        self._uploaded, self._staged = await self._upload_from(read), None
+
+    async def stage(self, root: Path) -> None:
+        """Read `root` again without using the network, as while its writers are frozen.
+
+        If this is cancelled or fails, the backup remains as it was.
+        """
+        file, packs = self._open_scratch(), list[_Staged]()
+
+        def keep(pack: NewPack) -> None:
+            packs.append(_Staged(file.tell(), len(pack.data), pack.blobs))
+            file.write(pack.data)
+
+        try:
+            read = partial(self._read, root, time.time(), BlobWriter(self._blobs, keep, is_frozen=True), is_frozen=True)
+            self._staged = await run_blocking(read), file, packs
+        except BaseException:
+            file.close()
+            raise
+
+    async def finish(self) -> StoredData:
+        """Upload the staged packs, and complete the snapshot of the last pass."""
+        if self._staged is not None:
+            staged, file, packs = self._staged
+
+            def read(pack: _Staged) -> NewPack:
+                file.seek(pack.offset)
+                return NewPack(file.read(pack.length), pack.blobs)
+
+            for pack in packs:
+                await self._blobs.write_pack(await run_blocking(read, pack), self._point_id)
+            self._uploaded, self._staged = staged, None
+        assert self._uploaded is not None, "no pass has been completed"
+        assert self._uploaded.is_local, "no pass has been completed"
+        return await self._commit(self._uploaded, is_dump=False)
+
+    async def write_dump(self, pieces: AsyncIterator[bytes]) -> StoredData:
+        """Store the output in `pieces`, which are in the form of `dump_format`."""
+        source = ThreadReader(pieces)
+
+        def write(writer: BlobWriter) -> Pass:
+            at = format_time(int(parse_id_time(self._point_id)) * 10**9)
+            node, content = Node(DUMP, "file", 0o600, at, at, at, links=1), list[str]()
+            for block in join_pieces(unpack_dump(cast(IO[bytes], source)), BLOCK_BYTES):
+                content.append(writer.add_data(block))
+                node.size += len(block)
+            node.content = content
+            (tree := TreeBuilder()).add(node)
+            root = writer.add_tree(tree)
+            writer.flush()
+            return Pass(tree=root, settled_s=0.0)
+
+        done = await self._upload_from(write)
+        return await self._commit(replace(done, size_bytes=source.received_bytes), is_dump=True)
+
+    def _read(self, root: Path, began_s: float, writer: BlobWriter, *, is_frozen: bool) -> Pass:
+        with require_same_directory(root):
+            return DirectoryWriter(
+                str(root),
+                self._blobs,
+                writer,
+                previous=self._uploaded,
+                settled_s=began_s - increment_format.SETTLED_S,
+                digest_key=self._digest_key,
+                is_frozen=is_frozen,
+                progress=None if is_frozen else self._progress,
+            ).write_all()
+
+    async def _upload_from(self, write: Callable[[BlobWriter], T]) -> T:
+        """Run `write` in a thread, and upload its packs meanwhile."""
+        slots = trio.Semaphore(_PARALLEL_UPLOADS)
+
+        async def upload(packs: list[NewPack]) -> None:
+            keys = [make_key(each.type, each.id) for each in packs[0].blobs]
+            await self._blobs.write_pack(packs.pop(), self._point_id)
+            writer.pending.difference_update(keys)
+            slots.release()
+
+        async def begin_upload(pack: NewPack) -> None:
+            await slots.acquire()
+            nursery.start_soon(upload, [pack])
+
+        writer = BlobWriter(self._blobs, partial(trio.from_thread.run, begin_upload))
+        async with open_plain_nursery() as nursery:
+            result = await run_blocking(write, writer)
+        self._has_repaired |= writer.has_repaired
+        return result
+
+    async def _commit(self, done: Pass, *, is_dump: bool) -> StoredData:
+        """From the snapshot on, every prune keeps the data. What a prune has marked before that is copied."""
+        blobs, store, backoff = self._blobs, self._blobs.store, Backoff()
+        sealed = store.encode_snapshot(self._stack, self._point_id, self._volume, done.tree, is_dump=is_dump)
+        snapshot = await store.add(SNAPSHOTS, sealed)
+        while problem := await store.explain_lock(exclusive_only=True):
+            await backoff.pause(StoreUnavailable(problem))
+        await run_blocking(blobs.require_tree, done.tree)
+        await blobs.refresh()
+        if not (survey := await blobs.secure(self._point_id)).is_safe:
+            raise StoreError(f"data in {store} was deleted or damaged during the backup; the next one uploads it again")
+        return StoredData(
+            name=SNAPSHOT_PREFIX + snapshot,
+            tree=done.tree,
+            settled_s=done.settled_s,
+            stored_bytes=survey.stored_bytes,
+            size_bytes=done.size_bytes,
+            files=done.files,
+            added_bytes=blobs.added_bytes + len(sealed),
+            warning="; ".join(filter(None, (_REPAIRED * self._has_repaired, done.warning))),
+        )

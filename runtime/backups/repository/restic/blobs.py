@@ -1,0 +1,359 @@
+"""The blobs of a restic repository, for the duration of one backup, restore or prune."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Collection, Iterable, Iterator
+from contextlib import asynccontextmanager, closing
+from pathlib import Path
+
+import structlog
+import trio
+import zstandard
+
+from runtime.backups.repository.restic.crypto import Corrupt, compute_id
+from runtime.backups.repository.restic.index import Index, Pack, Place, Survey, run_blocking
+from runtime.backups.repository.restic.packs import (
+    LENGTH_BYTES,
+    IndexFile,
+    NewPack,
+    PackBuilder,
+    PackList,
+    check_id,
+    decode_header,
+    expand,
+    make_key,
+    measure_pack,
+)
+from runtime.backups.repository.restic.store import DATA, INDEX, MARKS, PARALLEL_REQUESTS, ResticStore, run_each
+from runtime.backups.repository.restic.trees import Node, decode_tree
+from runtime.volumes.backups.store import ObjectMissing, StoreError
+
+log = structlog.get_logger()
+
+BATCH_BYTES = 4 << 20
+_GAP_BYTES = 256 << 10
+"""Reading over a gap of this size is faster than another request."""
+_MAX_HEADER_BYTES = 32 << 20
+_SMALL_TREE_BYTES = 1 << 20
+_REQUIRED_KEYS = 1000
+
+
+class Blobs:
+    """Async methods raise StoreError. The others block, and must run in `run_blocking`.
+
+    Attributes:
+        marks, pack_sizes, index_files: what `refresh` has listed. Each index file has its packs; none if it is damaged.
+        damaged: the objects that could not be read, as their paths.
+        doubtful: the packs that a backup must read back before it reuses any of their blobs.
+        uses_cached_trees: not in a backup. It would inherit a damaged tree, which costs all the files below it.
+    """
+
+    def __init__(self, store: ResticStore, index: Index) -> None:
+        self.store, self.index, self.added_bytes = store, index, 0
+        self.marks, self.pack_sizes, self.index_files = set[str](), dict[str, int](), dict[str, list[Pack]]()
+        self.damaged: dict[str, str] = {}
+        self.doubtful: set[Pack] = set()
+        self.uses_cached_trees = False
+        self._unreadable: set[str] = set()
+        self._spooled: dict[Pack, int] = {}
+        self._requests, self._refreshing = trio.CapacityLimiter(PARALLEL_REQUESTS), trio.Lock()
+        self._has_looked_again = False
+
+    async def refresh(self) -> None:
+        """Reconcile the index with the listings.
+
+        Their order matters. An index file is written after its pack, and a mark is deleted after it. So a listed index
+        file without a pack shows a loss, and a listed pack without a mark had none when the marks were listed.
+        """
+        index_sizes = await self.store.list_sizes(INDEX)
+        marks = set(await self.store.list_sizes(MARKS))
+        sizes = await self.store.list_sizes(DATA)
+        files = {name: [] if name in marks else self.index_files.get(name, []) for name in index_sizes}
+
+        async def load_index(name: str) -> None:
+            try:
+                sealed = await self.store.read_cached(INDEX, name, index_sizes[name])
+                files[name] = await run_blocking(self._add_index, name, sealed)
+            except ObjectMissing:
+                del files[name]
+            except Corrupt:
+                await self.note_damage(INDEX, name)
+
+        await run_each(load_index, [name for name in files if name not in self.index_files and name not in marks])
+        unknown = [name for name in sizes if name not in self.index.packs and name not in self._unreadable]
+        await run_each(lambda name: self._load_header(name, sizes[name]), unknown)
+        self.marks, self.pack_sizes, self.index_files = marks, sizes, files
+        listed: dict[Pack, set[str]] = {}
+        for name, packs in files.items():
+            for pack in packs:
+                listed.setdefault(pack, set()).add(name)
+        for pack in self.index.list_packs():
+            pack.stored_bytes, pack.index_files = sizes.get(pack.id), listed.get(pack, set())
+            pack.is_marked = pack.id in marks or pack.id in self.damaged
+
+    def _add_index(self, name: str, sealed: bytes) -> list[Pack]:
+        check_id(name, [sealed])
+        file = self.store.key.open_json(sealed, IndexFile)
+        return [self.index.add(each, file.run) for each in file.packs]
+
+    async def read_header(self, name: str, size: int) -> PackList:
+        """Also raises Corrupt."""
+        end = max(0, size - LENGTH_BYTES)
+        length = int.from_bytes(await self.store.read(DATA, name, end, LENGTH_BYTES), "little")
+        if length > min(end, _MAX_HEADER_BYTES):
+            raise Corrupt
+        blobs = await run_blocking(
+            decode_header, self.store.key, await self.store.read(DATA, name, end - length, length)
+        )
+        if measure_pack(blobs) != size:
+            raise Corrupt
+        return PackList(name, blobs)
+
+    async def _load_header(self, name: str, size: int) -> None:
+        """Its index file is damaged, or was never written."""
+        try:
+            await run_blocking(self.index.add, await self.read_header(name, size), "")
+        except (ObjectMissing, Corrupt):
+            self._unreadable.add(name)
+
+    async def adopt(self, run: str) -> None:
+        """Write the index files that intact packs lack, as if the backup `run` had uploaded them."""
+
+        async def adopt(pack: Pack) -> None:
+            try:
+                listed = await self.read_header(pack.id, pack.size_bytes)
+            except ObjectMissing:
+                pack.stored_bytes = None
+            except Corrupt:
+                await self.note_damage(DATA, pack.id)
+            else:
+                pack.run = run
+                await self.write_index(listed, run)
+
+        await run_each(adopt, [each for each in self.index.list_packs() if each.is_sound and not each.index_files])
+
+    async def write_pack(self, new: NewPack, run: str) -> None:
+        name = await self.store.add(DATA, new.data)
+        self.added_bytes += len(new.data)
+        if new.blobs[0].type == "tree":
+            await self.store.remember(name, new.data)
+        (await self.write_index(PackList(name, new.blobs), run)).stored_bytes = len(new.data)
+
+    async def write_index(self, listed: PackList, run: str) -> Pack:
+        """Each pack has its own index file, so that a prune frees space on a full target without writing any."""
+        sealed = await run_blocking(self.store.key.seal_json, IndexFile([listed], run))
+        name = await self.store.add(INDEX, sealed)
+        await self.store.remember(name, sealed)
+        pack = await run_blocking(self.index.add, listed, run)
+        self.index_files[name] = [pack]
+        pack.index_files.add(name)
+        self.added_bytes += len(sealed)
+        return pack
+
+    async def note_damage(self, folder: str, name: str) -> None:
+        """Stop relying on a pack or an index file, and let the next backup know."""
+        if name in self.damaged:
+            return
+        self.damaged[name] = self.store.describe(folder, name)
+        log.warning("backup_object_damaged", object=self.damaged[name])
+        if folder == DATA:
+            self.index.packs[name].is_marked = True
+        if self.store.is_writable:
+            try:
+                await self.store.mark(name)
+            except StoreError as error:
+                # A restore must also work with a target that is full or read-only.
+                log.warning("backup_damage_not_recorded", reason=str(error))
+
+    async def verify_pack(self, pack: Pack) -> None:
+        try:
+            if await run_blocking(compute_id, await self.store.read(DATA, pack.id, 0, pack.size_bytes)) != pack.id:
+                await self.note_damage(DATA, pack.id)
+        except ObjectMissing:
+            await self._note_absence(pack)
+        self.doubtful.discard(pack)
+
+    async def _note_absence(self, pack: Pack) -> None:
+        """A prune may have moved its blobs."""
+        async with self._refreshing:
+            if pack.stored_bytes is not None:
+                await self.refresh()
+                pack.stored_bytes = None
+
+    async def _look_again(self) -> None:
+        async with self._refreshing:
+            if not self._has_looked_again:
+                await self.refresh()
+                self._has_looked_again = True
+
+    def locate(self, key: bytes) -> list[Place]:
+        """Like `Index.locate`. A listing during a prune may miss both the old and the new pack, so it is repeated."""
+        places = self.index.locate(key)
+        if (places and places[0].exists) or self._has_looked_again:
+            return places
+        trio.from_thread.run(self._look_again)
+        return self.index.locate(key)
+
+    async def read(self, wanted: Iterable[Place], *, is_sealed: bool = False) -> dict[bytes, tuple[Place, bytes]]:
+        """Return the verified blobs by their keys, from any copy. Those that cannot be read are left out."""
+        places, found = list({each.key: each for each in wanted}.values()), dict[bytes, tuple[Place, bytes]]()
+        tried: set[tuple[bytes, Pack]] = set()
+
+        def decode(group: list[Place], data: bytes) -> bool:
+            decompressor, is_intact = zstandard.ZstdDecompressor(), True
+            for place in group:
+                sealed = memoryview(data)[place.offset - group[0].offset :][: place.length]
+                try:
+                    pieces = expand(self.store.key.open(sealed), place.size, decompressor)
+                    plain = b"" if is_sealed else b"".join(pieces)
+                    check_id(place.blob_id, pieces if is_sealed else [plain])
+                    found[place.key] = place, bytes(sealed) if is_sealed else plain
+                except Corrupt:
+                    is_intact = False
+            return is_intact
+
+        async def read_group(group: list[Place]) -> None:
+            pack, start = group[0].pack, group[0].offset
+            try:
+                async with self._requests:
+                    data = await self.store.read(DATA, pack.id, start, group[-1].offset + group[-1].length - start)
+                    is_intact = await run_blocking(decode, group, data)
+            except ObjectMissing:
+                await self._note_absence(pack)
+            else:
+                if not is_intact:
+                    await self.note_damage(DATA, pack.id)
+
+        def find_other_copies() -> list[Place]:
+            tried.update((each.key, each.pack) for each in places)
+            others = (other for each in places for other in reversed(self.locate(each.key)))
+            return list(
+                {each.key: each for each in others if each.exists and (each.key, each.pack) not in tried}.values()
+            )
+
+        while places:
+            await run_each(read_group, _group_ranges(places))
+            if places := [each for each in places if each.key not in found]:
+                places = await run_blocking(find_other_copies)
+        return found
+
+    def read_tree(self, tree_id: str) -> Iterator[Node]:
+        """Raises Corrupt before it returns. The iterator raises it only for a tree that was invalid when written."""
+        if (kept := self.index.recall_tree(tree_id)) is not None:
+            return decode_tree(_expand_tree(*kept))
+        key, tried = make_key("tree", tree_id), set[Pack]()
+        while place := next((each for each in self.locate(key) if each.exists and each.pack not in tried), None):
+            tried.add(place.pack)
+            if place.pack in self._spooled or trio.from_thread.run(self._spool_pack, place.pack):
+                sealed = self.index.read_spooled(self._spooled[place.pack] + place.offset, place.length)
+                try:
+                    packed = self.store.key.open(sealed)
+                    check_id(tree_id, _expand_tree(packed, place.size))
+                except Corrupt:
+                    trio.from_thread.run(self.note_damage, DATA, place.pack.id)
+                else:
+                    return decode_tree(_expand_tree(packed, place.size))
+        raise Corrupt
+
+    async def _spool_pack(self, pack: Pack) -> bool:
+        """One request for each directory would take too long."""
+        try:
+            if self.uses_cached_trees:
+                data = await self.store.read_cached(DATA, pack.id, pack.size_bytes)
+            else:
+                data = await self.store.read(DATA, pack.id, 0, pack.size_bytes)
+        except ObjectMissing:
+            await self._note_absence(pack)
+            return False
+        if await run_blocking(compute_id, data) != pack.id:
+            await self.note_damage(DATA, pack.id)
+        self._spooled[pack] = await run_blocking(self.index.spool, data)
+        return True
+
+    def require_tree(self, root: str) -> None:
+        """Add a tree and everything below it to the needed blobs. Raises Corrupt."""
+        waiting, keys = [root], list[bytes]()
+        while waiting:
+            trio.from_thread.check_cancelled()
+            if not self.index.require([make_key("tree", tree_id := waiting.pop())]):
+                continue
+            for node in self.read_tree(tree_id):
+                if node.subtree is not None:
+                    waiting.append(node.subtree)
+                keys += [make_key("data", each) for each in node.content or ()]
+                if len(keys) >= _REQUIRED_KEYS:
+                    self.index.require(keys)
+                    keys = []
+        self.index.require(keys)
+
+    async def copy(self, places: Collection[Place], run: str) -> bool:
+        """Copy blobs into new packs, except those that cannot be read. Returns whether any was copied."""
+        full: list[NewPack] = []
+        builders = {False: PackBuilder(self.store.key, "data", full.append)}
+        builders[True] = PackBuilder(self.store.key, "tree", full.append)
+        readable = {each.key: each for each in places if each.exists}.values()
+        has_copied = False
+        for batch in _split_batches(sorted(readable, key=_find_position)):
+            found = await self.read(batch, is_sealed=True)
+            for place, sealed in (found[each.key] for each in batch if each.key in found):
+                builders[place.key.endswith(b"t")].add(place.blob_id, sealed, place.size)
+                has_copied = True
+            while full:
+                await self.write_pack(full.pop(), run)
+        for builder in builders.values():
+            builder.flush()
+        while full:
+            await self.write_pack(full.pop(), run)
+        return has_copied
+
+    async def secure(self, run: str) -> Survey:
+        """After a `refresh`, copy the needed blobs out of packs that may be deleted, and return the result."""
+        survey = await run_blocking(self.index.survey)
+        if await self.copy(survey.endangered, run):
+            await self.refresh()
+            survey = await run_blocking(self.index.survey)
+        return survey
+
+
+def _split_batches(places: Iterable[Place]) -> Iterator[list[Place]]:
+    batch, size = list[Place](), 0
+    for place in places:
+        batch.append(place)
+        if (size := size + place.length) >= BATCH_BYTES:
+            yield batch
+            batch, size = [], 0
+    if batch:
+        yield batch
+
+
+def _find_position(place: Place) -> tuple[int, int]:
+    return place.pack.number, place.offset
+
+
+def _group_ranges(places: Iterable[Place]) -> list[list[Place]]:
+    """Return the blobs that are read with one request each."""
+    groups: list[list[Place]] = []
+    for place in sorted(places, key=_find_position):
+        first, last = (groups[-1][0], groups[-1][-1]) if groups else (None, None)
+        is_near = last is not None and last.pack is place.pack and place.offset - last.offset - last.length < _GAP_BYTES
+        if first is not None and is_near and place.offset - first.offset < BATCH_BYTES:
+            groups[-1].append(place)
+        else:
+            groups.append([place])
+    return groups
+
+
+def _expand_tree(packed: bytes, size: int) -> Iterable[bytes]:
+    """Each open level of a deep tree would otherwise keep a decompressor."""
+    pieces = expand(packed, size, zstandard.ZstdDecompressor())
+    return list(pieces) if size < _SMALL_TREE_BYTES else pieces
+
+
+@asynccontextmanager
+async def open_blobs(store: ResticStore, scratch: Path | None = None) -> AsyncIterator[Blobs]:
+    """Raises StoreError."""
+    with closing(Index(scratch)) as index:
+        blobs = Blobs(store, index)
+        await blobs.refresh()
+        await store.trim_cache({*blobs.index_files, *blobs.pack_sizes})
+        yield blobs

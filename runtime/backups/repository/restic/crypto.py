@@ -1,0 +1,114 @@
+"""restic's encryption: AES-256 in counter mode, authenticated by Poly1305-AES."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+from typing import Annotated, TypeVar
+
+import msgspec
+import zstandard
+from cryptography.exceptions import InvalidSignature
+from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
+from cryptography.hazmat.primitives.poly1305 import Poly1305
+from msgspec import Meta, Struct
+
+from runtime.volumes import key_derivation, sealing
+
+T = TypeVar("T")
+Id = Annotated[str, Meta(pattern=r"^[0-9a-f]{64}\Z")]
+"""The SHA-256 of a blob's plaintext, or of a stored file."""
+OVERHEAD_BYTES = 32
+_NONCE_BYTES, _SALT_BYTES = 16, 64
+_COMPRESSED = b"\x02"
+_MAX_JSON_BYTES = 256 << 20
+_POLYNOMIAL = "25b468838dcb75"
+"""Only restic's own backups use it, but it must be irreducible."""
+
+
+class Corrupt(Exception):
+    """Stored bytes are not what was written."""
+
+
+def compute_id(data: bytes | memoryview) -> str:
+    return hashlib.sha256(data).hexdigest()
+
+
+class Passkey(Struct, frozen=True):
+    """The scrypt hash of the passphrase, with which key files are written when nobody is there to enter it."""
+
+    cost: int
+    salt: bytes
+    secret: bytes
+
+
+def derive_passkey(passphrase: bytes) -> Passkey:
+    """Block for about a second. It takes as much memory as the repository's own key file. Raises KeyUnavailable."""
+    cost, salt = sealing.MEMORY_BYTES >> 10, os.urandom(_SALT_BYTES)
+    try:
+        return Passkey(cost, salt, key_derivation.derive_scrypt(passphrase, salt, cost))
+    except key_derivation.DerivationFailed as error:
+        raise sealing.KeyUnavailable(str(error)) from error
+
+
+class Key:
+    """`secret` has 32 bytes for AES, and the 16 bytes each of the MAC's k and r. Threads may share a key."""
+
+    def __init__(self, secret: bytes) -> None:
+        self._secret = secret
+        self._cipher, self._mac_cipher = algorithms.AES(secret[:32]), algorithms.AES(secret[32:48])
+
+    def _find_mac_key(self, nonce: bytes) -> bytes:
+        # The first block of the counter mode's key stream is the encrypted nonce.
+        return self._secret[48:] + Cipher(self._mac_cipher, modes.CTR(nonce)).encryptor().update(bytes(_NONCE_BYTES))
+
+    def seal(self, plain: bytes | memoryview, nonce: bytes = b"") -> bytes:
+        nonce = nonce or os.urandom(_NONCE_BYTES)
+        encrypted = Cipher(self._cipher, modes.CTR(nonce)).encryptor().update(plain)
+        return b"".join((nonce, encrypted, Poly1305.generate_tag(self._find_mac_key(nonce), encrypted)))
+
+    def open(self, sealed: bytes | memoryview) -> bytes:
+        """Raises Corrupt."""
+        if len(sealed) < OVERHEAD_BYTES:
+            raise Corrupt
+        nonce, encrypted = bytes(sealed[:_NONCE_BYTES]), memoryview(sealed)[_NONCE_BYTES:-_NONCE_BYTES]
+        try:
+            Poly1305.verify_tag(self._find_mac_key(nonce), encrypted, bytes(sealed[-_NONCE_BYTES:]))
+        except InvalidSignature:
+            raise Corrupt from None
+        return Cipher(self._cipher, modes.CTR(nonce)).decryptor().update(encrypted)
+
+    def seal_json(self, value: object) -> bytes:
+        return self._seal_file(_COMPRESSED + zstandard.ZstdCompressor().compress(msgspec.json.encode(value)))
+
+    def open_json(self, sealed: bytes, kind: type[T]) -> T:
+        """Raises Corrupt."""
+        plain = self.open(sealed)
+        try:
+            if plain.startswith(_COMPRESSED):
+                reader = zstandard.ZstdDecompressor().stream_reader(plain[1:])
+                pieces = (reader.read(1 << 20) for _ in range(_MAX_JSON_BYTES >> 20))
+                plain = b"".join(iter(lambda: next(pieces, b""), b""))
+            return msgspec.json.decode(plain, type=kind)
+        except (zstandard.ZstdError, msgspec.DecodeError, UnicodeError, RecursionError) as error:
+            raise Corrupt from error
+
+    def seal_repeatably(self, value: object) -> bytes:
+        """Without compression, the result does not depend on a library's version."""
+        return self._seal_file(msgspec.json.encode(value))
+
+    def _seal_file(self, plain: bytes) -> bytes:
+        """Nodes that write the same file at once must agree on its bytes, so the nonce depends on the plaintext."""
+        nonce = hashlib.blake2b(plain, key=self._secret, digest_size=_NONCE_BYTES, person=b"hivemind-nonce").digest()
+        return self.seal(plain, nonce)
+
+    def encode_config(self) -> bytes:
+        repository_id = hashlib.blake2b(key=self._secret, digest_size=32, person=b"hivemind-id").hexdigest()
+        return self.seal_repeatably({"version": 2, "id": repository_id, "chunker_polynomial": _POLYNOMIAL})
+
+    def encode_key_file(self, passkey: Passkey) -> bytes:
+        """Return the file from which restic gets this key with the passphrase."""
+        master = {"mac": {"k": self._secret[32:48], "r": self._secret[48:]}, "encrypt": self._secret[:32]}
+        origin = {"created": "1970-01-01T00:00:00Z", "username": "hivemind", "hostname": "hivemind"}
+        derivation = {"kdf": "scrypt", "N": passkey.cost, "r": 8, "p": 1, "salt": passkey.salt}
+        return msgspec.json.encode(origin | derivation | {"data": Key(passkey.secret).seal_repeatably(master)})

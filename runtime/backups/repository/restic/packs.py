@@ -1,0 +1,130 @@
+"""Packs, which hold encrypted blobs and end with a list of them, and the index files that repeat those lists."""
+
+from __future__ import annotations
+
+import hashlib
+import io
+import struct
+from collections.abc import Callable, Iterable
+from typing import Annotated, Literal
+
+import zstandard
+from msgspec import Meta, Struct
+
+from runtime.backups.repository.restic.crypto import OVERHEAD_BYTES, Corrupt, Id, Key
+
+PACK_BYTES = 16 << 20
+MAX_DATA_BYTES = 8 << 20
+"""The largest blob of data that restic expects."""
+LENGTH_BYTES = 4
+_MAX_BLOBS = 20_000
+_PLAIN, _PACKED = struct.Struct("<BI32s"), struct.Struct("<BII32s")
+_TREE, _COMPRESSED = 1, 2
+
+Kind = Literal["data", "tree"]
+_Length = Annotated[int, Meta(ge=0, lt=1 << 32)]
+
+
+class Blob(Struct, frozen=True, omit_defaults=True, gc=False):
+    """`uncompressed_length` is 0 for a blob that is not compressed."""
+
+    id: Id
+    type: Kind
+    offset: _Length
+    length: _Length
+    uncompressed_length: _Length = 0
+
+
+class PackList(Struct, frozen=True):
+    id: Id
+    blobs: list[Blob]
+
+
+class IndexFile(Struct, frozen=True, omit_defaults=True):
+    """`run` is the point id of the backup that uploaded the packs. restic ignores it."""
+
+    packs: list[PackList]
+    run: str = ""
+
+
+class NewPack(Struct, frozen=True):
+    data: bytes
+    blobs: list[Blob]
+
+
+def make_key(kind: Kind, blob_id: str) -> bytes:
+    """A tree and a blob of data differ even if their bytes are the same."""
+    return bytes.fromhex(blob_id) + (b"t" if kind == "tree" else b"d")
+
+
+def measure_pack(blobs: Iterable[Blob]) -> int:
+    entries = (each.length + (_PACKED if each.uncompressed_length else _PLAIN).size for each in blobs)
+    return sum(entries) + OVERHEAD_BYTES + LENGTH_BYTES
+
+
+def _encode_entry(blob: Blob) -> bytes:
+    kind, digest = _TREE if blob.type == "tree" else 0, bytes.fromhex(blob.id)
+    if blob.uncompressed_length:
+        return _PACKED.pack(kind | _COMPRESSED, blob.length, blob.uncompressed_length, digest)
+    return _PLAIN.pack(kind, blob.length, digest)
+
+
+def decode_header(key: Key, sealed: bytes) -> list[Blob]:
+    """Raises Corrupt."""
+    plain, at, offset, blobs = key.open(sealed), 0, 0, list[Blob]()
+    while at < len(plain):
+        layout = _PACKED if plain[at] & _COMPRESSED else _PLAIN
+        if plain[at] > _TREE | _COMPRESSED or at + layout.size > len(plain):
+            raise Corrupt
+        kind, length, *size, digest = layout.unpack_from(plain, at)
+        blobs.append(Blob(digest.hex(), "tree" if kind & _TREE else "data", offset, length, *size))
+        at, offset = at + layout.size, offset + length
+    return blobs
+
+
+def expand(packed: bytes, size: int, decompressor: zstandard.ZstdDecompressor) -> Iterable[bytes]:
+    """Yield the plaintext of a decrypted blob whose `uncompressed_length` is `size`. Raises Corrupt."""
+    if not size:
+        yield packed
+        return
+    try:
+        reader = decompressor.stream_reader(packed)
+        while size and (piece := reader.read(min(size, 1 << 20))):
+            size -= len(piece)
+            yield piece
+    except zstandard.ZstdError as error:
+        raise Corrupt from error
+    if size:
+        raise Corrupt
+
+
+def check_id(blob_id: str, pieces: Iterable[bytes]) -> None:
+    """Raises Corrupt."""
+    checksum = hashlib.sha256()
+    for piece in pieces:
+        checksum.update(piece)
+    if checksum.hexdigest() != blob_id:
+        raise Corrupt
+
+
+class PackBuilder:
+    """Collects blobs of one kind, and passes each full pack to `emit`. Only a single large blob exceeds PACK_BYTES."""
+
+    def __init__(self, key: Key, kind: Kind, emit: Callable[[NewPack], object]) -> None:
+        self._key, self._kind, self._emit = key, kind, emit
+        self._data, self._blobs = io.BytesIO(), list[Blob]()
+
+    def add(self, blob_id: str, sealed: bytes, uncompressed_length: int) -> None:
+        header_bytes = (len(self._blobs) + 1) * _PACKED.size + OVERHEAD_BYTES + LENGTH_BYTES
+        if self._data.tell() + len(sealed) + header_bytes > PACK_BYTES or len(self._blobs) == _MAX_BLOBS:
+            self.flush()
+        self._blobs.append(Blob(blob_id, self._kind, self._data.tell(), len(sealed), uncompressed_length))
+        self._data.write(sealed)
+
+    def flush(self) -> None:
+        if self._blobs:
+            header = self._key.seal(b"".join(map(_encode_entry, self._blobs)))
+            self._data.write(header + len(header).to_bytes(LENGTH_BYTES, "little"))
+            pack = NewPack(self._data.getvalue(), self._blobs)
+            self._data, self._blobs = io.BytesIO(), []
+            self._emit(pack)

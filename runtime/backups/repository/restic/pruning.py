@@ -1,0 +1,194 @@
+"""Deletes the snapshots and packs that no recovery point needs. The package's docstring says why that is safe."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
+from contextlib import suppress
+
+import structlog
+
+from consensus.model.recovery_point import RecoveryPoint
+from runtime.backups.repository.errors import RepositoryDamaged
+from runtime.backups.repository.restic.blobs import Blobs
+from runtime.backups.repository.restic.crypto import Corrupt
+from runtime.backups.repository.restic.index import Pack, Survey, run_blocking
+from runtime.backups.repository.restic.packs import PACK_BYTES
+from runtime.backups.repository.restic.store import DATA, INDEX, MARKS, SNAPSHOTS, run_each
+from runtime.volumes.backups.retries import StoreUnavailable
+from runtime.volumes.backups.store import StoreError
+
+log = structlog.get_logger()
+
+MAX_SMALL_PACKS = 20
+"""Each backup adds small packs, and each costs a restore a request."""
+_SMALL_BYTES = PACK_BYTES // 4
+_REPACKED_AT_ONCE = 64
+"""This bounds the space that a prune needs before it frees any."""
+
+
+class Pruner:
+    """One prune of a stack's restic repository. Methods raise StoreError.
+
+    Args:
+        list_points: lists the stack's recovery points anew, and raises if any manifest is damaged.
+        run: a point id for the packs that have lost their index file, so that `is_resumable` can spare them.
+    """
+
+    def __init__(self, blobs: Blobs, list_points: Callable[[], Awaitable[list[RecoveryPoint]]], run: str) -> None:
+        self.freed_bytes = 0
+        self._kept: Sequence[RecoveryPoint] = ()
+        self._blobs, self._store, self._list_points, self._run = blobs, blobs.store, list_points, run
+
+    async def check_whole(self, point: RecoveryPoint) -> None:
+        """Raise RepositoryDamaged if a point lacks data, as far as listings and marks show.
+
+        Its manifest must have existed when the blobs were opened. If this returns, no prune deletes its data.
+        """
+        await self._adopt()
+        await self._require(_list_trees([point]))
+        if not (survey := await self._blobs.secure("")).is_safe:
+            what = self._store.describe(DATA, survey.endangered[0].pack.id) if survey.endangered else self._store
+            raise RepositoryDamaged(f"recovery point {point.id} needs missing or damaged data in {what}")
+
+    async def prune(
+        self, kept: Sequence[RecoveryPoint], has_ended: Callable[[str], bool], is_resumable: Callable[[str], bool]
+    ) -> None:
+        """Delete what neither `kept` nor a listed point needs.
+
+        Args:
+            has_ended: whether the backup with a point id can no longer succeed.
+            is_resumable: whether its unused uploads stay.
+        """
+        self._kept = kept
+        if problem := await self._store.explain_lock(exclusive_only=False):
+            raise StoreError(problem)
+        await self._store.clear()
+        await self._remove_snapshots(has_ended)
+        await self._require_all()
+        await self._adopt()
+        survey = await run_blocking(self._blobs.index.survey)
+        packs = [each for each in self._blobs.index.list_packs() if each.is_sound]
+        packs = [each for each in packs if not each.run or each.run == self._run or has_ended(each.run)]
+        spared = {each for each in packs if each.run and is_resumable(each.run)}
+        # The remains of failed backups may be what has filled the target.
+        remains = sum(each.size_bytes for each in spared if not survey.weights[each])
+        if remains and not await self._store.has_room(min(remains, PACK_BYTES)):
+            spared = set()
+        packs = [each for each in packs if each not in spared]
+        await self._remove([each for each in packs if not survey.weights[each]])
+        wasteful = _choose_repacked([each for each in packs if survey.weights[each]], survey)
+        for start in range(0, len(wasteful), _REPACKED_AT_ONCE):
+            await self._repack(wasteful[start : start + _REPACKED_AT_ONCE])
+
+    async def _adopt(self) -> None:
+        try:
+            await self._blobs.adopt(self._run)
+        except StoreUnavailable:
+            raise
+        except StoreError as error:
+            # On a full target, the prune must go on. A pack without an index file never counts as a copy.
+            log.info("backup_pack_not_indexed", reason=str(error))
+
+    async def _remove_snapshots(self, has_ended: Callable[[str], bool]) -> None:
+        names = await self._store.list_sizes(SNAPSHOTS)
+        points = await self._list_points()
+        needed, unused = _list_snapshots([*self._kept, *points]), list[str]()
+
+        async def judge(name: str) -> None:
+            snapshot = await self._store.read_snapshot(name)
+            if snapshot is None or (snapshot.run and has_ended(snapshot.run)):
+                unused.append(name)
+
+        await run_each(judge, [name for name in names if name not in needed])
+        await self._store.remove_many(SNAPSHOTS, sorted(unused))
+        self.freed_bytes += sum(names[each] for each in unused)
+        # Another prune may have deleted one just as its manifest was written.
+        await self._store.provide_snapshots(points, names)
+
+    async def _require_all(self) -> None:
+        """Add what the present snapshots and manifests need, and then refresh the index."""
+        names = await self._store.list_sizes(SNAPSHOTS)
+        points = [*self._kept, *await self._list_points()]
+        trees, known = _list_trees(points), _list_snapshots(points)
+
+        async def add(name: str) -> None:
+            if (snapshot := await self._store.read_snapshot(name)) is not None:
+                trees[snapshot.tree] = f"restic snapshot {name[:8]}"
+            elif name in await self._store.list_sizes(SNAPSHOTS):
+                raise RepositoryDamaged(f"{self._store.describe(SNAPSHOTS, name)} cannot be read")
+
+        await run_each(add, [name for name in names if name not in known])
+        await self._blobs.refresh()
+        await self._require(trees)
+
+    async def _require(self, trees: dict[str, str]) -> None:
+        for tree, owner in trees.items():
+            try:
+                await run_blocking(self._blobs.require_tree, tree)
+            except Corrupt:
+                raise RepositoryDamaged(
+                    f"a directory in {owner} is damaged; no data in {self._store} is deleted until that is removed"
+                ) from None
+
+    async def _repack(self, packs: Collection[Pack]) -> None:
+        """The copies come first, so that an interruption or a full target leaves no needed blob in a marked pack."""
+        for pack in packs:
+            pack.is_marked = True
+        await self._blobs.copy((await run_blocking(self._blobs.index.survey)).endangered, "")
+        await self._remove(packs)
+
+    async def _remove(self, unwanted: Collection[Pack]) -> None:
+        """Delete these packs, and those that were marked before, unless they have the only copy of a needed blob."""
+        blobs, packs = self._blobs, self._blobs.index.list_packs()
+        truncated = [each for each in packs if each.stored_bytes not in (None, each.size_bytes)]
+        new = {each.id for each in (*unwanted, *truncated)} - blobs.marks
+        marked = blobs.marks | new
+        if not marked and not any(each.index_files and each.stored_bytes is None for each in packs):
+            return
+        await run_each(self._store.mark, sorted(new))
+        # Only what is listed after a mark says whether its pack may go.
+        await self._require_all()
+        # Unused packs go first, since the copies need room.
+        await self._delete(marked, survey := await run_blocking(blobs.index.survey))
+        if survey.endangered:
+            await self._delete(marked, await blobs.secure(""))
+
+    async def _delete(self, marked: set[str], survey: Survey) -> None:
+        blobs, store = self._blobs, self._store
+        if problem := await store.explain_lock(exclusive_only=False):
+            raise StoreError(problem)
+        kept = {each.pack.id for each in survey.endangered}
+        if survey.unknown:
+            # A pack that no index describes may still hold the missing blobs.
+            kept |= blobs.pack_sizes.keys() - blobs.index.packs.keys()
+        gone = {each.id for each in blobs.index.list_packs() if each.stored_bytes is None}
+        doomed = (marked | gone) - kept
+        files = [
+            name for name, packs in blobs.index_files.items() if name in doomed or any(p.id in doomed for p in packs)
+        ]
+        for pack in {each for name in files for each in blobs.index_files[name] if each.id not in doomed}:
+            # Only restic writes an index file for several packs.
+            if pack.stored_bytes is not None and pack.index_files <= set(files):
+                with suppress(Corrupt):
+                    await blobs.write_index(await blobs.read_header(pack.id, pack.stored_bytes), pack.run)
+        await store.remove_many(INDEX, files)
+        await store.remove_many(DATA, sorted(doomed & blobs.pack_sizes.keys()))
+        await store.remove_many(MARKS, sorted(doomed & marked))
+        self.freed_bytes += sum(blobs.pack_sizes.get(each, 0) for each in doomed)
+        await blobs.refresh()
+
+
+def _list_trees(points: Iterable[RecoveryPoint]) -> dict[str, str]:
+    return {each.tree: f"recovery point {point.id}" for point in points for each in point.snapshots.values()}
+
+
+def _list_snapshots(points: Iterable[RecoveryPoint]) -> set[str]:
+    return {name for point in points for name in point.snapshots}
+
+
+def _choose_repacked(packs: Sequence[Pack], survey: Survey) -> list[Pack]:
+    chosen = [each for each in packs if 2 * survey.weights[each] < each.weight]
+    for is_tree in (False, True):
+        small = [each for each in packs if each.is_tree == is_tree and each.size_bytes < _SMALL_BYTES]
+        chosen += small if len(small) > MAX_SMALL_PACKS else []
+    return list(dict.fromkeys(chosen))

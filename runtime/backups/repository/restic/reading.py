@@ -1,0 +1,334 @@
+"""Reads a snapshot in order, while its next blobs are downloaded. The iterators block, and raise StoreError."""
+
+from __future__ import annotations
+
+import tarfile
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass, field
+from itertools import groupby
+from typing import NamedTuple
+
+import trio
+
+from consensus.model.recovery_point import StoredData
+from runtime.backups.repository.errors import FilesDamaged, RepositoryDamaged
+from runtime.backups.repository.restic.blobs import BATCH_BYTES, Blobs
+from runtime.backups.repository.restic.crypto import Corrupt
+from runtime.backups.repository.restic.index import Place, run_blocking
+from runtime.backups.repository.restic.packs import MAX_DATA_BYTES, make_key
+from runtime.backups.repository.restic.store import DATA
+from runtime.backups.repository.restic.trees import FORMATS, Node, unquote_name
+from runtime.backups.repository.restic.walk import identify_zeros
+from runtime.volumes import tar_writer
+from runtime.volumes.archive import PIECE_BYTES
+from runtime.volumes.backups.store import ObjectMissing, StoreError
+from runtime.volumes.file_headers import encode_file_headers
+from runtime.waiting import open_plain_nursery
+
+_BATCHES_AHEAD = 4
+_BATCH_ITEMS = 1000
+
+
+class Chunk(NamedTuple):
+    """`size` bytes of a file from the offset `at`. Without a `place`, they are a hole, or else lost."""
+
+    at: int
+    size: int
+    place: Place | None = None
+    is_hole: bool = False
+
+
+class Entry(NamedTuple):
+    """A file or directory with a `path` such as `./a/b`.
+
+    Attributes:
+        first: for a hard link, the path under which the file was read.
+        is_lost: whether the list of the directory's files cannot be read.
+    """
+
+    path: str
+    node: Node
+    chunks: list[Chunk]
+    first: str = ""
+    is_lost: bool = False
+
+
+Item = tuple[Entry | Chunk, bytes]
+"""An entry is followed by its chunks. A chunk has its data, unless it is a hole or lost."""
+
+
+def walk_tree(blobs: Blobs, root: str, only: str | None = None) -> Iterator[tuple[str, Node, bool | None]]:
+    """Yield each path with its node, and whether it is a lost directory. Each directory comes again last, with None.
+
+    With `only`, yield nothing but that path, what is below it, and its parents. Raises RepositoryDamaged.
+    """
+    invalid = f"a snapshot in {blobs.store} is invalid"
+    try:
+        top = next(blobs.read_tree(root), None)
+    except Corrupt:
+        raise _report_loss(blobs) from None
+    if top is None:
+        raise RepositoryDamaged(f"{invalid}: it is empty")
+    folders: list[tuple[str, Node, Iterator[Node]]] = []
+    names: list[bytes] = []
+    path, node = ".", top
+    while True:
+        trio.from_thread.check_cancelled()
+        if node.type not in FORMATS:
+            raise RepositoryDamaged(f"{invalid}: {path!r:.200} has an unknown type")
+        if only is None or f"{path}/".startswith(f"{only}/") or only.startswith(f"{path}/"):
+            below: Iterator[Node] | None = None
+            if node.type == "dir":
+                with suppress(Corrupt):
+                    below = blobs.read_tree(node.subtree) if node.subtree else None
+                if below is None and not folders:
+                    raise _report_loss(blobs)
+                folders.append((path, node, below or iter(())))
+                names.append(b"")
+            yield path, node, node.type == "dir" and below is None
+        try:
+            while folders and (following := next(folders[-1][2], None)) is None:
+                names.pop()
+                yield *folders.pop()[:2], None
+        except Corrupt:
+            raise RepositoryDamaged(f"{invalid}: the list of {folders[-1][0]!r:.200} cannot be decoded") from None
+        if not folders or following is None:
+            return
+        node, name = following, unquote_name(following.name)
+        # With a repeated name, a file could be written through a symbolic link.
+        if name <= names[-1] or name in (b".", b"..") or b"/" in name or b"\0" in name:
+            raise RepositoryDamaged(f"{invalid}: it has the name {name!r:.200}")
+        path, names[-1] = f"{folders[-1][0]}/{name.decode('utf-8', 'surrogateescape')}", name
+
+
+def _report_loss(blobs: Blobs) -> RepositoryDamaged:
+    return RepositoryDamaged(f"the list of the volume's files cannot be read: {_list_causes(blobs)}; use another point")
+
+
+def _list_causes(blobs: Blobs) -> str:
+    wrong = [each for each in blobs.index.list_packs() if each.stored_bytes != each.size_bytes and each.index_files]
+    wrong = [each for each in wrong if each.id not in blobs.damaged]
+    causes = [f"{path} is damaged" for path in blobs.damaged.values()]
+    causes += [f"{blobs.store.describe(DATA, each.id)} is missing or truncated" for each in wrong]
+    if not causes:
+        return f"objects in {blobs.store} are missing"
+    return causes[0] + (f" (and {len(causes) - 1} more)" if len(causes) > 1 else "")
+
+
+def _list_chunks(blobs: Blobs, node: Node) -> list[Chunk]:
+    chunks, at = list[Chunk](), 0
+    for blob_id in node.content or ():
+        places = blobs.locate(make_key("data", blob_id))
+        if not places or not 0 < (size := places[0].plain_bytes) <= min(MAX_DATA_BYTES, node.size - at):
+            # Without its size, the offsets of all further blobs are unknown.
+            break
+        if places[0].length < 64 + (size >> 14) and blob_id == identify_zeros(size):
+            chunks.append(Chunk(at, size, is_hole=True))
+        else:
+            chunks.append(Chunk(at, size, places[0] if places[0].exists else None))
+        at += size
+    return chunks if at == node.size else [*chunks, Chunk(at, node.size - at)]
+
+
+def list_entries(blobs: Blobs, data: StoredData, only: str | None = None) -> Iterator[Entry]:
+    firsts: dict[tuple[str, int, int], str] = {}
+    left_bytes = data.size_bytes
+    for path, node, is_lost in walk_tree(blobs, data.tree, only):
+        if is_lost is None:
+            continue
+        is_linked = node.links > 1 and node.type != "dir"
+        if is_linked and (first := firsts.setdefault((node.type, node.device_id, node.inode), path)) != path:
+            yield Entry(path, node, [], first)
+            continue
+        chunks = _list_chunks(blobs, node) if node.type == "file" else []
+        # Free space and quotas were checked against the manifest. A dump counts there with its compressed size.
+        if path != "." and (left_bytes := left_bytes - sum(each.size for each in chunks if each.place)) < 0:
+            raise RepositoryDamaged(f"a snapshot in {blobs.store} has more data than its manifest declares")
+        yield Entry(path, node, chunks, is_lost=is_lost)
+
+
+class _Damage:
+    """Collects the paths of the files that cannot be read."""
+
+    def __init__(self, paths: list[str]) -> None:
+        self.paths, self._path, self._damaged = paths, "", set[str]()
+
+    @property
+    def is_found(self) -> bool:
+        return bool(self._damaged)
+
+    def check(self, item: Entry | Chunk, *, is_read: bool) -> None:
+        if isinstance(item, Entry):
+            self._path, is_lost = item.path + "/" * item.is_lost, item.is_lost or item.first in self._damaged
+        else:
+            is_lost = not item.is_hole and not is_read
+        if is_lost and self._path not in self._damaged:
+            self._damaged.add(self._path)
+            self.paths.append(self._path.removeprefix("./"))
+
+
+def check_presence(blobs: Blobs, data: StoredData) -> None:
+    """Raise FilesDamaged unless the listings have all data of a snapshot."""
+    damage = _Damage([])
+    for entry in list_entries(blobs, data):
+        damage.check(entry, is_read=True)
+        for chunk in entry.chunks:
+            damage.check(chunk, is_read=chunk.place is not None)
+    if damage.is_found:
+        raise FilesDamaged(damage.paths, _list_causes(blobs))
+
+
+async def check_files(blobs: Blobs, snapshots: Mapping[str, StoredData]) -> None:
+    """Raise RepositoryDamaged for damage that `read_items` can do without, but restic cannot."""
+    await blobs.store.check_files(snapshots)
+    for data in snapshots.values():
+        with suppress(Corrupt):
+            await run_blocking(blobs.require_tree, data.tree)
+    for pack in (await run_blocking(blobs.index.survey)).weights:
+        try:
+            await blobs.read_header(pack.id, pack.size_bytes)
+        except (Corrupt, ObjectMissing):
+            await blobs.note_damage(DATA, pack.id)
+    if blobs.damaged:
+        raise RepositoryDamaged(f"all files can be read, but {_list_causes(blobs)}")
+
+
+@dataclass
+class _Batch:
+    """Without items, it is the last one."""
+
+    items: list[Entry | Chunk] = field(default_factory=list)
+    found: dict[bytes, tuple[Place, bytes]] = field(default_factory=dict)
+    failure: StoreError | None = None
+    is_read: trio.Event = field(default_factory=trio.Event)
+
+
+def _take_batch(items: Iterator[Entry | Chunk]) -> list[Entry | Chunk]:
+    taken, size = list[Entry | Chunk](), 0
+    for item in items:
+        taken.append(item)
+        size += item.size if isinstance(item, Chunk) and item.place else 0
+        if size >= BATCH_BYTES or len(taken) == _BATCH_ITEMS:
+            break
+    return taken
+
+
+@asynccontextmanager
+async def read_items(
+    blobs: Blobs,
+    entries: Iterable[Entry],
+    progress: Callable[[int], object] | None = None,
+    lost: list[str] | None = None,
+) -> AsyncIterator[Iterator[Item]]:
+    """Yield the entries and their data.
+
+    With a list for the `lost` paths, damage is passed over. Otherwise nothing is yielded from the first damage on, and
+    FilesDamaged is raised once the rest has been checked.
+    """
+    items = (item for entry in entries for item in (entry, *entry.chunks))
+    send, receive = trio.open_memory_channel[_Batch](_BATCHES_AHEAD)
+
+    async def fill(batch: _Batch) -> None:
+        try:
+            batch.found = await blobs.read(each.place for each in batch.items if isinstance(each, Chunk) and each.place)
+        except StoreError as error:
+            batch.failure = error
+        batch.is_read.set()
+
+    async def plan() -> None:
+        while True:
+            batch = _Batch()
+            try:
+                batch.items = await run_blocking(_take_batch, items)
+            except StoreError as error:
+                batch.failure = error
+            nursery.start_soon(fill, batch)
+            await send.send(batch)
+            if not batch.items:
+                return
+
+    async def wait_for_batch() -> _Batch:
+        await (batch := await receive.receive()).is_read.wait()
+        if batch.failure is not None:
+            raise batch.failure
+        return batch
+
+    def consume() -> Iterator[Item]:
+        damage = _Damage([] if lost is None else lost)
+        while (batch := trio.from_thread.run(wait_for_batch)).items:
+            for item in batch.items:
+                found = batch.found.get(item.place.key) if isinstance(item, Chunk) and item.place else None
+                damage.check(item, is_read=found is not None)
+                if lost is not None or not damage.is_found:
+                    yield item, b"" if found is None else found[1]
+                if progress is not None and found is not None:
+                    progress(len(found[1]))
+        if lost is None and damage.is_found:
+            raise FilesDamaged(damage.paths, _list_causes(blobs))
+
+    async with open_plain_nursery() as nursery:
+        nursery.start_soon(plan)
+        yield consume()
+        nursery.cancel_scope.cancel()
+
+
+def _fill_in(chunk: Chunk, data: bytes) -> Iterator[bytes]:
+    if data:
+        yield data
+    else:
+        yield from (bytes(min(PIECE_BYTES, chunk.size - at)) for at in range(0, chunk.size, PIECE_BYTES))
+
+
+def encode_dump(items: Iterable[Item]) -> Iterator[bytes]:
+    """Yield the output of a dump's command."""
+    for item, data in items:
+        if isinstance(item, Chunk):
+            yield from _fill_in(item, data)
+        elif item.node.type != "file":
+            raise RepositoryDamaged("the snapshot of a dump is no file")
+
+
+def encode_tar(items: Iterable[Item]) -> Iterator[bytes]:
+    """Yield the tar that `tar_writer` would have written."""
+    padding, parts, number = 0, tar_writer.Parts(), 0
+    for item, data in items:
+        if isinstance(item, Chunk):
+            if not (item.is_hole and parts):
+                yield from _fill_in(item, data)
+            continue
+        parts = _find_sparse_parts(item)
+        number += bool(parts)
+        yield bytes(padding) + _encode_headers(item, parts, number)
+        stored = [size for _, size in parts] or [each.size for each in item.chunks]
+        padding = -sum(stored) % tarfile.BLOCKSIZE
+    yield bytes(padding + 2 * tarfile.BLOCKSIZE)
+
+
+def _find_sparse_parts(entry: Entry) -> tar_writer.Parts:
+    if sum(each.size for each in entry.chunks if each.is_hole) < tar_writer.LEAST_HOLES_BYTES:
+        return []
+    runs = (list(chunks) for is_hole, chunks in groupby(entry.chunks, lambda each: each.is_hole) if not is_hole)
+    return [*((run[0].at, sum(each.size for each in run)) for run in runs), (entry.node.size, 0)]
+
+
+def _encode_headers(entry: Entry, parts: tar_writer.Parts, number: int) -> bytes:
+    node = entry.node
+    numbers = node.permissions, node.uid, node.gid
+    is_plain = node.type == "file" and not entry.first and not parts and not node.extended_attributes
+    if is_plain and (headers := encode_file_headers(entry.path, *numbers, node.size, node.mtime_ns)):
+        return headers
+    member = tar_writer.describe_member(entry.path, FORMATS[node.type], numbers, node.mtime_ns, node.attributes)
+    if entry.first:
+        member.type, member.linkname = tarfile.LNKTYPE, entry.first
+    elif parts:
+        return tar_writer.encode_sparse(member, parts, node.size, number)
+    elif node.type == "file":
+        member.size = node.size
+    elif node.type == "symlink":
+        member.linkname = node.target
+    else:
+        # Linux's encoding, also where an export runs on another system.
+        member.devmajor = node.device >> 8 & 0xFFF | node.device >> 32 & ~0xFFF
+        member.devminor = node.device & 0xFF | node.device >> 12 & 0xFFFFFF00
+    return tar_writer.encode_member(member)

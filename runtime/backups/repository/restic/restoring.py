@@ -1,0 +1,164 @@
+"""Writes a snapshot to a directory. After an interruption, it downloads only the blocks that are not there yet."""
+
+from __future__ import annotations
+
+import os
+import stat
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from pathlib import Path
+
+import trio
+
+from consensus.model.recovery_point import StoredData
+from runtime.backups.repository.errors import RepositoryDamaged
+from runtime.backups.repository.restic.blobs import Blobs
+from runtime.backups.repository.restic.crypto import compute_id
+from runtime.backups.repository.restic.index import run_blocking
+from runtime.backups.repository.restic.reading import Chunk, Entry, Item, list_entries, read_items, walk_tree
+from runtime.backups.repository.restic.trees import FORMATS, Node
+from runtime.volumes.attributes import set_attributes
+from runtime.volumes.backups.store import StoreError
+
+_MARKER = ".hivemind-restoring-"
+"""With the id of the tree, the name of an empty file. While it exists, nothing else has written to the directory."""
+
+
+def is_resumable(directory: Path) -> bool:
+    """Return whether a restore into the directory was interrupted. It blocks."""
+    with suppress(OSError), os.scandir(directory) as entries:
+        return any(each.name.startswith(_MARKER) for each in entries)
+    return False
+
+
+async def restore_snapshot(
+    blobs: Blobs, data: StoredData, directory: Path, progress: Callable[[int], object] | None, lost: list[str] | None
+) -> None:
+    """Fill a directory that is empty, or has an interrupted restore of the same data. Raises StoreError and OSError."""
+    marker = directory / (_MARKER + data.tree)
+    writer = _Writer(str(directory), is_resumed=await run_blocking(_begin, marker))
+    entries = list_entries(blobs, data)
+    async with read_items(blobs, writer.skip_present(entries, progress), progress, lost) as items:
+        await run_blocking(writer.write_all, items)
+    await run_blocking(marker.unlink)
+    await run_blocking(writer.finish_folders, walk_tree(blobs, data.tree))
+
+
+def _begin(marker: Path) -> bool:
+    if marker.exists():
+        return True
+    for other in marker.parent.glob(f"{_MARKER}*"):
+        # The next attempt then begins in a new directory.
+        other.unlink(missing_ok=True)
+        raise StoreError("the interrupted restore has used another recovery point")
+    marker.touch(0o600)
+    return False
+
+
+class _Writer:
+    """The methods block. Paths lead through no link, because `walk_tree` yields no name twice."""
+
+    def __init__(self, root: str, *, is_resumed: bool) -> None:
+        self._root, self._is_resumed = root, is_resumed
+        self._is_root = os.geteuid() == 0
+
+    def skip_present(self, entries: Iterable[Entry], progress: Callable[[int], object] | None) -> Iterator[Entry]:
+        """Leave out the chunks that are on the disk. They are compared, since a power cut may have lost any."""
+        for entry in entries:
+            lacking = entry.chunks
+            if self._is_resumed and lacking:
+                # Usually the file is not there yet. Any other error comes again when it is written.
+                with suppress(OSError), open(self._root + entry.path[1:], "rb", buffering=0) as file:
+                    lacking = [each for each in entry.chunks if not _is_present(file.fileno(), each, progress)]
+            yield entry if lacking is entry.chunks else entry._replace(chunks=lacking)
+
+    def write_all(self, items: Iterable[Item]) -> None:
+        current: tuple[int, Entry] | None = None
+        end = 0
+        try:
+            for item, data in items:
+                if isinstance(item, Chunk):
+                    assert current is not None
+                    written = 0
+                    while written < len(data):
+                        written += os.pwrite(current[0], data[written:], item.at + written)
+                        end = item.at + written
+                    continue
+                if current is not None:
+                    finished, current = current, None
+                    self._finish_file(*finished, end)
+                descriptor, end = self._create(item), 0
+                current = None if descriptor is None else (descriptor, item)
+        except BaseException:
+            if current is not None:
+                os.close(current[0])
+            raise
+        if current is not None:
+            self._finish_file(*current, end)
+
+    def _create(self, entry: Entry) -> int | None:
+        """Return the descriptor of a regular file, whose contents follow."""
+        path, node = self._root + entry.path[1:], entry.node
+        if entry.path == ".":
+            if node.type != "dir":
+                raise RepositoryDamaged("the snapshot of a volume is no directory")
+            return None
+        is_file = node.type == "file" and not entry.first
+        if self._is_resumed and os.path.lexists(path):
+            found = stat.S_IFMT(os.lstat(path).st_mode)
+            if found == stat.S_IFDIR and node.type == "dir":
+                return None
+            if found == stat.S_IFREG and is_file:
+                os.chmod(path, 0o600)
+                return os.open(path, os.O_WRONLY | os.O_NOFOLLOW)
+            os.unlink(path)
+        if is_file:
+            return os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+        if entry.first:
+            os.link(self._root + entry.first[1:], path, follow_symlinks=False)
+        elif node.type == "dir":
+            os.mkdir(path, 0o700)
+        else:
+            if node.type == "symlink":
+                os.symlink(node.target, path)
+            else:
+                os.mknod(path, FORMATS[node.type] | 0o600, node.device)
+            self._set_metadata(path, node)
+        return None
+
+    def _finish_file(self, descriptor: int, entry: Entry, end: int) -> None:
+        try:
+            if end != entry.node.size:
+                os.ftruncate(descriptor, entry.node.size)
+            self._set_metadata(self._root + entry.path[1:], entry.node, descriptor)
+        finally:
+            os.close(descriptor)
+
+    def finish_folders(self, nodes: Iterable[tuple[str, Node, bool | None]]) -> None:
+        """Directories get their metadata last, since it would affect the files in them."""
+        for path, node, is_lost in nodes:
+            if is_lost is None:
+                self._set_metadata(self._root + path[1:], node)
+
+    def _set_metadata(self, path: str, node: Node, descriptor: int | None = None) -> None:
+        file, follows = path if descriptor is None else descriptor, node.type != "symlink"
+        # A file system without owners or modes does not fail the restore.
+        with suppress(OSError):
+            if self._is_root:
+                os.chown(file, node.uid, node.gid, follow_symlinks=follows)
+        # Attributes come after the owner, which clears capabilities, and before a mode that forbids writing them.
+        if node.extended_attributes:
+            set_attributes(path, node.attributes)
+        with suppress(OSError):
+            if follows:
+                os.chmod(file, node.permissions)
+        os.utime(file, ns=(node.mtime_ns,) * 2, follow_symlinks=follows)
+
+
+def _is_present(descriptor: int, chunk: Chunk, progress: Callable[[int], object] | None) -> bool:
+    trio.from_thread.check_cancelled()
+    if chunk.place is None or compute_id(os.pread(descriptor, chunk.size, chunk.at)) != chunk.place.blob_id:
+        return False
+    if progress is not None:
+        progress(chunk.size)
+    return True

@@ -1,0 +1,266 @@
+"""The objects of one restic repository. Beside restic's own folders, it has `marks`, whose objects are empty."""
+
+from __future__ import annotations
+
+import hashlib
+import math
+import re
+import secrets
+from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
+from contextlib import suppress
+from datetime import datetime
+from pathlib import Path
+from typing import TypeVar
+
+import structlog
+import trio
+from msgspec import Struct
+
+from consensus import clock
+from consensus.model.recovery_point import POINT_ID, SNAPSHOT_PREFIX, RecoveryPoint, parse_id_time
+from runtime.backups.repository.errors import RepositoryDamaged
+from runtime.backups.repository.restic.crypto import Corrupt, Id, Key, Passkey, compute_id
+from runtime.backups.repository.restic.trees import DUMP, VOLUME, format_time
+from runtime.volumes.backups.location import Location
+from runtime.volumes.backups.retries import StoreUnavailable
+from runtime.volumes.backups.store import ObjectMissing, StoreError
+from runtime.waiting import open_plain_nursery
+
+log = structlog.get_logger()
+
+T = TypeVar("T")
+DATA, INDEX, SNAPSHOTS, MARKS = "data", "index", "snapshots", "marks"
+PARALLEL_REQUESTS = 16
+_KEYS, _LOCKS, _CONFIG = "keys", "locks", "config"
+_ID = re.compile(r"[0-9a-f]{64}")
+_MAX_SMALL_BYTES = 1 << 16
+_STALE_LOCK_S = 1800.0
+"""restic renews its locks every five minutes, and calls them stale after this long."""
+
+
+class Snapshot(Struct, frozen=True):
+    tree: Id
+    tags: list[str] | None = None
+
+    @property
+    def run(self) -> str:
+        """The id of the recovery point that it was written for; "" if a person has made it with restic."""
+        return next((each for each in self.tags or () if re.fullmatch(POINT_ID, each)), "")
+
+
+class _Lock(Struct, frozen=True):
+    time: datetime
+    exclusive: bool = False
+    hostname: str = ""
+
+
+async def run_each(
+    function: Callable[[T], Awaitable[object]], items: Collection[T], limit: int = PARALLEL_REQUESTS
+) -> None:
+    waiting = iter(items)
+
+    async def work() -> None:
+        for item in waiting:
+            await function(item)
+
+    async with open_plain_nursery() as nursery:
+        for _ in range(min(limit, len(items))):
+            nursery.start_soon(work)
+
+
+class ResticStore:
+    """All methods raise StoreError.
+
+    Args:
+        path: the repository's folder in `location`. With `secret`, it determines the key.
+        check: raises StoreError unless the location has the right repository. Without it, the store is read-only.
+        cache: a directory for copies of index files and trees. What verifies or restores a backup must have none.
+    """
+
+    def __init__(
+        self,
+        location: Location,
+        secret: bytes,
+        path: str,
+        check: Callable[[], Awaitable[None]] | None,
+        cache: Path | None = None,
+    ) -> None:
+        self.key = Key(hashlib.blake2b(path.encode(), key=secret, person=b"hivemind-restic").digest())
+        self.is_writable = check is not None
+        self._location, self._path, self._check, self._cache = location, path, check, cache
+        self._is_prepared = False
+
+    def __str__(self) -> str:
+        return f"{self._location}/{self._path}"
+
+    def describe(self, folder: str, name: str) -> str:
+        return "/".join(filter(None, (str(self), _locate(folder, name), name)))
+
+    async def list_sizes(self, folder: str) -> dict[str, int]:
+        store = self._location.open(self._path, folder)
+        stored = await (store.list_nested() if folder == DATA else store.stored())
+        sizes = {each.name.rpartition("/")[2]: each.size_bytes for each in stored}
+        return {name: size for name, size in sizes.items() if _ID.fullmatch(name)}
+
+    async def read(self, folder: str, name: str, start: int = 0, size: int = _MAX_SMALL_BYTES) -> bytes:
+        """Raises ObjectMissing."""
+        return await self._location.open(self._path, _locate(folder, name)).read_range(name, start, size)
+
+    async def read_cached(self, folder: str, name: str, size: int) -> bytes:
+        """Return a whole object. Raises ObjectMissing."""
+        if self._cache is None:
+            return await self.read(folder, name, 0, size)
+        if (data := await trio.to_thread.run_sync(_read_copy, self._cache / name)) is None:
+            await self.remember(name, data := await self.read(folder, name, 0, size))
+        return data
+
+    async def remember(self, name: str, data: bytes) -> None:
+        if self._cache is not None:
+            await trio.to_thread.run_sync(_write_copy, self._cache / name, data)
+
+    async def trim_cache(self, kept: Collection[str]) -> None:
+        if self._cache is not None:
+            await trio.to_thread.run_sync(_remove_copies, self._cache, kept)
+
+    async def _prepare(self) -> None:
+        if self._check is None:
+            raise StoreError(f"{self} is read-only for this cluster")
+        if not self._is_prepared:
+            # Otherwise the folder could be created on the mount point of a disk that is not mounted.
+            await self._check()
+            await self._location.open(self._path).create_folder()
+            self._is_prepared = True
+
+    async def _put(self, folder: str, name: str, data: bytes) -> None:
+        await self._prepare()
+        store = self._location.open(self._path).open_folder(folder)
+        await store.create_folder()
+        await store.put(name, data)
+
+    async def add(self, folder: str, data: bytes) -> str:
+        """Store an object under its id, and return that."""
+        name = await trio.to_thread.run_sync(compute_id, data) if len(data) > _MAX_SMALL_BYTES else compute_id(data)
+        await self._put(_locate(folder, name), name, data)
+        return name
+
+    async def mark(self, name: str) -> None:
+        """Record for good that no backup may rely on a pack or an index file."""
+        await self._put(MARKS, name, b"")
+
+    async def remove_many(self, folder: str, names: Sequence[str]) -> None:
+        if names:
+            await self._prepare()
+            paths = [f"{name[:2]}/{name}" for name in names] if folder == DATA else names
+            await self._location.open(self._path, folder).remove_many(paths)
+
+    async def clear(self) -> None:
+        """Remove the remains of interrupted writes."""
+        await self._prepare()
+        await self._location.open(self._path).clear_nested()
+
+    async def has_room(self, size_bytes: int) -> bool:
+        """Return whether the store accepts a test object of this size."""
+        name = f"hivemind-probe-{secrets.token_hex(8)}"
+        try:
+            await self._put("", name, secrets.token_bytes(size_bytes))
+        except StoreUnavailable:
+            raise
+        except StoreError as error:
+            log.info("backup_target_refuses_writes", reason=str(error))
+            return False
+        await self._location.open(self._path).remove_many([name])
+        return True
+
+    async def initialize(self, passkey: Passkey | None) -> None:
+        """Write what restic needs to open the repository, unless it is there and intact."""
+        await self._prepare()
+        await self._provide("", _CONFIG, self.key.encode_config())
+        if passkey is not None:
+            key_file = self.key.encode_key_file(passkey)
+            await self._provide(_KEYS, compute_id(key_file), key_file)
+
+    async def _provide(self, folder: str, name: str, data: bytes) -> None:
+        with suppress(ObjectMissing):
+            if await self.read(folder, name) == data:
+                return
+        await self._put(folder, name, data)
+
+    async def check_files(self, snapshots: Iterable[str]) -> None:
+        """Raise RepositoryDamaged unless the config, the key files and these snapshots are intact."""
+        wanted = [(SNAPSHOTS, name, name) for name in snapshots] + [
+            (_KEYS, name, name) for name in await self.list_sizes(_KEYS)
+        ]
+        for folder, name, checksum in [("", _CONFIG, compute_id(self.key.encode_config())), *wanted]:
+            with suppress(ObjectMissing):
+                if compute_id(await self.read(folder, name)) == checksum:
+                    continue
+            raise RepositoryDamaged(f"all files can be read, but {self.describe(folder, name)} is missing or damaged")
+
+    async def replace_keys(self, passkey: Passkey) -> None:
+        await self.initialize(passkey)
+        current = compute_id(self.key.encode_key_file(passkey))
+        await self.remove_many(_KEYS, [name for name in await self.list_sizes(_KEYS) if name != current])
+
+    def encode_snapshot(self, stack: str, point_id: str, volume: str, tree: str, *, is_dump: bool) -> bytes:
+        """The result is always the same, so a lost snapshot can be written again from its manifest."""
+        at_s = parse_id_time(point_id)
+        time = format_time(int(at_s if math.isfinite(at_s) else 0) * 10**9)
+        origin = {"paths": [f"/{DUMP if is_dump else VOLUME}"], "hostname": stack, "username": "hivemind"}
+        return self.key.seal_repeatably({"time": time, "tree": tree, **origin, "tags": [point_id, volume]})
+
+    async def provide_snapshots(self, points: Iterable[RecoveryPoint], stored: Collection[str]) -> None:
+        """Write the snapshots of these points that are not among `stored`."""
+        for point in points:
+            for entry in point.volumes:
+                if entry.data.tree and (name := entry.data.name.removeprefix(SNAPSHOT_PREFIX)) not in stored:
+                    data = self.encode_snapshot(
+                        point.name, point.id, entry.name, entry.data.tree, is_dump=bool(entry.dump)
+                    )
+                    if compute_id(data) == name:
+                        await self.add(SNAPSHOTS, data)
+
+    async def read_snapshot(self, name: str) -> Snapshot | None:
+        """Return None for one that is gone or damaged."""
+        try:
+            return self.key.open_json(await self.read(SNAPSHOTS, name, size=1 << 22), Snapshot)
+        except (ObjectMissing, Corrupt):
+            return None
+
+    async def explain_lock(self, *, exclusive_only: bool) -> str:
+        """Return which lock a run of restic has on the repository; "" if none."""
+        for name in await self.list_sizes(_LOCKS):
+            # restic also ignores locks that it cannot read.
+            with suppress(ObjectMissing, Corrupt):
+                lock = self.key.open_json(await self.read(_LOCKS, name), _Lock)
+                if (lock.exclusive or not exclusive_only) and clock.now_s() < lock.time.timestamp() + _STALE_LOCK_S:
+                    return f"restic on {lock.hostname!r:.80} has locked {self}; if it has ended, run `restic unlock`"
+        return ""
+
+
+def _locate(folder: str, name: str) -> str:
+    return f"{DATA}/{name[:2]}" if folder == DATA else folder
+
+
+def _read_copy(path: Path) -> bytes | None:
+    try:
+        data = path.read_bytes()
+    except OSError:
+        return None
+    return data if compute_id(data) == path.name else None
+
+
+def _write_copy(path: Path, data: bytes) -> None:
+    try:
+        path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        path.write_bytes(data)
+    except OSError as error:
+        log.info("backup_cache_not_written", reason=str(error))
+
+
+def _remove_copies(cache: Path, kept: Collection[str]) -> None:
+    try:
+        for path in cache.glob("*"):
+            if path.name not in kept:
+                path.unlink(missing_ok=True)
+    except OSError as error:
+        log.info("backup_cache_not_trimmed", reason=str(error))

@@ -1,0 +1,197 @@
+"""Trees, each of which lists one directory as JSON, sorted by the bytes of the names.
+
+We write one entry per line, so that a directory with a million files is read without holding all of them in memory.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import re
+import stat
+from collections.abc import Iterable, Iterator, Mapping
+from datetime import datetime, timedelta
+from functools import lru_cache
+from typing import Annotated, Any
+
+import msgspec
+import zstandard
+from msgspec import Meta, Struct
+
+from runtime.backups.repository.restic.crypto import Corrupt, Id
+from runtime.volumes.thread_streams import open_pieces
+
+VOLUME, DUMP = "volume", "dump"
+"""The one entry of a snapshot's root. restic keeps no owner and mode for the root itself."""
+TYPES = {
+    stat.S_IFREG: ("file", 0),
+    stat.S_IFDIR: ("dir", 1 << 31),
+    stat.S_IFLNK: ("symlink", 1 << 27),
+    stat.S_IFIFO: ("fifo", 1 << 25),
+    stat.S_IFBLK: ("dev", 1 << 26),
+    stat.S_IFCHR: ("chardev", 1 << 26 | 1 << 21),
+}
+"""restic's name of each type, and its bits in Go's `FileMode`."""
+FORMATS = {name: number for number, (name, _) in TYPES.items()}
+_SPECIAL_BITS = ((stat.S_ISUID, 1 << 23), (stat.S_ISGID, 1 << 22), (stat.S_ISVTX, 1 << 20))
+_START, _END = b'{"nodes":[\n', b"]}\n"
+_BUFFERED_BYTES = 1 << 20
+_EPOCH, _SECOND = datetime(1970, 1, 1), timedelta(seconds=1)
+_FIRST_S, _LAST_S = (datetime.min - _EPOCH) // _SECOND, (datetime.max - _EPOCH) // _SECOND
+_UNQUOTED = re.compile('["\\\\\x00-\x1f\udc80-\udcff]')
+_QUOTED = re.compile(rb"\\x([0-9a-f]{2})")
+_Number = Annotated[int, Meta(ge=0)]
+
+
+class Attribute(Struct, frozen=True, omit_defaults=True, gc=False):
+    """restic has no place for a name that is not UTF-8, and ignores `name_raw`."""
+
+    name: str
+    value: bytes | None
+    name_raw: bytes = b""
+
+
+class Node(Struct, omit_defaults=True, gc=False):
+    """An entry of a directory, with restic's field names. `name` is quoted as in Go."""
+
+    name: str
+    type: str
+    mode: _Number = 0
+    mtime: str = ""
+    atime: str = ""
+    ctime: str = ""
+    uid: _Number = 0
+    gid: _Number = 0
+    inode: int = 0
+    device_id: int = 0
+    size: _Number = 0
+    links: int = 0
+    linktarget: str = ""
+    linktarget_raw: bytes = b""
+    extended_attributes: tuple[Attribute, ...] = ()
+    device: _Number = 0
+    content: list[Id] | None = None
+    subtree: Id | None = None
+
+    @property
+    def permissions(self) -> int:
+        return self.mode & 0o777 | sum(ours for ours, theirs in _SPECIAL_BITS if self.mode & theirs)
+
+    @property
+    def mtime_ns(self) -> int:
+        """Raises ValueError."""
+        return _parse_second(self.mtime[:19]) * 10**9 + int(self.mtime[20:29])
+
+    @property
+    def target(self) -> str:
+        return _decode(self.linktarget_raw or self.linktarget.encode())
+
+    @property
+    def attributes(self) -> dict[str, bytes]:
+        return {_decode(each.name_raw or each.name.encode()): each.value or b"" for each in self.extended_attributes}
+
+
+class _Tree(Struct, frozen=True):
+    nodes: list[Node] | None = None
+
+
+_ENCODER, _DECODER = msgspec.json.Encoder(), msgspec.json.Decoder(Node)
+
+
+def _decode(name: bytes) -> str:
+    return name.decode("utf-8", "surrogateescape")
+
+
+def _split_text(text: str) -> tuple[str, bytes]:
+    """Return a name as Unicode, and also its bytes if they are not UTF-8."""
+    raw = os.fsencode(text)
+    valid = raw.decode(errors="replace")
+    return valid, b"" if valid.encode() == raw else raw
+
+
+def quote_name(name: bytes) -> str:
+    return _UNQUOTED.sub(lambda found: f"\\x{ord(found[0]) & 0xFF:02x}", _decode(name))
+
+
+def unquote_name(name: str) -> bytes:
+    return _QUOTED.sub(lambda found: bytes([int(found[1], 16)]), name.encode()) if "\\" in name else name.encode()
+
+
+@lru_cache(maxsize=1024)
+def _format_second(second: int) -> str:
+    return (_EPOCH + min(max(second, _FIRST_S), _LAST_S) * _SECOND).isoformat()
+
+
+@lru_cache(maxsize=1024)
+def _parse_second(text: str) -> int:
+    return (datetime.fromisoformat(text).replace(tzinfo=None) - _EPOCH) // _SECOND
+
+
+def format_time(time_ns: int) -> str:
+    return f"{_format_second(time_ns // 10**9)}.{time_ns % 10**9:09}Z"
+
+
+def describe_file(name: bytes, status: os.stat_result, attributes: Mapping[str, bytes], target: str) -> Node:
+    """Return a node without contents. It has no access time, which would change the tree at each backup."""
+    (kind, mode), mtime = TYPES[stat.S_IFMT(status.st_mode)], format_time(status.st_mtime_ns)
+    mode |= status.st_mode & 0o777
+    if status.st_mode & 0o7000:
+        mode |= sum(theirs for ours, theirs in _SPECIAL_BITS if status.st_mode & ours)
+    ctime = format_time(status.st_ctime_ns)
+    node = Node(quote_name(name), kind, mode, mtime, mtime, ctime, status.st_uid, status.st_gid, status.st_ino)
+    if kind != "dir":
+        node.links = status.st_nlink
+    if kind in ("dev", "chardev"):
+        node.device = status.st_rdev
+    if target:
+        node.linktarget, node.linktarget_raw = _split_text(target)
+    if attributes:
+        named = ((_split_text(key), value) for key, value in sorted(attributes.items()))
+        node.extended_attributes = tuple(Attribute(text, value, raw) for (text, raw), value in named)
+    return node
+
+
+class TreeBuilder:
+    """Encodes the nodes of one directory. A large one is compressed as it grows."""
+
+    def __init__(self) -> None:
+        self._plain, self._separator, self._size = bytearray(_START), b"", 0
+        self._checksum, self._packed = hashlib.sha256(), bytearray()
+        self._stream: Any = None
+
+    def add(self, node: Node) -> None:
+        self._plain += b"%s%s\n" % (self._separator, _ENCODER.encode(node))
+        self._separator = b","
+        if len(self._plain) > _BUFFERED_BYTES:
+            self._stream = self._stream or zstandard.ZstdCompressor().compressobj()
+            self._packed += self._stream.compress(self._take())
+
+    def _take(self) -> bytearray:
+        plain, self._plain = self._plain, bytearray()
+        self._checksum.update(plain)
+        self._size += len(plain)
+        return plain
+
+    def finish(self, compressor: zstandard.ZstdCompressor) -> tuple[str, bytes, int]:
+        """Return the tree's id, its compressed form, and its size."""
+        self._plain += _END
+        if self._stream is None:
+            packed = compressor.compress(self._take())
+        else:
+            packed = b"".join((self._packed, self._stream.compress(self._take()), self._stream.flush()))
+        return self._checksum.hexdigest(), packed, self._size
+
+
+def decode_tree(pieces: Iterable[bytes]) -> Iterator[Node]:
+    """Raises Corrupt."""
+    plain = open_pieces(pieces)
+    try:
+        if (first := plain.readline()) != _START:
+            # restic has written it.
+            yield from msgspec.json.decode(first + plain.read(), type=_Tree).nodes or ()
+            return
+        for line in plain:
+            if line != _END:
+                yield _DECODER.decode(line.removeprefix(b","))
+    except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
+        raise Corrupt from error

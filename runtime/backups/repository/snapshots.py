@@ -1,0 +1,70 @@
+"""The restic repositories of all stacks and incarnations, and the passphrase by which restic opens them."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+
+import msgspec
+import trio
+from msgspec import Struct
+
+from runtime.backups.repository import key_file
+from runtime.backups.repository.errors import RepositoryDamaged
+from runtime.backups.repository.restic.crypto import Passkey, derive_passkey
+from runtime.backups.repository.restic.store import ResticStore, run_each
+from runtime.backups.repository.sealed_store import CLUSTERS, SealedStore, check_name
+from runtime.volumes.backups.location import Location
+
+_RESTIC, _PASSKEY = "restic", "passkey"
+
+
+class _StoredPasskey(Struct, frozen=True):
+    """`checksum` is that of the repository's key file. Version 0.6.0 changes only that file with the passphrase."""
+
+    checksum: str
+    passkey: Passkey
+
+
+async def hash_passphrase(passphrase: str) -> Passkey:
+    """Raises StoreError."""
+    return await trio.to_thread.run_sync(derive_passkey, key_file.normalize_passphrase(passphrase))
+
+
+class ResticStores:
+    """All methods raise StoreError. `check` and `cache` are those of `ResticStore`, for all stacks."""
+
+    def __init__(
+        self, location: Location, key: bytes, check: Callable[[], Awaitable[None]], cache: Path | None
+    ) -> None:
+        self._location, self._key, self._check, self._cache = location, key, check, cache
+
+    def open(self, incarnation: str, stack: str, *, is_writable: bool, is_cached: bool = False) -> ResticStore:
+        path = "/".join(map(check_name, (CLUSTERS, incarnation, _RESTIC, stack)))
+        cache = self._cache / stack if self._cache is not None and is_cached else None
+        return ResticStore(self._location, self._key, path, self._check if is_writable else None, cache)
+
+    async def exists(self, incarnation: str, stack: str) -> bool:
+        return stack in await self._list_stacks(incarnation)
+
+    async def _list_stacks(self, incarnation: str) -> list[str]:
+        return await SealedStore(self._location, self._key, [CLUSTERS, incarnation, _RESTIC]).list_folders()
+
+    def _open_keys(self) -> SealedStore:
+        return SealedStore(self._location, self._key, [_RESTIC], self._check)
+
+    async def read_passkey(self) -> Passkey | None:
+        """Return None if nobody has entered the present passphrase in this version."""
+        try:
+            stored = msgspec.json.decode(await self._open_keys().get(_PASSKEY), type=_StoredPasskey)
+        except (RepositoryDamaged, msgspec.DecodeError):
+            return None
+        return stored.passkey if stored.checksum == (await key_file.read_key_file(self._location)).checksum else None
+
+    async def set_passkey(self, passkey: Passkey) -> None:
+        """Let the passphrase of the repository's key file, and no other, open all restic repositories."""
+        checksum = (await key_file.read_key_file(self._location)).checksum
+        await self._open_keys().put(_PASSKEY, msgspec.json.encode(_StoredPasskey(checksum, passkey)))
+        for incarnation in await SealedStore(self._location, self._key, [CLUSTERS]).list_folders():
+            stores = [self.open(incarnation, each, is_writable=True) for each in await self._list_stacks(incarnation)]
+            await run_each(lambda store: store.replace_keys(passkey), stores)
