@@ -32,7 +32,7 @@ class Use(enum.Enum):
     SCHEDULE = enum.auto()
     """Up to when a schedule has been handled."""
     IDENTITY = enum.auto()
-    """It is also on disks, in names or in signatures, and so never changes. Comparisons must allow for the future."""
+    """It is also on disks, or in names, commands or signatures, and so stays, even if it is in the future."""
     RECORD = enum.auto()
     """It describes something outside the state, such as a backup or a certificate, and stays as it is."""
     DURATION = enum.auto()
@@ -45,10 +45,11 @@ _FIELDS: Mapping[Use, str] = {
         acknowledged_at_s begun_at_s checked_at_s closed_at_s completed_at_s first_served_at_s joined_at_s kept_at_s
         last_used_s logged_in_at_s passed_at_s pushed_at_s read_at_s replaced_at_s requested_at_s scanned_at_s
         seen_at_s set_at_s stopped_at_s stored_at_s swapped_at_s OnceRecord.time_s StoredResponse.time_s
+        ExportMark.begin_s
     """,
     Use.WAIT: """
         since_s began_at_s failed_at_s free_at_s phase_since_s serving_since_s status_since_s step_at_s
-        token_key_since_s Autoscaled.at_s FailedOrder.at_s Setback.at_s ExportMark.begin_s
+        token_key_since_s Autoscaled.at_s FailedOrder.at_s Setback.at_s
     """,
     Use.DEADLINE: "locked_until_s previous_token_key_until_s retry_at_s Joining.until_s Standby.until_s",
     Use.EXPIRY: "ApiKey.expires_at_s JoinToken.expires_at_s",
@@ -56,6 +57,7 @@ _FIELDS: Mapping[Use, str] = {
     Use.IDENTITY: """
         BackupPolicy.created_at_s BackupSchedule.created_at_s Cluster.created_at_s Pipeline.created_at_s
         Restore.created_at_s StackDeploy.created_at_s User.created_at_s Volume.created_at_s PointResult.postdated_s
+        Handover.since_s
     """,
     Use.RECORD: """
         AuditRecord.time_s BackupResult.started_at_s BackupResult.ended_at_s BackupRun.started_at_s

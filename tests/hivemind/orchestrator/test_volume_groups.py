@@ -120,12 +120,16 @@ class Cluster(Feed):
         self.set_status(self.group.writer, NodeStatus.LOST)
         self.accepted(c.BeginFailover(self.group.id, self.group.epoch))
 
-    def choose(self, **ages_s):
-        """The leader's choice 11 s after the writer's last lease, if the mirrors' data has these ages then."""
+    def choose(self, errors_s=None, **ages_s):
+        """The leader's choice 11 s after the writer's last lease, if the mirrors' data has these ages then.
+
+        `errors_s`: by node, how far the writer's clock was ahead when it sent that data.
+        """
+        now_s = {each: 1e9 if errors_s is None else self.wall_s + errors_s.get(each, 0) for each in ages_s}
         group, leases = self.group, Leases(-100.0)
         leases._granted_s = dict.fromkeys(group.volumes, 0.0)
         found = {
-            node_id: MirrorStatus(round=f"r{age_s}", epoch=group.epoch, data_at_s=1e9 - age_s, age_s=age_s)
+            node_id: MirrorStatus(round=f"r{age_s}", epoch=group.epoch, data_at_s=now_s[node_id] - age_s, age_s=age_s)
             for node_id, age_s in ages_s.items()
         }
         answers = {node_id: dict.fromkeys(group.keys.values(), status) for node_id, status in found.items()}
@@ -401,6 +405,13 @@ def test_the_newest_copy_takes_over_and_the_old_data_is_kept():
     assert cluster.group.mirror_ids == ["n2", "n1"]
     assert [(copy.engine_name, copy.reason) for copy in cluster.state.kept_copies.values()] == [(old, "failed_over")]
     assert not cluster.state.discarded_copies
+
+
+@pytest.mark.parametrize("errors_s", [{}, {"n2": 7200}, {"n2": 3e7}, {"n3": -7200}, {"n3": -3e7}])
+def test_the_newest_copy_is_promoted_whatever_the_clock_of_the_writer_said(errors_s):
+    cluster = make_copied(copies=3)
+    cluster.lose_writer()
+    assert cluster.choose(errors_s, n2=14, n3=12).promotion.node_id == "n3"
 
 
 def test_a_copy_that_lags_more_than_max_loss_waits_for_an_order():
