@@ -22,7 +22,7 @@ from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import Migration, MigrationStatus, StackDeploy, StackDeployStatus
 from consensus.queries.endings import get_coming_revision, has_ended
 from consensus.queries.lost_replicas import is_on_lost_node
-from consensus.queries.stack_deploys import find_row, list_replicas
+from consensus.queries.stack_deploys import find_row, list_deploys, list_replicas
 from consensus.store import lookups
 from consensus.store.state import State
 
@@ -70,8 +70,9 @@ def track_migrations(draft: Draft) -> None:
 
 
 def wake_migrations(draft: Draft, row: StackDeploy) -> None:
-    """Make the leader plan the deploy's migrations again, because their start depends on its status."""
-    found = (_find_workload(draft.state, row, name) for name in row.migrations)
+    """Make the leader plan the stack's migrations again, because their start depends on the deploy's status."""
+    names = {name for each in list_deploys(draft.state, row.stack) for name in each.migrations}
+    found = (find_row(draft.state, "apps", row.stack, name) for name in names)
     draft.touched_apps.update(each.name for each in found if each is not None)
 
 

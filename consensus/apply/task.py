@@ -22,7 +22,7 @@ from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, not_found
 from consensus.queries.devices import map_device_holders
 from consensus.queries.endings import has_ended, keeps_old_revision
 from consensus.queries.expected_ports import collect_declared_ports
-from consensus.queries.lost_replicas import is_on_lost_node
+from consensus.queries.lost_replicas import is_on_lost_node, is_stranded
 from consensus.queries.operations import find_task_conflict
 from consensus.queries.restores import is_task_held
 from consensus.queries.stack_state import is_withheld
@@ -143,8 +143,11 @@ def remove(draft: Draft, command: RemoveTasks) -> AnyOutcome:
             task = _preempt(draft, task, command.preempted_by)
         if task.run:
             run.stop(draft, task)
-        else:
-            retire(draft, task)
+            continue
+        retire(draft, task)
+        app = draft.state.apps.get(task.app) if is_stranded(draft.state, task) else None
+        if app is not None and not app.spec.is_global and keeps_old_revision(draft.state, app, task.revision):
+            mint_task(draft, app, task.slot, task.revision)
     return Done()
 
 

@@ -15,6 +15,12 @@ def is_on_lost_node(state: State, task: Task) -> bool:
     return node is not None and node.status is NodeStatus.LOST
 
 
+def is_stranded(state: State, task: Task) -> bool:
+    """Return whether a wanted task does not serve, and is on a node that cannot start containers."""
+    node = state.nodes.get(task.node_id or "")
+    return node is not None and node.evacuated and task.wanted and not (state.serves(task) or task.status.final)
+
+
 def omit_succeeded(state: State, tasks: Collection[Task]) -> list[Task]:
     """Return `tasks` without those on lost nodes whose successor is among them, so that each replica counts once."""
     lost = {task.id for task in tasks if is_on_lost_node(state, task)}

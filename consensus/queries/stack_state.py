@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from consensus.model.app import App
 from consensus.model.namespace import short
-from consensus.model.stack_deploy import Migration, MigrationStatus, StackDeployStatus
+from consensus.model.stack_deploy import Migration, MigrationStatus, StackDeploy, StackDeployStatus
 from consensus.model.stack_state import CurrentDeploy
 from consensus.store import lookups
 from consensus.store.state import State
@@ -48,4 +48,10 @@ def is_withheld(state: State, app: App) -> bool:
     if not any(each.status is MigrationStatus.PENDING for each in list_tracked_runs(state, app)):
         return False
     rows = (state.stack_deploys[key] for key in state.get_members(lookups.OPEN_DEPLOYS, app.spec.namespace))
-    return any(row.status is StackDeployStatus.ROLLING_BACK and row.rollback_changes is None for row in rows)
+    return any(map(_awaits_rollback, rows))
+
+
+def _awaits_rollback(row: StackDeploy) -> bool:
+    if row.status is StackDeployStatus.QUEUED:
+        return row.source.kind == "rollback" and row.mode == "immediate" and not row.follows_restore
+    return row.status is StackDeployStatus.ROLLING_BACK and row.rollback_changes is None

@@ -22,6 +22,7 @@ from consensus.model.task import Task
 from consensus.model.wait import AwaitsApps, AwaitsWriter
 from consensus.queries.drain import awaits_migration, is_held, waits_for_handover
 from consensus.queries.endings import keeps_old_revision, list_awaited
+from consensus.queries.lost_replicas import is_stranded
 from consensus.queries.pool_moves import rollout_awaits_move
 from consensus.queries.writers import awaits_end_of, blocks_other_app
 from consensus.store.state import State
@@ -114,7 +115,7 @@ def _plan_set(state: State, app: App, replica_set: ReplicaSet, limits: Limits) -
     gone = [*turnover.finished, *chain.from_iterable(ending), *chain.from_iterable(giving), *stopped]
     if gone and keeps_old_revision(state, app, app.revision):
         # No successor can start, so those that replace lost replicas get the time to start.
-        gone = [task for task in gone if task.revision != app.revision or task.status.final]
+        gone = [task for task in gone if task.revision != app.revision or task.status.final or is_stranded(state, task)]
     kept = map_irreplaceable(state, app, replica_set, gone)
     removed = [task.id for task in gone if task.id not in kept]
     commands: list[CreateTasks | RemoveTasks] = [RemoveTasks(batch) for batch in batched(removed)]

@@ -110,7 +110,7 @@ def stack(one, tmp_path):
     one.cli(1, "stack", "rm", made.name)
 
 
-def test_the_update_of_a_one_shot_runs_once_and_a_failed_one_does_not_bring_the_old_version_back(stack):
+def test_the_update_of_a_one_shot_runs_once_and_a_failed_one_does_not_run_the_old_version(stack):
     for version, exit_code in (1, 0), (2, 0), (3, 1), (3, 1), (2, 0):
         stack.write(
             {"buckets": service(f"tell made {version}; exit {exit_code}", volumes=["data:/data"])},
@@ -118,7 +118,9 @@ def test_the_update_of_a_one_shot_runs_once_and_a_failed_one_does_not_bring_the_
         )
         stack.deploy(code=exit_code)
     assert STORY == ["made 1", "made 2", "made 3", "made 3", "made 2"]
-    assert stack.list_deployments("buckets") == ["completed", "failed", "completed"]
+    assert stack.list_deployments("buckets") == ["completed", *["failed", "completed"] * 2], (
+        "each failure is rolled back"
+    )
     assert stack.list_alerts() == []
 
 
@@ -223,7 +225,7 @@ def test_a_failed_migration_fails_the_deploy_and_the_old_app_stays(stack, keys):
         assert ("exited with code 7" in text, "migration 2" in text) == (True, True), text
         assert stack.list_deployments("app")[-1] == "rolled_back"
         assert (STORY, stack.count_running()["app"]) == (["migration 2"], 1)
-    assert stack.list_deployments("migrate") == ["failed"]
+    assert stack.list_deployments("migrate") == ["failed", "completed"] * 2
     (last, *_) = (each for each in stack.get("/deployments")["deployments"] if each["app_name"] == "app")
     assert last["message"] == "migrate, which it depends on, has failed: exited with code 7"
     assert stack.get(f"/deployments/{last['id']}")["failed_replicas"][0]["logs"] == "migration 2\n"

@@ -105,7 +105,7 @@ def test_a_return_says_that_a_migration_stays(stack):
     text = deploy(stack, make_services(2, True), code=1)
     assert "migrate has completed: what it has done, such as a migration, is not rolled back" in text
     assert STORY == ["migration 1", "migration 2"]
-    assert list_changes(stack, make_services(1, False)) == [("update", "migrate")]
+    assert list_changes(stack, make_services(1, False)) == [("start", "migrate")]
 
 
 def test_a_rollback_takes_back_the_last_deploy_and_a_second_one_the_rollback(stack):

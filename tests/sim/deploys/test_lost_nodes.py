@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import pytest
 import trio
+from msgspec.structs import replace
 
+from consensus.commands import EvacuateNode, ReportConditions
+from consensus.model.node import ConditionKind, NodeCondition
 from consensus.model.task import TaskState
 from tests.sim.deploys.world import AFTER_MIGRATION, open_world, service
 
@@ -132,3 +135,18 @@ async def test_the_wait_is_short_if_the_old_version_stays_down(clock, cluster):
     find_migration_node(cluster).stop(power=True)
     await trio.sleep(120)
     assert (await cluster.get(2))["status"] == "rolling_back"
+
+
+async def test_the_old_version_leaves_a_node_whose_engine_fails_during_the_migration(clock, cluster):
+    await cluster.deploy(make_release(1, migration_nodes="== n0", web_nodes="!= n0"))
+    (old,) = cluster.fsm.state.list_app_tasks(cluster.app("web").name)
+    await cluster.submit(make_release(2, "migrate-500", migration_nodes="== n0", web_nodes="!= n0"))
+    await trio.sleep(10)
+    cluster.nodes[old.node_id].containers[old.id] = replace(old.status, state=TaskState.FAILED)
+    cluster.changed()
+    condition = NodeCondition(kind=ConditionKind.ENGINE_UNAVAILABLE, message="connection refused")
+    await cluster.propose(ReportConditions(old.node_id, cluster.nodes[old.node_id].boot_id, (condition,)))
+    await cluster.propose(EvacuateNode(old.node_id))
+    await trio.sleep(30)
+    (new,) = filter(cluster.fsm.state.serves, cluster.fsm.state.list_app_tasks(old.app))
+    assert (new.revision, new.node_id == old.node_id) == (old.revision, False)
