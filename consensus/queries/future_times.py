@@ -27,7 +27,7 @@ def is_rewound(command: RewindTimes, use: Use, at_s: float) -> bool:
 
 def list_future_s(row: Struct, command: RewindTimes) -> list[float]:
     """Return the times in a row that `command` sets back."""
-    found_s = []
+    found_s: list[float] = []
 
     def note(_: Struct, use: Use, at_s: float) -> float:
         if is_rewound(command, use, at_s):
