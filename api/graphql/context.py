@@ -16,6 +16,7 @@ from api.http.errors import ApiError, InvalidRequest, NotFound
 from api.resources.noun import ReadContext
 from api.routes.cluster import ClusterAnswer, cluster_answer
 from api.routes.images import ImageItem
+from consensus.store.state import State
 from runtime.container_access import ContainerStats
 
 
@@ -29,9 +30,17 @@ class FrozenCluster:
         self.unfit, self.failing_parts = view.unfit, view.failing_parts
         self.is_behind = view.is_behind
         self._members = dict(view.members())
+        self._quorum_loss = view.explain_quorum_loss()
 
     def members(self) -> Mapping[str, MemberView]:
         return self._members
+
+    def add_observations(self, state: State) -> State:
+        """The query's state has them already."""
+        return state
+
+    def explain_quorum_loss(self) -> str:
+        return self._quorum_loss
 
     async def catch_up(self) -> None:
         raise RuntimeError("call catch_up before the query begins")

@@ -171,6 +171,8 @@ def test_survivors_show_a_lost_quorum_and_send_it_once(simulate, notices, nodes)
     assert read(cluster, nodes, "/alerts/quorum-lost")["severity"] == "critical"
     assert message in " ".join(cluster.cli(nodes, "status").stderr.split())
     assert "quorum-lost" in cluster.cli(nodes, "alert", "ls").stdout
+    with cluster.client(nodes) as client:
+        assert "quorum-lost" in client.post("/api/graphql", json={"query": "{ alerts { id } }"}).text
     refused = write(cluster, nodes)
     assert (refused.status_code, message in refused.json()["error"]["message"]) == (503, True)
     unknown = {each["node_id"] for each in containers(cluster, nodes, "web") if each["status"] == "unknown"}
