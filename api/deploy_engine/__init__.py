@@ -22,6 +22,7 @@ secret_rows.py the secrets in which stacks and releases keep their own data
 reverts.py    warnings about the domains, guards and manual changes that a deploy removes
 route_guards.py  finds the route that serves a path, and compares guards
 settings_merge.py  merges a stack's settings into its specs; settings_store.py: reads and writes them
+settings_patch.py  the request that changes the settings
 stack_jobs.py stops and starts a stack's scheduled jobs with the stack
 stages.py     the changes that a deploy defers until its new services are healthy
 submission.py commits the first changes of a stack's deploy together with its row

@@ -9,6 +9,7 @@ from typing import Any
 import msgspec
 from msgspec import inspect
 
+from api.deploy_engine.settings_patch import StackSettingsBody
 from api.views.address import NewAddressBody
 from api.views.namespace import NamespaceItem
 from api.views.reboot import RebootBody
@@ -222,6 +223,10 @@ _BY_TYPE: Mapping[type[msgspec.Struct], dict[str, Any]] = {
     JobSpec: _JOB,
     PipelineSpec: _PIPELINE,
     StackSourceBody: {"repository_url": "https://github.com/user/repo", "stack_config": {"path": "deploy"}},
+    StackSettingsBody: {
+        "variables": {"GREETING": "hello"},
+        "services": {"web": {"routes": [{"domain": "shop.example.com", "port": 80}], "replicas": 2}},
+    },
     NetworkPolicy: _POLICY,
     NamespaceItem: _NAMESPACE,
     VulnerabilityException: _EXCEPTION,

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from msgspec import Struct
 
+from api.deploy_engine.settings_patch import StackSettingsBody
 from api.deploy_engine.settings_store import load_settings
 from api.dispatch.call import Call, refuse_problems
 from api.formats.compose.deploying import StackAnswer
 from api.formats.compose.settings_change import change_settings
-from api.formats.compose.settings_patch import StackSettingsBody
 from api.formats.compose.settings_view import StackSettingsAnswer, describe_settings
 from api.http.responses import Response
 from api.resources.route import Route
@@ -39,15 +39,17 @@ async def update_stack_settings(call: Call) -> Response:
     """
     body = await call.decode_body(StackSettingsBody)
     name = parse_stack_name(call.path["stack_name"])
+    refuse_problems(body.problems())
     for need in (SEE_ENV, Need(Access.OPERATE, "apps:update")):
         call.identity.authorise_in(need, name)
-    refuse_problems(body.problems())
     return Response(await change_settings(call, name, body))
 
 
 async def get_stack_variables(call: Call) -> Response:
     """Get the stack variables to apply to the files before a deploy; none for an unknown stack."""
     name = parse_stack_name(call.path["stack_name"])
+    if not call.identity.reach(SEE_ENV).holds(name):
+        require_visible_apps(call)
     call.identity.authorise_in(SEE_ENV, name)
     return Response(StackVariablesAnswer(load_settings(call, name).file_variables))
 

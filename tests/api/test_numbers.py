@@ -20,7 +20,8 @@ HARMLESS = {
         uid gid fs_group group_add version pinned revision approve StackUndoBody.number
         to value chat_id TemplateInstallBody.ports""",
     "is an order that the next one takes back": """replicas min max gpus cpu memory Resources.cpu_limit
-        Defaults.cpu_limit memswap_limit oom_score_adj ulimits soft hard weight weights percentage steps completions
+        Defaults.cpu_limit ServiceChange.resources
+        memswap_limit oom_score_adj ulimits soft hard weight weights percentage steps completions
         parallelism disk_size_gb monthly_cost_limit hourly_price sample_rate uses limit cpu_target tolerance hsts
         RateLimit.requests RateLimit.period RateLimit.burst Cors.max_age""",
     "only paces or ends work that can be repeated": """interval timeout timeout_seconds retries start_period

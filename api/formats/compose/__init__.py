@@ -28,7 +28,7 @@ rollbacks.py         rolls a stack back, with its stored files
 routes.py            the routes of services: those in `x-hivemind`, or else what labels of Traefik ask for
 schedules.py         services with a schedule, which become jobs
 service.py           turns a service of a compose file into an app
-settings_change.py   changes a stack's settings by a deploy of what runs; settings_patch.py: its request
+settings_change.py   changes a stack's settings by a deploy of what runs
 settings_export.py   adds the settings to the exported files
 settings_rollback.py  what a rollback does with the settings
 settings_view.py     the settings as the API shows them, each with its source

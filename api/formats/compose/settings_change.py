@@ -16,6 +16,12 @@ from api.deploy_engine.deploying import conceal_variables, deploy
 from api.deploy_engine.execution import Deployed, execute, rehearse_plan
 from api.deploy_engine.route_guards import name_route
 from api.deploy_engine.settings_merge import SettingsMerge
+from api.deploy_engine.settings_patch import (
+    StackSettingsBody,
+    VariableChanges,
+    describe_changes,
+    patch_settings,
+)
 from api.deploy_engine.settings_store import (
     find_git_config,
     load_deployed,
@@ -30,12 +36,6 @@ from api.dispatch.call import Call
 from api.formats.compose.decrypted_files import separate_decrypted
 from api.formats.compose.deploying import StackAnswer, list_present, translate_stack
 from api.formats.compose.rereading import apply_difference, reread
-from api.formats.compose.settings_patch import (
-    StackSettingsBody,
-    VariableChanges,
-    describe_changes,
-    patch_settings,
-)
 from api.formats.compose.stack_variables import list_other_secret_variables
 from api.formats.compose.stored_files import load_files
 from api.http.errors import Conflict, InvalidRequest, NotFound, translate_refusal

@@ -290,7 +290,7 @@ def test_manifests_from_git_keep_their_settings(shop, git):
     assert (shop.read("VERSION", "MODE"), shop.list_domains()) == (["2", "b"], [shop.domain])
 
 
-def test_variables_stand_in_for_a_missing_env_file_from_the_first_deploy(shop):
+def test_variables_stand_in_for_a_missing_env_file_from_the_first_deploy(shop, git):
     lines = "# mail\r\nexport GREETING=\"hello world\"\r\nKEY='a$b # c'\r\n"
     (shop.folder / "saved.env").write_bytes(lines.encode("utf-16"))
     assert "first deploy gets" in shop.env("import", "--secret", shop.folder / "saved.env")
@@ -300,6 +300,9 @@ def test_variables_stand_in_for_a_missing_env_file_from_the_first_deploy(shop):
     assert shop.read("KEY", "NEEDED", "MORE") == ["rotated", "rotated", "1"]
     assert "rotated" not in shop.env("ls")
     assert "KEY is required" in shop.env("unset", "KEY", fails=True)
+    shop.write(2, env_file=".env", environment={"NEEDED": "${KEY:?}", "VERSION": "2"})
+    shop.push(git)
+    assert shop.read("VERSION", "NEEDED", "MORE") == ["2", "rotated", "1"]
 
 
 def test_each_variable_names_its_source_and_manual_changes_stay_until_the_files_are_deployed(shop):
