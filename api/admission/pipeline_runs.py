@@ -18,6 +18,7 @@ _REQUESTS = frozenset(
     {
         "PUT /stacks/{stack_name}",
         "POST /stacks/{stack_name}/revert",
+        "GET /stacks/{stack_name}/variables",
         "GET /stacks/{stack_name}/deploys",
         "GET /stacks/{stack_name}/deploys/{number}",
         "POST /manifests",

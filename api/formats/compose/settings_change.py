@@ -52,6 +52,7 @@ from consensus.model.mounts import DataMount
 from consensus.model.secret_references import SHORTEST
 from consensus.model.stack_deploy import DeploySource, StackDeployStatus
 from consensus.model.stack_settings import StackSettings
+from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import refuse_level
 from consensus.queries import data_uses
 from consensus.queries.restores import find_open_restore
@@ -308,9 +309,11 @@ def _merge(
     return merge.finish(), warnings
 
 
-def _apply_difference(spec: W, old: W, new: W) -> W:
+def _apply_difference(spec: AppSpec | JobSpec, old: WorkloadSpec, new: WorkloadSpec) -> AppSpec | JobSpec:
     changed = apply_difference(*map(msgspec.to_builtins, (spec, old, new)))
-    return drop_stale_digests(msgspec.convert(changed, type(spec)), spec)
+    if isinstance(spec, AppSpec):
+        return drop_stale_digests(msgspec.convert(changed, AppSpec), spec)
+    return drop_stale_digests(msgspec.convert(changed, JobSpec), spec)
 
 
 def _select_changed(state: State, stack: str, running: Wanted, wanted: Wanted) -> Wanted:

@@ -24,6 +24,7 @@ from api.formats.compose.stack_variables import list_secret_variables
 from api.formats.compose.stored_files import load_files
 from consensus.model.app_spec import AppSpec
 from consensus.model.catalog_source import TEMPLATE_SECRET
+from consensus.model.container_settings import ContainerSettings
 from consensus.model.expansion import TooLarge
 from consensus.model.http_route import HttpRoute
 from consensus.model.secret_references import PREFIX, REFERENCE, SHORTEST
@@ -161,10 +162,10 @@ def _describe_setting(
 def _describe_service_variables(
     settings: StackSettings, running: Wanted, deployed: Mapping[str, AppSpec | None], origin: Source
 ) -> Iterator[StackVariable]:
-    containers = {each.name: each for spec in running.workloads for each in spec.sidecars}
-    for service, container in sorted(
-        (dict.fromkeys(settings.services) | containers | running.apps | running.jobs).items()
-    ):
+    containers: dict[str, ContainerSettings] = {each.name: each for spec in running.workloads for each in spec.sidecars}
+    containers.update((spec.name, spec) for spec in running.workloads)
+    for service in sorted({*settings.services, *containers}):
+        container = containers.get(service)
         own, hidden = settings.get_service(service), settings.hidden.get(service, FileValues())
         source: Source = origin if own.spec is None else "setting"
         replaced = {*hidden.env, *(each.env for each in (*hidden.secrets, *hidden.configs))}
