@@ -103,9 +103,9 @@ class SettingsMerge:
             ports = sorted({each.port for each in saved.get(name, ()) if isinstance(each.port, int)} - known)
             if ports and len(known) == 1:
                 # With a second port, routes must name theirs.
-                unnamed = [each for each in routes if each.port is None and each.redirect is None]
-                replaced += [given[each.key] for each in unnamed if each.key not in active and each == given[each.key]]
-                routes = [replace(each, port=min(known)) if each in unnamed else each for each in routes]
+                unnamed = {each.key: each for each in routes if each.port is None and each.redirect is None}
+                replaced += [each for key, each in unnamed.items() if key not in active and each == given[key]]
+                routes = [replace(each, port=min(known)) if each.key in unnamed else each for each in routes]
             if routes != spec.routes or ports:
                 self.specs[name] = replace(spec, routes=routes, ports=[*spec.ports, *map(Port, ports)])
             self._hide(name, routes=tuple(replaced), added_ports=tuple(ports))
