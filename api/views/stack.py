@@ -57,6 +57,7 @@ class StackItem(Struct, frozen=True, kw_only=True):
         deployed_at: the start of the last deploy that changed its files, or created or updated an app.
         last_deploy: the newest deploy; null if the stack has none on record.
         clone_of: the stack of which it is an isolated clone; null for other stacks.
+        blocks_outbound: whether it is a clone whose containers cannot reach the internet, nodes or published ports.
         summary: one status with one sentence, which combines the other fields and the history.
     """
 
@@ -74,6 +75,7 @@ class StackItem(Struct, frozen=True, kw_only=True):
     last_deploy: StackDeploySummary | None = None
     clone_of: str | None = None
     summary: StackSummary | None = None
+    blocks_outbound: bool = False
 
 
 class StackDetail(StackItem, frozen=True, kw_only=True):
@@ -189,7 +191,9 @@ def _decide_status(
 def stack_detail(state: State, name: str, apps: Sequence[App], now_s: float, deploy_watch_s: float) -> StackDetail:
     detail = _describe_stack(state, name, apps, now_s, deploy_watch_s)
     summary = summarise_stack(state, Observed(**same_fields(Observed, detail)), now_s, deploy_watch_s)
-    return replace(detail, summary=summary, clone_of=state.clones[name].source if name in state.clones else None)
+    if (clone := state.clones.get(name)) is not None:
+        detail = replace(detail, clone_of=clone.source, blocks_outbound=not clone.outbound)
+    return replace(detail, summary=summary)
 
 
 def _describe_stack(state: State, name: str, apps: Sequence[App], now_s: float, deploy_watch_s: float) -> StackDetail:

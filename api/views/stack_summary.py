@@ -84,10 +84,14 @@ def _find_active(entries: Sequence[Entry]) -> Entry | None:
 
 
 def _explain_trouble(stack: Observed, failed: StackHistoryEntry | None) -> StackSummary:
-    unwell = [f"{each.name} is {each.status.replace('_', ' ')}" for each in stack.services if each.status not in WELL]
+    unwell = [f"{each.name} {_describe_status(each.status)}" for each in stack.services if each.status not in WELL]
     facts = [_join(unwell), stack.message, "" if failed is None else _describe_failure(failed)]
     tone: Tone = "bad" if failed or stack.status in ("failed", "degraded") else "busy" if unwell else "quiet"
     return _make(stack.status, tone, "; ".join(filter(None, facts)) or "nothing is deployed yet", failed)
+
+
+def _describe_status(status: str) -> str:
+    return "has failed" if status == "failed" else f"is {status.replace('_', ' ')}"
 
 
 def _compare_with_repository(stack: Observed, version: str) -> StackSummary | None:

@@ -32,7 +32,7 @@ def update(draft: Draft, stack: str, **changes: Any) -> None:
     changed = replace(row or StackState(stack=stack), **changes)
     if changed != row:
         draft.put(changed)
-    new, old = changed.current, row and row.current
+    new, old = changed.current, None if row is None else row.current
     if new is not None and (old is None or (old.number, old.restore) != (new.number, new.restore)):
         git_commit.follow(draft, stack, new)
 

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from api.views.stack import apps_by_stack, stack_detail
-from consensus.commands import AdvanceDeployment
+from consensus.commands import AdvanceDeployment, PushImage
+from consensus.model.cluster_image import ImageVersion
 from consensus.model.deployment import Move
 
 
@@ -94,3 +97,24 @@ async def test_stopped_apps_do_not_count_as_running(admin: Any, world: Any) -> N
     await admin.send("POST", "/stacks/shop/stop")
     stack = await admin.get("/stacks/shop")
     assert (stack["status"], stack["running_apps"], stack["apps"]) == ("scaled_down", 0, 2)
+
+
+@pytest.mark.parametrize("is_replaced", [False, True], ids=["clone", "rollback"])
+async def test_an_unchanged_build_keeps_the_running_image(admin: Any, world: Any, is_replaced: bool) -> None:
+    async def push(digit: str) -> str:
+        version = ImageVersion(
+            digest=f"sha256:{digit * 64}", size_bytes=1, blobs=[], holders=["node-1"], made_from=digit
+        )
+        await world.propose(PushImage("staging", "shop-web", version))
+        return version.digest
+
+    digest = await push("a")
+    assert (await admin.send("PUT", "/stacks/staging", {"compose": {"services": {"web": {"image": "shop-web"}}}}))[
+        0
+    ] == 200
+    if is_replaced:
+        await push("b")
+    _, read = await admin.send("POST", "/stacks/staging/compose", {"file": "services: {web: {build: .}}"})
+    status, plan = await admin.send("PUT", "/stacks/staging", {"compose": read["compose"], "dry_run": True})
+    assert status == 200, plan
+    assert read["compose"]["services"]["web"]["image"] == "shop-web" + f"@{digest}" * is_replaced

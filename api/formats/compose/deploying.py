@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from functools import partial
 from typing import Any
 
@@ -46,6 +46,7 @@ from api.views.stack import (
     FOLDER_LABEL,
     LABEL,
 )
+from consensus.apply.stack_rollouts import find_coming_spec
 from consensus.log.features import ROUTE_RULES
 from consensus.model.namespace import short
 from consensus.model.published_port import PublishedPort
@@ -314,7 +315,19 @@ def list_present(state: State, stack: str) -> dict[str, set[str]]:
         "volumes": set(map(short, volumes)),
         "folders": {short(key) for key in volumes if FOLDER_LABEL in state.volumes[key].labels},
         "images": {row.name for row in images if row.digest},
+        "builds": set(_list_builds(state, stack)),
     }
+
+
+def _list_builds(state: State, stack: str) -> Iterator[str]:
+    """Yield ``SERVICE=IMAGE`` for the images that only the cluster has, with the digest if the name has moved on."""
+    for table in ("apps", "jobs"):
+        for row in list_labelled(state, table, stack, LABEL, stack):
+            spec = find_coming_spec(state, row) if table == "apps" else row.spec
+            if (version := state.find_held_image(spec.pinned_image, stack)) is not None:
+                named = state.find_held_image(spec.image, stack)
+                is_named = named is not None and named.digest == version.digest
+                yield f"{short(row.name)}={spec.image if is_named else spec.pinned_image}"
 
 
 async def authorise_source(call: Call, name: str, body: StackBody, secret_variables: Variables) -> None:

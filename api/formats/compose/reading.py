@@ -35,8 +35,9 @@ def read_project(
     """Return the project in `files`. This blocks, so call it in a worker thread. Raises InvalidRequest.
 
     `present` has the names of the `secrets`, `volumes` and `images` that the stack has. Their files are not needed
-    again. Its `folders` are the volumes that began as copies of the project's files. `is_whole`: whether the project
-    has no files besides these. `stack_variables`: as for `load`.
+    again. Its `folders` are the volumes that began as copies of the project's files, and its `builds` the built images
+    that services run, as ``SERVICE=IMAGE``. `is_whole`: whether the project has no files besides these.
+    `stack_variables`: as for `load`.
     """
     # A folder of its own, so that no path of the file leads to files of this node.
     with tempfile.TemporaryDirectory(prefix="hivemind-compose-") as folder:
@@ -86,9 +87,13 @@ def _add_present(project: Project, given: Collection[Path], present: Mapping[str
         for key, item in project.document.get("secrets", {}).items()
     }
     services, notes = dict(project.document["services"]), []
+    running = dict(each.split("=", 1) for each in present.get("builds", ()))
     for key, service in services.items():
-        image = name_image(project.name, key, service)
-        if service.get("build") and tagged(image) in present.get("images", ()):
+        image, kept = name_image(project.name, key, service), running.get(key.lower())
+        # A clone runs the image of its source's name, and after a rollback, the name is that of a newer build.
+        if kept is not None and (not service.get("image") or tagged(kept.partition("@")[0]) == tagged(image)):
+            image = kept
+        if service.get("build") and (image == kept or tagged(image) in present.get("images", ())):
             services[key] = {**{name: value for name, value in service.items() if name != "build"}, "image": image}
             notes.append(f"services.{key}.build: {image} stays as it is; `hivemind stack deploy` builds it")
     document = {**project.document, "secrets": secrets, "services": services}

@@ -41,7 +41,9 @@ def reread(
     """
 
     def read(files: ComposeFiles, variables: Mapping[str, str]) -> tuple[dict[str, Any], dict[str, Any]]:
-        document = read_project(stack, files, {**present, "images": ()}, stack_variables=variables).compose
+        document = read_project(
+            stack, files, {**present, "images": (), "builds": ()}, stack_variables=variables
+        ).compose
         arguments = {}
         for name, service in document["services"].items():
             if service.get("build"):

@@ -180,6 +180,7 @@ class Stack(Struct, frozen=True, kw_only=True):
         deployed_at: the start of the last deploy that changed its files, or created or updated an app.
         last_deploy: the newest deploy; null if the stack has none on record.
         clone_of: the stack of which it is an isolated clone; null for other stacks.
+        blocks_outbound: whether it is a clone whose containers cannot reach the internet, nodes or published ports.
         summary: one status with one sentence, which combines the other fields and the history.
         warnings: what the stack does otherwise than its author may expect.
         deferred: the changes that the first stage has left for the last.
@@ -203,6 +204,7 @@ class Stack(Struct, frozen=True, kw_only=True):
     last_deploy: StackDeploySummary | None = None
     clone_of: str | None = None
     summary: StackSummary | None = None
+    blocks_outbound: bool = False
     objects: list[DeployedObject] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
     deferred: list[DeployedObject] = field(default_factory=list)
@@ -236,6 +238,7 @@ class StackDetail(Struct, frozen=True, kw_only=True):
     last_deploy: StackDeploySummary | None = None
     clone_of: str | None = None
     summary: StackSummary | None = None
+    blocks_outbound: bool = False
     services: list[App]
     can_revert: bool = False
     deployment_ids: list[str] = field(default_factory=list)

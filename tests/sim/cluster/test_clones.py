@@ -98,6 +98,8 @@ def test_a_clone_has_the_data_and_stays_a_clone_until_it_is_deleted(shop):
     output = shop.run("stack", "clone", "shop", "staging")
     assert all(text in output for text in ("may be inconsistent", "not isolated", "does not serve shop.example.com"))
     assert shop.find_rows("staging").read_text() == "monday"
+    clone = shop.read("stack", "info", "staging")
+    assert (clone["clone_of"], clone["blocks_outbound"]) == ("shop", True)
     assert "is in use" in shop.run("stack", "clone", "staging", "shop", fails=True)
 
     assert "stays isolated" in shop.release("2", "staging")

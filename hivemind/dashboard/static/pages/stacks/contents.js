@@ -36,6 +36,9 @@ export function Contents({ stack }) {
   const address = (/** @type {any} */ domain) =>
     html`<li key=${domain.name}>${domain.name.startsWith("*") ? domain.url : html`<${Outside} url=${domain.url} />`}<${DomainState} domain=${domain} /><a class="more" href=${to("domains", domain.name)}>Manage</a></li>`;
   return html`
+    ${stack.clone_of &&
+    html`<p class="caution" role="note">This is a clone of <a href=${to("stacks", stack.clone_of)}>${stack.clone_of}</a>, without its domains and schedules.
+      ${stack.blocks_outbound ? " Outbound traffic is blocked." : " It may reach the internet."}</p>`}
     ${domains.length > 0 && html`<${Panel} title="Addresses"><ul class="addresses">${domains.slice(0, 20).map(address)}</ul><//>`}
     ${stack.source && html`<${Source} stack=${stack} />`}
     <${LastDeploy} stack=${stack} />

@@ -35,6 +35,8 @@ type Stack struct {
 	CloneOf string `json:"clone_of,omitempty"`
 	// Summary: one status with one sentence, which combines the other fields and the history.
 	Summary *StackSummary `json:"summary,omitempty"`
+	// BlocksOutbound: whether it is a clone whose containers cannot reach the internet, nodes or published ports.
+	BlocksOutbound *bool `json:"blocks_outbound,omitempty"`
 	// Compose: the project in the form that docker compose config --format json prints.
 	Compose map[string]any `json:"compose"`
 	// Decrypted: the values in Compose that came from encrypted files.
@@ -181,21 +183,22 @@ type StackSummary struct {
 
 // StackDetail is a stack with its apps, by name.
 type StackDetail struct {
-	Name          string              `json:"name"`
-	Apps          int                 `json:"apps"`
-	RunningApps   int                 `json:"running_apps"`
-	Status        string              `json:"status"`
-	UpdatedAt     time.Time           `json:"updated_at"`
-	FailedUpdates []string            `json:"failed_updates"`
-	Source        *StackSource        `json:"source"`
-	Urls          []string            `json:"urls"`
-	Message       string              `json:"message"`
-	Protection    string              `json:"protection"`
-	DeployedAt    *time.Time          `json:"deployed_at"`
-	LastDeploy    *StackDeploySummary `json:"last_deploy"`
-	CloneOf       string              `json:"clone_of"`
-	Summary       *StackSummary       `json:"summary"`
-	Services      []App               `json:"services"`
+	Name           string              `json:"name"`
+	Apps           int                 `json:"apps"`
+	RunningApps    int                 `json:"running_apps"`
+	Status         string              `json:"status"`
+	UpdatedAt      time.Time           `json:"updated_at"`
+	FailedUpdates  []string            `json:"failed_updates"`
+	Source         *StackSource        `json:"source"`
+	Urls           []string            `json:"urls"`
+	Message        string              `json:"message"`
+	Protection     string              `json:"protection"`
+	DeployedAt     *time.Time          `json:"deployed_at"`
+	LastDeploy     *StackDeploySummary `json:"last_deploy"`
+	CloneOf        string              `json:"clone_of"`
+	Summary        *StackSummary       `json:"summary"`
+	BlocksOutbound bool                `json:"blocks_outbound"`
+	Services       []App               `json:"services"`
 	// CanRevert: whether its last deploy can be rolled back.
 	CanRevert bool `json:"can_revert"`
 	// DeploymentIDs: the newest deployment of each app since the files of the stack were last changed.
