@@ -36,7 +36,7 @@ POLL_S = 2.0
 LASTING_S = 10.0
 """Longer than a link takes to reconnect, and than a node takes to find a relay."""
 _LASTING_WITHOUT_GOSSIP_S = 30.0
-"""A node that gossip does not hold alive is usually declared lost before."""
+"""In addition to `lost_after_s`, since a node that gossip does not hold alive is usually declared lost before."""
 _MOVE_PAUSE_S = 30.0
 _TRANSFER_TIMEOUT_S = 2.0
 _PING_TIMEOUT_S = 4.0
@@ -61,7 +61,10 @@ class _Ages(Generic[K]):
 
 
 class LinkWatch:
-    """`proposer` submits only while this node leads. `is_alive` returns gossip's verdict on a node."""
+    """`proposer` submits only while this node leads. `is_alive` returns gossip's verdict on a node.
+
+    `lost_after_s` is how long a node that gossip doubts may be silent before it is lost.
+    """
 
     def __init__(
         self,
@@ -70,12 +73,15 @@ class LinkWatch:
         proposer: Proposer,
         channel: PeerChannel,
         is_alive: Callable[[str], bool],
+        *,
+        lost_after_s: float,
     ) -> None:
         self._raft = raft
         self._fsm = fsm
         self._proposer = proposer
         self._channel = channel
         self._is_alive = is_alive
+        self._lost_after_s = lost_after_s
 
     async def run(self) -> None:
         """Run until cancelled."""
@@ -109,7 +115,7 @@ class LinkWatch:
                 if self._raft.responds(node.id):
                     yield MarkUnreachable(node.id, "")
             elif (age_s := silent_s.get((node.id, node.boot_id), 0.0)) >= LASTING_S and (
-                self._is_alive(node.id) or age_s >= _LASTING_WITHOUT_GOSSIP_S
+                self._is_alive(node.id) or age_s >= self._lost_after_s + _LASTING_WITHOUT_GOSSIP_S
             ):
                 yield MarkUnreachable(node.id, _describe_unreachable(node, self._raft.node_id))
 

@@ -124,7 +124,14 @@ class ClusterParts:
         self._memory_watch = MemoryWatch(
             node_id, fsm, core.proposer, partial(OomKills, look_back=core.crashes.count > 0), self.view.caught_up
         )
-        self._link_watch = LinkWatch(core.raft, fsm, core.leader_proposer, channel, partial(_is_alive, membership))
+        self._link_watch = LinkWatch(
+            core.raft,
+            fsm,
+            core.leader_proposer,
+            channel,
+            partial(_is_alive, membership),
+            lost_after_s=config.lost_after_s,
+        )
         self._slow_disk_watch = SlowDiskWatch(
             node_id,
             fsm,
