@@ -68,11 +68,18 @@ def place_volumes(state: State, row: Restore, *, stays: bool = True) -> tuple[Vo
     nodes = {group: required or (preferred if stays else "") for group, (required, preferred) in homes.items()}
     if not all(nodes.values()):
         _schedule(_make_draft(state, row, wanted, nodes), wanted, specs, nodes, homes)
+    # A later deploy may mount a volume that nothing mounts now together with its former neighbours.
+    successors = {
+        former: nodes[group]
+        for group in reversed(nodes)
+        if nodes[group] and (former := _find_former_node(wanted, group))
+    }
     placed = []
     for each in row.volumes:
         group = groups[each.name]
         wants_pool = any(_wants_pool(state, wanted, name) for name in group)
-        node_id = nodes[group] or homes[group][1] or _choose_any(state, wanted, group)
+        former = _find_former_node(wanted, group)
+        node_id = nodes[group] or homes[group][1] or successors.get(former) or _choose_any(state, wanted, group)
         if wants_pool and node_id not in state.storage_pools:
             raise NoPlace(f"node {node_id} has not reported whether it supports a storage pool", is_temporary=True)
         wants_pool |= each.source == "snapshot" and is_in_pool(state, each.origin)
@@ -214,6 +221,11 @@ def _strip(spec: AppSpec, replicas: int) -> AppSpec:
     """Return the spec without what does not exist before the swap, and has no effect on its node."""
     spec = replace(spec, replicas=replicas, autoscale=None, secrets=[], configs=[], routes=[], depends_on=[])
     return spec.with_sides(lambda side: replace(side, secrets=[], configs=[]))
+
+
+def _find_former_node(wanted: StackContents, group: frozenset[str]) -> str:
+    """Return the node on which the saved volumes had their data; "" if that is unknown."""
+    return min((wanted.volumes[name].node_id or "" for name in group if name in wanted.volumes), default="")
 
 
 def _choose_any(state: State, wanted: StackContents, group: frozenset[str]) -> str:
