@@ -13,9 +13,10 @@ from consensus.apply.stack_rollouts import find_running_deployment
 from consensus.apply.task import restore_completion
 from consensus.log.features import STACK_STATES
 from consensus.model.app import App
+from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import DeploymentStatus
 from consensus.model.event import EventType
-from consensus.model.job import Job
+from consensus.model.job import Job, JobSpec
 from consensus.model.namespace import short
 from consensus.model.run import JobRunStatus
 from consensus.model.stack_checkpoint import ReplacedObjects
@@ -31,7 +32,7 @@ _UNFINISHED = (MigrationStatus.RUNNING, MigrationStatus.UNKNOWN)
 
 def list_migrations(objects: ReplacedObjects) -> list[str]:
     """Return the apps whose completion other members wait for, and the jobs without a schedule."""
-    specs = filter(None, (*objects.apps.values(), *objects.jobs.values()))
+    specs: list[AppSpec | JobSpec] = [*filter(None, objects.apps.values()), *filter(None, objects.jobs.values())]
     needs = ((spec.namespace, each) for spec in specs for each in spec.depends_on if each.condition == "completed")
     awaited = {each.app.removeprefix(f"{namespace}/") for namespace, each in needs}
     apps = (name for name, spec in objects.apps.items() if spec and name in awaited and spec.restart.policy != "always")

@@ -62,8 +62,8 @@ def find_blockers(state: State, stack: str, updated: Collection[str]) -> Blocker
         # Aborting a rollback would bring back the version that it removes.
         if row.mode == "atomic" or row.source.kind != "rollback":
             abortable.update(each.deployment_id for each in row.changes)
-    awaited, aborts, has_foreign = list(_list_migrations(state, stack)), [], False
-    later_aborts, is_migrating = [], bool(list_running_migrations(state, stack))
+    awaited, aborts, has_foreign = list(_list_migrations(state, stack)), list[str](), False
+    later_aborts, is_migrating = list[str](), bool(list_running_migrations(state, stack))
     for name in sorted(updated):
         app = find_row(state, "apps", stack, name)
         rollout = None if app is None else state.find_deployment(app)

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-
 from msgspec.structs import replace
 
 from consensus.apply import rollout, stack_state
@@ -104,7 +102,7 @@ def _has_spec(state: State, app: App, spec: AppSpec | None, stored: AppSpec | No
     return spec is not None and replace(written, replicas=spec.replicas) == spec
 
 
-def _restore_migrations(draft: Draft, stack: str) -> Mapping[str, AppSpec | None]:
+def _restore_migrations(draft: Draft, stack: str) -> dict[str, AppSpec | None]:
     """Finish a rollback of the old kind, which left the rejected migrations. Returns their restored specs."""
     state, rows = draft.state, list_deploys(draft.state, stack)
     changes = [row for row in rows if not row.changes_nothing]

@@ -24,6 +24,7 @@ REGRESSIONS = [
     "1 plain+; deploy db; deploy",
     "1 plain+; deploy db; until migrating; deploy db",
     "1 pooled+; deploy bad-migration; settle; deploy good; settle; rollback-data",
+    "1 plain+; deploy pool; until migrating; deploy secret bad-migration",
     "1 plain; deploy rename rename-db",
     "3 copies; isolate data; wait 15",
     "1 plain; cordon data; restore",
@@ -70,6 +71,14 @@ def test_known_fault(fault, example):
 def test_regression(text):
     result = run_history(parse_history(text), closes=False)
     assert (result.record.violation, result.missed) == (None, []), describe(result)
+
+
+@pytest.mark.soak
+def test_a_restore_keeps_an_unmounted_volume_with_its_neighbours():
+    """The closing sequence restores the stack, and then deploys the version that mounts both."""
+    text = "3 copies seed=27; power-off spare; wait 8; heal; deploy other-volume; until finishing; freeze web; wait 15"
+    result = run_history(parse_history(f"{text}; heal; deploy bad-migration second-volume"))
+    assert result.record.violation is None, describe(result)
 
 
 @pytest.mark.parametrize("seed", SEEDS)
