@@ -66,9 +66,9 @@ class ProblemReporter:
         await self._caught_up()
         refresh_at_s = -math.inf
         while True:
-            state, now_s = self._fsm.state, trio.current_time()
-            lasting = self._problems.list_lasting() if self._node_id in state.nodes else {}
-            if commands := list(plan(state, self._node_id, lasting, refresh=now_s >= refresh_at_s)):
+            now_s = trio.current_time()
+            lasting = self._problems.list_lasting() if self._node_id in self._fsm.state.nodes else {}
+            if commands := list(plan(self._fsm.state, self._node_id, lasting, refresh=now_s >= refresh_at_s)):
                 refresh_at_s = now_s + REFRESH_S
                 await try_commands(self._proposer, commands)
             else:

@@ -231,9 +231,9 @@ class PoolHealth:
                     end_problem("pool_not_scrubbed")
 
     async def _inspect_pool(self) -> None:
-        state, record = self._state(), self._record
-        names = {copy.volume for copy in state.live_copies.values() if copy.node_id == self._node_id}
-        for name in sorted(names.union(state.group_by_volume)):
+        record = self._record
+        names = {copy.volume for copy in self._state().live_copies.values() if copy.node_id == self._node_id}
+        for name in sorted(names.union(self._state().group_by_volume)):
             try:
                 await self._inspect(name)
             except OSError as error:
