@@ -19,7 +19,8 @@ def make_value(record: Record, operation: Operation) -> str:
 def make_change(kind: str, service: str, value: str) -> dict[str, Any]:
     """Return the body of the request."""
     if kind == "domain":
-        route = {"domain": value, "redirect": "https://example.com", "allow_from": ["10.0.0.0/8"]}
+        # Without HTTPS, because a certificate rightly outlives its domain.
+        route = {"domain": value, "tls": "off", "redirect": "https://example.com", "allow_from": ["10.0.0.0/8"]}
         return {"services": {service: {"routes": [route]}}}
     change = {"variables": {_VARIABLES[kind]: {"value": value, "secret": kind == "secret"}}}
     return change if kind == "stack-variable" else {"services": {service: change}}
