@@ -38,12 +38,11 @@ async def correct_future_times(clock: Clock, fsm: StateMachine, proposer: Propos
         if not leads():
             due_s = -math.inf
         elif trio.current_time() >= due_s and clock.is_trusted:
-            state = fsm.state
-            if state.feature_level < COMMANDS_SINCE[RewindTimes]:
+            if fsm.state.feature_level < COMMANDS_SINCE[RewindTimes]:
                 continue
             # What has happened since the correction of the clock must stay later.
-            command = make_rewind(state, seen_s, max(right_since_s - 1.0, seen_s - 2 * SETTLED_S))
-            if await _is_needed(state, command):
+            command = make_rewind(fsm.state, seen_s, max(right_since_s - 1.0, seen_s - 2 * SETTLED_S))
+            if await _is_needed(fsm.state, command):
                 log.warning("future_times_found", action="setting them back")
                 if not (await try_command(proposer, command)).is_answered:
                     continue
