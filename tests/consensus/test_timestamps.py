@@ -39,6 +39,7 @@ OUTSIDE_THE_STATE = {
     "hivemind/peer/identity.py": "renewed if it is early or old; by an unconfirmed clock, its validity only grows",
     "hivemind/recovery/saved_states.py": "the order is recorded, and retention does not read the clock",
     "runtime/backups/repository/repository.py": "points have sequence numbers, and retention does not read the clock",
+    "runtime/backups/repository/restic/store.py": "snapshots repeat the times of points; locks expire as in restic",
     "runtime/engine/process/task_files.py": "the engine's times, which `trust_time_s` checks",
     "runtime/engine/process/volumes.py": "only shown",
     "runtime/engine/reserve.py": "stores no time",
