@@ -120,7 +120,7 @@ def find_own_deploy(call: Call, stack: str, submission: Submission) -> Deployed 
 
 def must_queue(plan: Plan, submission: Submission) -> bool:
     """Return whether the deploy waits for earlier ones. A user's own rollout makes the cluster refuse it instead."""
-    if _can_queue(plan, submission) and _awaits_restore(plan):
+    if _can_queue(plan, submission) and awaits_restore(plan):
         return True
     blockers = (
         _find_blockers(plan)
@@ -136,7 +136,7 @@ def _can_queue(plan: Plan, submission: Submission) -> bool:
     return is_whole and plan.state.feature_level >= STACK_DEPLOYS
 
 
-def _awaits_restore(plan: Plan) -> bool:
+def awaits_restore(plan: Plan) -> bool:
     claims = list_conflicts(plan.state, Step.DEPLOY, plan.stack)
     return any(each.activity in (Activity.RESTORE_FETCH, Activity.RESTORE_START) for each in claims)
 
@@ -211,7 +211,7 @@ async def submit(call: Call, plan: Plan, submission: Submission, more: Mapping[s
         number = row.number
     done = await execute(call, now, more, records)
     removals = _warn_of_removals(plan) if is_recorded and submission.mode == "immediate" else []
-    if is_recorded and not is_queued and _awaits_restore(plan):
+    if is_recorded and not is_queued and awaits_restore(plan):
         removals.append(f"this deploy cannot wait for the restore of stack {stack}, which may replace its result")
     return Deployed(
         objects=[*done.objects, *map(describe_object, pending if is_queued else ())],

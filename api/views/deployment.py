@@ -23,7 +23,7 @@ from consensus.model.wait import AwaitsApps, sentence
 from consensus.queries.data_uses import list_data_mounts
 from consensus.queries.domain_health import describe_trouble, list_blaming_troubles
 from consensus.queries.endings import list_awaited
-from consensus.queries.operations import describe_wait, find_rollout_conflict
+from consensus.queries.operations import describe_wait, find_rollback_conflict, find_rollout_conflict
 from consensus.queries.progress import Progress, describe_failures, describe_hindrance, list_new_tasks, measure_progress
 from consensus.queries.stop_order import may_run
 from consensus.store.state import State
@@ -259,6 +259,8 @@ def _describe_progress(state: State, app: App | None, deployment: Deployment, no
         return "Not executed yet", None
     if deployment.status is DeploymentStatus.COMPLETED:
         return "Deployment completed", None
+    if app is not None and app.rollout == deployment.id and (claim := find_rollback_conflict(state, app)) is not None:
+        return f"{deployment.message}; {describe_wait(claim)}", None
     if app is None or deployment.status is not DeploymentStatus.IN_PROGRESS:
         return deployment.message, None
     return _describe_step(state, app, deployment, measure_progress(state, app, deployment, now_s))

@@ -20,6 +20,7 @@ from consensus.model.wait import AwaitsOperation
 from consensus.queries.endings import list_awaited_apps, list_dependency_replicas, must_complete
 from consensus.queries.expected_ports import awaits_inferred_port
 from consensus.queries.migrations import find_lost_node
+from consensus.queries.operations import find_rollback_conflict
 from consensus.queries.pool_moves import awaits_move, find_move_failed_at_s
 from consensus.queries.stack_deploys import find_open_deploy
 from consensus.queries.stop_order import compute_longest_stop_s, may_run
@@ -82,7 +83,8 @@ def awaits_work(state: State, app: App, awaited: Sequence[App]) -> bool:
 
 
 def _awaits_operation(state: State, app: App) -> bool:
-    return any(task.wanted and isinstance(task.wait, AwaitsOperation) for task in state.list_app_tasks(app.name))
+    waits = (task.wait for task in state.list_app_tasks(app.name) if task.wanted)
+    return any(isinstance(each, AwaitsOperation) for each in waits) or find_rollback_conflict(state, app) is not None
 
 
 def find_patience_s(state: State, app: App, strategy: BaseStrategy) -> float:

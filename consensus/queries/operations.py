@@ -12,8 +12,9 @@ from collections.abc import Collection, Iterator, Mapping
 from msgspec import Struct
 
 from consensus.log.features import OPERATIONS
+from consensus.model.app import App
 from consensus.model.database import Database
-from consensus.model.deployment import Deployment
+from consensus.model.deployment import Deployment, DeploymentStatus
 from consensus.model.namespace import short
 from consensus.model.operation import Activity, Operation, Step
 from consensus.model.restore import Restore
@@ -198,8 +199,18 @@ def find_rollout_conflict(state: State, rollout: Deployment) -> Claim | None:
     claims = list_conflicts(
         state, Step.ROLLOUT, rollout.namespace, Scope(volumes=volumes, apps=frozenset([rollout.app]))
     )
-    began_s = rollout.started_at_s or rollout.created_at_s
+    is_back = rollout.status is DeploymentStatus.ROLLING_BACK
+    began_s = rollout.step_at_s if is_back else rollout.started_at_s or rollout.created_at_s
     return next((each for each in claims if each.activity is not Activity.MIGRATION or each.since_s < began_s), None)
+
+
+def find_rollback_conflict(state: State, app: App) -> Claim | None:
+    """Return what keeps the app's rollback from stopping replicas. Those that fail are replaced at once."""
+    rollout = state.find_deployment(app)
+    if rollout is None or rollout.status is not DeploymentStatus.ROLLING_BACK:
+        return None
+    newer = [task for task in state.list_app_tasks(app.name) if task.wanted and task.revision != app.revision]
+    return find_rollout_conflict(state, rollout) if newer and all(map(state.serves, newer)) else None
 
 
 def explain_upgrade_refusal(state: State, app: str) -> str:

@@ -90,6 +90,9 @@ def _list_claimants(state: State, stack: str, now_s: float) -> Iterator[tuple[st
     for rollout in map(state.deployments.__getitem__, state.find(lookups.ACTIVE_ROLLOUTS, stack)):
         if rollout.status is DeploymentStatus.IN_PROGRESS and rollout.step == 0:
             yield f"the update of {short(rollout.app)}", operations.find_rollout_conflict(state, rollout)
+        elif rollout.status is DeploymentStatus.ROLLING_BACK and rollout.app in state.apps:
+            claim = operations.find_rollback_conflict(state, state.apps[rollout.app])
+            yield f"the rollback of {short(rollout.app)}", claim
     for row in list_operations(state, stack):
         if row.is_waiting and is_alive(state, row):
             yield row.title, operations.find_operation_conflict(state, row)

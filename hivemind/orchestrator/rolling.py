@@ -23,6 +23,7 @@ from consensus.model.wait import AwaitsApps, AwaitsWriter
 from consensus.queries.drain import awaits_migration, is_held, waits_for_handover
 from consensus.queries.endings import keeps_old_revision, list_awaited
 from consensus.queries.lost_replicas import is_stranded
+from consensus.queries.operations import find_rollback_conflict
 from consensus.queries.pool_moves import rollout_awaits_move
 from consensus.queries.writers import awaits_end_of, blocks_other_app
 from consensus.store.state import State
@@ -38,7 +39,7 @@ def plan(state: State, apps: Iterable[str]) -> list[CreateTasks | RemoveTasks]:
     commands: list[CreateTasks | RemoveTasks] = []
     for name in sorted(apps):
         app = state.apps.get(name)
-        if app is not None and not rollout_awaits_move(state, app):
+        if app is not None and not rollout_awaits_move(state, app) and find_rollback_conflict(state, app) is None:
             limits = limits_of(state, app, state.find_deployment(app))
             if limits.unavailable and _awaits_apps(state, app):
                 # Old replicas would stop although the new ones cannot start yet, and perhaps never will.
@@ -62,7 +63,8 @@ def list_dependent_rollouts(state: State) -> list[str]:
         may_await_move = state.volume_policies and (old.all_volumes or new.all_volumes)
         changes_volumes = old.written_volumes.keys() != new.written_volumes.keys()
         may_await_node = limits_of(state, state.apps[name], deployment).unavailable > 0
-        return [name] if may_await_move or new.depends_on or changes_volumes or may_await_node else []
+        may_await_turn = deployment.status is DeploymentStatus.ROLLING_BACK
+        return [name] if may_await_move or may_await_turn or new.depends_on or changes_volumes or may_await_node else []
 
     return collect("app", state.changing_apps, select)
 

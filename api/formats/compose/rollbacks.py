@@ -16,7 +16,7 @@ from api.deploy_engine.outdated_jobs import note_outdated_jobs
 from api.deploy_engine.restoring import omit_objects, plan_rollback
 from api.deploy_engine.reverts import warn_of_lost_routes
 from api.deploy_engine.stages import Plan
-from api.deploy_engine.submission import Submission, is_migrating, submit
+from api.deploy_engine.submission import Submission, awaits_restore, is_migrating, submit
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.formats.compose.settings_rollback import restore_settings
@@ -118,7 +118,7 @@ async def undo_last_deploy(call: Call, stack: str, checkpoint: str | None, faile
         return None
     rollback = await prepare_rollback(call, known, failed)
     plan, row, record = rollback.plan, None, rollback.record
-    if is_migrating(plan):
+    if is_migrating(plan) or (failed is None and awaits_restore(plan)):
         return await _queue_rollback(call, known, plan)
     records: list[AnyCommand] = [record]
     if plan.state.feature_level >= STACK_DEPLOYS:
@@ -133,7 +133,7 @@ async def undo_last_deploy(call: Call, stack: str, checkpoint: str | None, faile
 
 
 async def _queue_rollback(call: Call, known: StackCheckpoint, plan: Plan) -> Deployed:
-    """Leave the rollback to the leader, which plans it again when the running migration has ended."""
+    """Leave the rollback to the leader, which plans it again when the running migration or restore has ended."""
     await rehearse_plan(call, plan.changes, applied=False)
     row = make_row(plan, call.author, DeploySource(), mode="immediate", status=StackDeployStatus.QUEUED)
     pending = [each for each in plan.changes if each.verb != "none"]

@@ -66,6 +66,7 @@ from consensus.model.workload import WorkloadSpec
 from consensus.queries import data_uses
 from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.queries.namespaces import map_namespaces
+from consensus.queries.restores import find_open_restore
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 from consensus.store.tables import list_labelled
@@ -173,6 +174,8 @@ class Change:
         if refusals:
             raise InvalidRequest("; ".join([*refusals, *self._hints]))
         self.warnings = list(dict.fromkeys(map(str, notes)))
+        if (restore := find_open_restore(self._call.state, self.namespace)) is not None and not restore.is_swapped:
+            self.warnings.append(f"restore {restore.number} of namespace {self.namespace} may replace this change")
 
     async def plan(self) -> None:
         """Set `objects` to what would become of them. Raises ApiError."""

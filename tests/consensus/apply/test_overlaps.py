@@ -9,15 +9,17 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.model.alert import AlertKind
+from consensus.model.deployment import Change
 from consensus.model.node import NodeStatus
 from consensus.model.operation import Activity, Step
 from consensus.model.restore import RestoreStatus
+from consensus.model.task import TaskState, TaskStatus
 from consensus.outcomes import Refusal
 from consensus.queries.claims import CLUSTER, list_claims
 from consensus.queries.drain import measure_drain_progress
 from consensus.queries.operations import RULES
 from consensus.queries.waits import list_waiters
-from hivemind.orchestrator import runs
+from hivemind.orchestrator import rolling, runs
 from hivemind.orchestrator.backups import BackupWatch
 from hivemind.orchestrator.waits import LONG_WAIT_S, WaitWatch
 from scripts import conflict_table
@@ -278,3 +280,17 @@ def test_an_upgrade_that_began_before_a_drain_finishes_first():
     assert overlaps.drain(site) == WAITS
     assert overlaps.pass_check(site) == RUNS
     assert site.row.upgrade.stage == "converting"
+
+
+def test_the_rollback_of_a_database_waits_for_a_migration():
+    site = make_cluster()
+    rollout = site.deploy(Change(image="postgres:15.1"))
+    overlaps.stop_tasks(site)
+    overlaps.start_database(site)
+    overlaps.run_migration(site)
+    site.accepted(c.RollbackDeployment(rollout))
+    assert rolling.plan(site.state, ["db"]) == []
+    assert "the rollback of db" in [each.title for each in list_waiters(site.state, STACK, 0.0)]
+    site.report(TaskStatus(state=TaskState.COMPLETED, exit_code=0, final=True), site.tasks("migrate")[0].id)
+    assert "db" in rolling.list_dependent_rollouts(site.state)
+    assert rolling.plan(site.state, ["db"])

@@ -23,10 +23,15 @@ def empty(*_, **__):
 
 
 GUARDS = {
-    "consensus.apply.stack_rollouts:_list_migrations": (
+    "consensus.queries.claims:_list_migrations": (
         empty,
         "migration-keeps-database",
         "1 plain+; deploy; until migrating; deploy no-migration db",
+    ),
+    "consensus.queries.operations:find_move_conflict": (
+        nothing,
+        "migration-keeps-database",
+        "3 copies+; deploy; until migrating; drain data",
     ),
     "consensus.queries.drain:awaits_migration": (
         nothing,
