@@ -22,6 +22,7 @@ from api.routes.volume_data import choose_data_node, find_schedule
 from api.specs import image_pins
 from api.specs.data_access import authorise_data_access
 from api.views.database import DatabaseItem, make_database_item
+from consensus.apply import released_conflicts
 from consensus.apply.naming import as_written
 from consensus.commands import AbortMajorUpgrade, BeginMajorUpgrade, CreateVolume, DeployApp, RestoreDatabase
 from consensus.encoding.timestamp import format_utc
@@ -224,7 +225,10 @@ async def restore_database(call: Call) -> Response:
     at_s = None if body.to == "latest" else _read_time(call, body.to)
     if body.replace and body.new_name is not None:
         raise InvalidRequest("new_name: expected none with replace: the database keeps its name")
-    if body.replace and (upgrading := explain_upgrade_refusal(call.state, database.app)):
+    if body.replace and (
+        upgrading := explain_upgrade_refusal(call.state, database.app)
+        or released_conflicts.explain_upgrading(call.state, database.app)
+    ):
         raise Conflict(upgrading)
     if body.dry_run:
         return await _restore_database(call, body, at_s)

@@ -39,6 +39,7 @@ naming.py          turns the names in a command into keys of rows
 network_policy.py  network policies
 node.py            nodes; subnets.py: their part of the overlay's range
 operation.py       operations without another row, and the start of those that have waited
+released_conflicts.py  the checks that older feature levels use instead of the table of conflicts
 origin.py          the conditions of a user's command, its idempotency key and its audit note
 ownership.py       the owners of objects, from their creation and when a user leaves
 destinations.py    who has changed where an owned object sends data

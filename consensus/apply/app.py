@@ -7,7 +7,7 @@ from heapq import nsmallest
 
 from msgspec.structs import replace
 
-from consensus.apply import database
+from consensus.apply import database, released_conflicts
 from consensus.apply.data_pins import newest_versions, pinned, unknown_data
 from consensus.apply.draft import Draft
 from consensus.apply.http_route import domain_port_conflict, route_conflict
@@ -223,7 +223,10 @@ def scale(draft: Draft, command: ScaleApp, *, by_leader: bool = False) -> AnyOut
     if refusal is not None:
         return refusal
     previous = app.spec.replicas
-    if command.replicas > previous and (upgrading := explain_upgrade_refusal(draft.state, app.name)):
+    if command.replicas > previous and (
+        upgrading := explain_upgrade_refusal(draft.state, app.name)
+        or released_conflicts.explain_upgrading(draft.state, app.name)
+    ):
         return conflict(upgrading)
     if command.reason:
         noted = _by_autoscale(draft, app, command)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from consensus.apply import app as apps
-from consensus.apply import rollout, volume_data
+from consensus.apply import released_conflicts, rollout, volume_data
 from consensus.apply.draft import Draft
 from consensus.apply.security_policy import refused_images
 from consensus.commands import (
@@ -28,7 +28,6 @@ from consensus.model.event import EventType
 from consensus.model.namespace import in_command, short
 from consensus.model.operation import Step
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, not_found
-from consensus.queries import released_conflicts
 from consensus.queries.copy_records import find_live_copy, is_away, list_kept_copies
 from consensus.queries.databases import (
     apply_server_image,
@@ -125,7 +124,9 @@ def begin_upgrade(draft: Draft, command: BeginMajorUpgrade) -> AnyOutcome:
     database = state.databases.get(command.app)
     if database is None or state.apps[command.app].spec.database is None:
         return not_found("database", command.app)
-    if upgrading := explain_upgrade_refusal(state, command.app):
+    if upgrading := explain_upgrade_refusal(state, command.app) or released_conflicts.explain_upgrading(
+        state, command.app
+    ):
         return conflict(upgrading)
     if database.upgrade is not None and database.upgrade.is_active:
         cancel = f"hivemind database upgrade {in_command(command.app, database.namespace)} --cancel"

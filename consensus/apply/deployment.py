@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from consensus.apply import rollout
+from consensus.apply import released_conflicts, rollout
 from consensus.apply.app import dependency_cycle, not_scalable, out_of_bounds, port_conflict, unknown_priority
 from consensus.apply.data_pins import newest_versions, unknown_data
 from consensus.apply.draft import Draft
@@ -175,7 +175,9 @@ def _unfit(draft: Draft, app: App, spec: AppSpec) -> Refusal | None:
 
 
 def _unfit_for_data(draft: Draft, spec: AppSpec) -> Refusal | None:
-    if upgrading := explain_upgrade_refusal(draft.state, spec.name):
+    if upgrading := explain_upgrade_refusal(draft.state, spec.name) or released_conflicts.explain_upgrading(
+        draft.state, spec.name
+    ):
         return conflict(upgrading)
     if draft.state.feature_level >= OBSERVED_DATABASES and (slots := explain_forbidden_slots(draft.state, spec)):
         return conflict(f"command: {slots}")

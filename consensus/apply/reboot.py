@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from consensus.apply import alert, node
+from consensus.apply import alert, node, released_conflicts
 from consensus.apply.draft import Draft
 from consensus.commands import (
     AdvanceReboot,
@@ -21,7 +21,6 @@ from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.operation import Step
 from consensus.model.reboot import RebootRun, RebootStatus, RebootStep
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
-from consensus.queries import released_conflicts
 from consensus.queries.claims import CLUSTER
 from consensus.queries.drain import count_available
 from consensus.queries.operations import describe_wait, explain_refusal, list_node_conflicts

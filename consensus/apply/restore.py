@@ -7,7 +7,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from consensus.apply import copy_record, pipeline_run
+from consensus.apply import copy_record, pipeline_run, released_conflicts
 from consensus.apply import run as runs
 from consensus.apply.draft import Draft
 from consensus.apply.stack_migrations import skip_one_shots
@@ -18,7 +18,7 @@ from consensus.model.operation import Activity, Step
 from consensus.model.restore import KEPT_RESTORES, Restore, RestoreStatus, VolumeRestore
 from consensus.model.run import JobRunStatus
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict
-from consensus.queries import released_conflicts, restores
+from consensus.queries import restores
 from consensus.queries.adoptions import explain_adopting
 from consensus.queries.claims import Scope, list_claims, make_restore_scope
 from consensus.queries.endings import list_indirect_dependencies

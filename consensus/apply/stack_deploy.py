@@ -7,7 +7,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from consensus.apply import adopted_volumes, deploy_point, deployment, stack_state
+from consensus.apply import adopted_volumes, deploy_point, deployment, released_conflicts, stack_state
 from consensus.apply.data_pins import newest_versions
 from consensus.apply.draft import Draft
 from consensus.apply.stack_migrations import attach_migrations, skip_one_shots, track_migrations, wake_migrations
@@ -30,7 +30,6 @@ from consensus.model.stack_deploy import (
     make_deploy_id,
 )
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict
-from consensus.queries import released_conflicts
 from consensus.queries.adoptions import explain_adopting, is_abandoned
 from consensus.queries.deploy_points import find_point_holder, is_continuation, list_undone_deploys
 from consensus.queries.endings import is_stopped

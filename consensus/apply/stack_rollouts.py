@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterator
 from msgspec import Struct
 from msgspec.structs import replace
 
+from consensus.apply import released_conflicts
 from consensus.apply.rollout import is_only_watched, target_spec
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
@@ -14,7 +15,6 @@ from consensus.model.deployment import Deployment, DeploymentStatus
 from consensus.model.operation import Activity, Step
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.model.strategy import ABTesting
-from consensus.queries.claims import list_claims
 from consensus.queries.migrations import find_lost_node, list_running_migrations
 from consensus.queries.operations import list_conflicts
 from consensus.queries.stack_deploys import find_checkpoint, find_row, list_deploys, list_replicas
@@ -109,4 +109,6 @@ def _has_placed(state: State, app: App, rollout: Deployment) -> bool:
 
 def _list_migrations(state: State, stack: str) -> Iterator[str]:
     """Yield the running migrations and hooks in words. Replacing their database kills them, so any change waits."""
-    yield from (claim.describe() for claim in list_claims(state, stack, [Activity.MIGRATION]))
+    claims = list_conflicts(state, Step.DEPLOY, stack)
+    yield from (each.describe() for each in claims if each.activity is Activity.MIGRATION)
+    yield from released_conflicts.list_migrations(state, stack)

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from consensus.apply import copy_record, volume_group
+from consensus.apply import copy_record, released_conflicts, volume_group
 from consensus.apply.draft import Draft
 from consensus.apply.task import forget, retire
 from consensus.apply.volume import bind_first, provide_volumes, used_by
@@ -18,7 +18,6 @@ from consensus.model.namespace import in_command, short
 from consensus.model.operation import Step
 from consensus.model.volume import Volume
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
-from consensus.queries import released_conflicts
 from consensus.queries.copy_records import (
     find_live_copy,
     is_away,

@@ -7,7 +7,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from consensus.apply import copy_record, task
+from consensus.apply import copy_record, released_conflicts, task
 from consensus.apply.draft import Draft
 from consensus.apply.volume_group import make_group, put_group, require_group
 from consensus.commands import (
@@ -29,7 +29,6 @@ from consensus.model.event import EventType
 from consensus.model.namespace import short
 from consensus.model.volume_group import Failover, Handover, Mirror, Setback, VolumeGroup
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, invalid, not_found
-from consensus.queries import released_conflicts
 from consensus.queries.copy_records import find_live_copy, is_away, is_member, list_live_copies
 from consensus.queries.databases import list_confirmed_databases
 from consensus.queries.durable_responses import explain_missing_writes, list_confirming

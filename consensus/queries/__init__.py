@@ -34,7 +34,6 @@ machine_order.py    builds the command that creates a cloud machine
 machine_progress.py  what a new cloud machine reports about its installation
 resumption.py       keeps a drain from stranding the replicas that an operation stops
 operations.py       the table of conflicts between long operations; claims.py: what each of them claims
-released_conflicts.py  the checks that older feature levels use instead
 waits.py            which operations wait, and for what
 migrations.py       migrations whose node is lost or drained
 namespaces.py       the namespaces of rows

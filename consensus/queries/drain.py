@@ -16,7 +16,7 @@ from consensus.queries import migrations
 from consensus.queries.addresses import list_departing
 from consensus.queries.claims import list_claims
 from consensus.queries.lost_replicas import omit_succeeded
-from consensus.queries.operations import describe_wait, is_migration_task, list_node_conflicts
+from consensus.queries.operations import describe_wait, find_move_conflict, is_migration_task, list_node_conflicts
 from consensus.queries.stranded import describe_stranded
 from consensus.queries.volume_groups import list_task_groups
 from consensus.queries.volume_moves import explain_initializing, explain_move, find_carrying_group, list_holds
@@ -62,10 +62,11 @@ def measure_drain_progress(state: State, node: Node) -> DrainProgress | None:
         for hold in list_holds(state, node.id)
         if hold.volume not in mounted
     ]
-    named = {each.message for each in remaining}
+    groups = (group for _, group in sorted(state.volume_groups.items()) if group.writer == node.id and group.handover)
+    named = [find_move_conflict(state, group) for group in groups]
     for claim in list_node_conflicts(state, Step.DRAIN, node.id):
         is_here = any(task.app == claim.id for task in tasks)
-        if not is_here and not any(claim.describe() in message for message in named):
+        if not is_here and claim not in named:
             volume = min(claim.scope.volumes, default="")
             remaining.append(Remaining("", "", describe_wait(claim), volume=volume, stack=claim.stack))
     remaining += [_explain_address(state, row) for row in list_departing(state, node.id)]

@@ -20,7 +20,7 @@ from consensus.model.operation import Activity, Operation, Step
 from consensus.model.restore import Restore
 from consensus.model.task import Task
 from consensus.model.volume_group import VolumeGroup
-from consensus.queries import released_conflicts, restores
+from consensus.queries import restores
 from consensus.queries.claims import (
     Claim,
     Scope,
@@ -81,7 +81,7 @@ RULES: Mapping[Step, Rule] = {
 def list_conflicts(state: State, step: Step, stack: str, scope: Scope | None = None) -> Iterator[Claim]:
     """Yield the claims that keep a step from running now. Without `scope`, it affects the whole namespace.
 
-    Below the feature level, only `released_conflicts.py` applies to commands. Backups and daemon restarts wait at any
+    Below the feature level, only `apply.released_conflicts` applies to commands. Backups and daemon restarts wait at any
     level, because no command's result depends on that.
     """
     if state.feature_level < OPERATIONS and step not in (Step.STACK_BACKUP, Step.DAEMON_RESTART):
@@ -217,8 +217,7 @@ def explain_upgrade_refusal(state: State, app: str) -> str:
     """Return why an app must keep its spec and its replicas for now; "" if it need not."""
     if app not in state.databases:
         return ""
-    refusal = explain_refusal(state, Step.ROLLOUT, state.databases[app].namespace, Scope(apps=frozenset([app])))
-    return refusal or released_conflicts.explain_upgrading(state, app)
+    return explain_refusal(state, Step.ROLLOUT, state.databases[app].namespace, Scope(apps=frozenset([app])))
 
 
 def find_upgrade_conflict(state: State, database: Database, step: Step) -> Claim | None:

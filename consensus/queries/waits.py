@@ -110,8 +110,15 @@ def _list_claimants(state: State, stack: str, now_s: float) -> Iterator[tuple[st
 
 def list_busy_stacks(state: State) -> set[str]:
     """Return the namespaces in which an operation may wait."""
-    busy = (lookups.OPEN_DEPLOYS, lookups.ACTIVE_ROLLOUTS, lookups.ACTIVE_UPGRADES, lookups.MOVING_GROUPS)
-    busy += (lookups.OPERATIONS_BY_STACK, lookups.HELM_CHANGES, lookups.MIGRATION_JOBS)
+    busy = (
+        lookups.OPEN_DEPLOYS,
+        lookups.ACTIVE_ROLLOUTS,
+        lookups.ACTIVE_UPGRADES,
+        lookups.MOVING_GROUPS,
+        lookups.OPERATIONS_BY_STACK,
+        lookups.HELM_CHANGES,
+        lookups.MIGRATION_JOBS,
+    )
     stacks = {stack for lookup in busy for stack in state.list_terms(lookup)}
     stacks.update(state.list_terms(lookups.RESTORES_BY_STACK))
     loading = (state.live_copies[key].volume for key in state.get_members(lookups.LOADING_COPIES, True))

@@ -18,6 +18,7 @@ from consensus.model.cluster import Cluster
 from consensus.model.domain_health import DomainHealth
 from consensus.model.join_token import JoinToken
 from consensus.model.node import RemovedNode
+from consensus.model.operation import Operation
 from consensus.model.user import User
 from consensus.queries.isolation_needs import find_unguarded
 from consensus.replica.events import History
@@ -78,6 +79,8 @@ def restore_image(
     backup_policy.forget_cluster(draft)
     # New nodes may get the names of the old ones, and nobody has ordered their reboot.
     reboot.forget(draft)
+    for operation_id in image.state.operations:
+        draft.delete(Operation, operation_id)
     address.suspend_all(draft)
     if admin is not None:
         known = draft.state.users.get(admin.id)

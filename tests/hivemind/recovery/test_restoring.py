@@ -71,6 +71,7 @@ EMPTIED = {
     "mirror_discards",
     "storage_pools",
     "reboots",
+    "operations",
     "restores",
     "domain_health",
 }

@@ -331,7 +331,7 @@ async def _follow_upgrade(client: Client, name: str, upgrade_id: str, warned: se
             if text not in warned:
                 warned.add(text)
                 warn(escape_controls(text))
-        if found["message"].startswith("waiting for") and found["message"] != seen.get("message"):
+        if found["finished_at"] is None and found["message"] and found["message"] != seen.get("message"):
             print_remark(escape_controls(f"{name}: {found['message']}"))
         if found["stage"] != seen.get("stage") and found["stage"] in _STAGES:
             print_remark(f"{name}: {_STAGES[found['stage']]}")

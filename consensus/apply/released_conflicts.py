@@ -1,17 +1,23 @@
-"""The separate checks of version 0.6.0, which `operations.py` replaces. All return "" from its feature level on.
+"""The separate checks of version 0.6.0, which `queries.operations` replaces. None objects from its feature level on.
 
 Replaying old entries, and clusters with old nodes, need the same results and the same words. Do not change them.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from consensus.log.features import OPERATIONS
+from consensus.model.app_spec import STACK_LABEL
+from consensus.model.deployment import DeploymentStatus
 from consensus.model.namespace import in_command, short
 from consensus.model.volume import Volume
 from consensus.queries import restores
 from consensus.queries.copy_records import find_live_copy, is_away
+from consensus.queries.migrations import list_running_migrations
 from consensus.queries.reboots import find_running_reboot
 from consensus.store.state import State
+from consensus.store.tables import list_labelled
 
 
 def explain_upgrading(state: State, app: str) -> str:
@@ -36,3 +42,19 @@ def explain_restoring(state: State, stack: str) -> str:
 def explain_rebooting(state: State) -> str:
     run = find_running_reboot(state) if state.feature_level < OPERATIONS else None
     return "" if run is None else f"the reboot of node {run.step.node_id} is under way"
+
+
+def list_migrations(state: State, stack: str) -> Iterator[str]:
+    """Yield the migrations that a deploy waits for, in words."""
+    if state.feature_level >= OPERATIONS:
+        return
+    migrating = {task.app for task in list_running_migrations(state, stack)}
+    for app in list_labelled(state, "apps", stack, STACK_LABEL, stack):
+        name, rollout = short(app.name), state.find_deployment(app)
+        if rollout is not None and rollout.status is DeploymentStatus.IN_PROGRESS and rollout.step == 0:
+            yield f"the pre hook of {name} (`hivemind deployment rollback {rollout.id}` ends it)"
+        elif app.name in migrating:
+            yield f"the migration {name} (`hivemind stop {name} -n {stack}` ends it)"
+    for job in list_labelled(state, "jobs", stack, STACK_LABEL, stack):
+        if not job.spec.schedule and any(not run.status.finished for run in state.list_runs(job.name)):
+            yield f"the job {short(job.name)}"
