@@ -19,7 +19,13 @@ from consensus.queries.lost_replicas import omit_succeeded
 from consensus.queries.operations import describe_wait, find_move_conflict, is_migration_task, list_node_conflicts
 from consensus.queries.stranded import describe_stranded
 from consensus.queries.volume_groups import list_task_groups
-from consensus.queries.volume_moves import explain_initializing, explain_move, find_carrying_group, list_holds
+from consensus.queries.volume_moves import (
+    explain_initializing,
+    explain_move,
+    find_carrying_group,
+    follows_drain,
+    list_holds,
+)
 from consensus.queries.writers import list_single_writer_volumes
 from consensus.store.state import State
 
@@ -63,7 +69,7 @@ def measure_drain_progress(state: State, node: Node) -> DrainProgress | None:
         if hold.volume not in mounted
     ]
     groups = (group for _, group in sorted(state.volume_groups.items()) if group.writer == node.id and group.handover)
-    named = [find_move_conflict(state, group) for group in groups]
+    named = [find_move_conflict(state, group) for group in groups if follows_drain(state, group)]
     for claim in list_node_conflicts(state, Step.DRAIN, node.id):
         is_here = any(task.app == claim.id for task in tasks)
         if not is_here and claim not in named:

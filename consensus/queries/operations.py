@@ -81,8 +81,8 @@ RULES: Mapping[Step, Rule] = {
 def list_conflicts(state: State, step: Step, stack: str, scope: Scope | None = None) -> Iterator[Claim]:
     """Yield the claims that keep a step from running now. Without `scope`, it affects the whole namespace.
 
-    Below the feature level, only `apply.released_conflicts` applies to commands. Backups and daemon restarts wait at any
-    level, because no command's result depends on that.
+    Below the feature level, only `apply.released_conflicts` applies to commands. Backups and daemon restarts wait at
+    any level, because no command's result depends on that.
     """
     if state.feature_level < OPERATIONS and step not in (Step.STACK_BACKUP, Step.DAEMON_RESTART):
         return
