@@ -6,14 +6,14 @@ import io
 import os
 import random
 import shutil
+import sys
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Annotated
 
-import msgspec
 import pytest
+import trio
 
-from consensus.model.recovery_point import OBJECT_NAME, PointRetention, RecoveryPoint, VolumeEntry, make_point_id
+from consensus.model.recovery_point import PointRetention, RecoveryPoint, VolumeEntry, make_point_id
 from runtime.backups.repository.errors import FilesDamaged, RepositoryDamaged
 from runtime.backups.repository.repository import Repository
 from runtime.backups.repository.restic import packs, pruning, reading, trees, walk
@@ -23,6 +23,7 @@ from runtime.volumes.backups import increment_format, retries
 from runtime.volumes.backups.directory_store import DirectoryStore
 from runtime.volumes.backups.dump_format import DumpPacker, unpack_dump
 from runtime.volumes.backups.store import StoreError
+from tests.support.released import RELEASES, unpack_release
 from tests.support.repositories import PASSPHRASE, back_up
 from tests.support.restic import describe_tree, generate_tree, restore_with_restic, run_restic
 
@@ -138,9 +139,29 @@ async def test_a_repository_of_the_last_release_goes_on(repository, root, folder
     assert [each.suffix for each in tmp_path.glob("repository/*/*/data/shop/*")] == [".contents"]
     await repository.admit_restic(PASSPHRASE)
     assert "no errors" in run_restic(folder, "check")
-    # That release prunes nothing of a stack with a manifest that it cannot decode.
-    with pytest.raises(msgspec.ValidationError):
-        msgspec.convert(new.volumes[0].data.name, Annotated[str, msgspec.Meta(pattern=f"^{OBJECT_NAME}$")])
+
+
+RELEASED_PRUNE = """
+import sys, trio
+from pathlib import Path
+from consensus.model.recovery_point import PointRetention
+from runtime.backups.repository.repository import Repository
+from runtime.volumes.backups.location import DirectoryLocation
+
+repository = Repository(DirectoryLocation(Path("../repository")), bytes.fromhex(sys.argv[1]), "first")
+trio.run(lambda: repository.prune("shop", PointRetention(last=1, daily=0, weekly=0, monthly=0), before_s=1e9))
+"""
+
+
+async def test_version_0_6_refuses_to_prune(repository, root, tmp_path):
+    for day, repository.writes_restic in enumerate((False, False, True), 1):
+        await back_up(repository, "shop", {"data": root}, at_s=day * DAY_S)
+    before = describe_tree(tmp_path / "repository")
+    release = unpack_release(tmp_path / "release", RELEASES[6], "consensus", "membership", "runtime")
+    command = [sys.executable, "-c", RELEASED_PRUNE, repository.key.hex()]
+    done = await trio.run_process(command, cwd=release, capture_stderr=True, check=False)
+    assert b"no data of shop is deleted" in done.stderr
+    assert describe_tree(tmp_path / "repository") == before
 
 
 async def test_moved_and_copied_files_and_unchanged_pages_are_not_stored_again(repository, root, tmp_path, monkeypatch):
