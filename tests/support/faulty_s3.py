@@ -24,7 +24,7 @@ class FaultyS3(ThreadingHTTPServer):
 
     def __init__(self, root: Path) -> None:
         super().__init__(("127.0.0.1", 0), _Handler)
-        self.root, self.received_bytes, self.sent_bytes = root, 0, 0
+        self.root, self.received_bytes = root, 0
         self.choose_fault: Callable[[str], str] = lambda _method: ""
         self.page_size, self.sends_tokens, self.knows_start_after = 1000, True, True
         self.target = S3Target(bucket="backups", endpoint=f"http://127.0.0.1:{self.server_port}", access_key_id="id")
@@ -80,7 +80,7 @@ class _Handler(BaseHTTPRequestHandler):
         self.send_header("ETag", '"1"')
         self.end_headers()
         if self.command != "HEAD":
-            self.server.sent_bytes += self.wfile.write(data[: len(data) // 2] if fault == "cut" else data)
+            self.wfile.write(data[: len(data) // 2] if fault == "cut" else data)
         self.close_connection |= fault == "cut"
 
     do_PUT = do_HEAD = do_DELETE = do_POST = do_GET

@@ -175,8 +175,14 @@ class DirectoryWriter(TreeWalker):
         self._close_folders(1)
         tree = self._writer.add_tree(self._folders[0].tree)
         self._writer.flush()
-        sizes = {"size_bytes": self._size_bytes, "files": self.files}
-        return Pass(tree=tree, settled_s=self._settled_s, warning=warning, is_local=True, **sizes)
+        return Pass(
+            tree=tree,
+            settled_s=self._settled_s,
+            size_bytes=self._size_bytes,
+            files=self.files,
+            warning=warning,
+            is_local=True,
+        )
 
     def _open_folder(self, node: Node | None, earlier_tree: str | None) -> _Folder:
         # The files of a damaged tree are read again.

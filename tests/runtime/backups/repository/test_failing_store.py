@@ -54,7 +54,7 @@ def test_failing_requests_an_outage_and_a_restart(tmp_path):
     with serve_faulty_s3(tmp_path / "repository") as server:
         server.choose_fault = choose_fault
         trio.run(run)
-    print(f"sent {server.received_bytes / size:.3f} times the data, and received {server.sent_bytes / size:.3f} times")
+    print(f"sent {server.received_bytes / size:.3f} times the data")
     assert server.received_bytes <= 1.1 * size
     assert describe_tree(tmp_path / "copy") == describe_tree(root)
     assert "no errors" in run_restic(tmp_path / "repository/clusters/first/restic/shop", "check", "--read-data")
