@@ -98,8 +98,9 @@ async def test_an_installed_stack_keeps_its_domains_and_passwords(is_removed: bo
 
 async def test_a_kept_domain_moves_on_request() -> None:
     shop = await install_as_released(make_template(f"API=http://api-{MAIN}", hosts=(MAIN, f"api-{MAIN}")))
-    for values in ({"api_domain": "api-app.test"}, {"api_domain": "api.app.test"}, {}):
-        assert (await shop.install(**APP, values=values))["warnings"] == []
+    moved = ["this deploy removes the domain api-app.test"]
+    for values, warnings in (({"api_domain": "api-app.test"}, []), ({"api_domain": "api.app.test"}, moved), ({}, [])):
+        assert (await shop.install(**APP, values=values))["warnings"] == warnings
     assert (list(list_timeouts(shop)), get_web(shop).env["API"]) == (
         ["app.test", "api.app.test"],
         "https://api.app.test",

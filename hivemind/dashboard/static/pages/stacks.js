@@ -93,7 +93,7 @@ function Stack({ name, tab, entry }) {
       <${Check} label="Delete its volumes and their data, too" hint="Its secrets and config files are deleted with them." value=${volumes} set=${setVolumes} />
     <//>
   `;
-  return html`<${Page} title=${name} up=${up} tabs=${tabs} actions=${actions} state=${html`<${StackStatus} stack=${stack} />`} about=${html`<${StackSentence} stack=${stack} />`} command=${!tab || ["survival", "history"].includes(tab) ? ["stack", tab || "info", name, ...(tab === "history" ? ["--all"] : [])] : undefined}>
+  return html`<${Page} title=${name} up=${up} tabs=${tabs} actions=${actions} state=${html`<${StackStatus} stack=${stack} />`} about=${html`<${StackSentence} stack=${stack} />`} command=${tab === "history" ? ["stack", "history", name, "--all"] : !tab || tab === "survival" ? ["stack", tab || "info", name] : undefined}>
     <${Problem} error=${error} />
     <${WaitingOperations} namespace=${name} />
     <${Tab} stack=${stack} tab=${tab} entry=${entry} />
