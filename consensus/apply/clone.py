@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from consensus.apply import alert, preview, restore
 from consensus.apply.draft import Draft
 from consensus.commands import BeginRestoreTest, CreateClone, DeleteTestClone, EndRestoreTest, RequestRestoreTests
-from consensus.log.features import GUARDED_BACKUPS
+from consensus.log.features import GUARDED_BACKUPS, RESTIC_FORMAT
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.backup_policy import StackBackup
 from consensus.model.clone import Clone, RestoreTestResult
@@ -82,20 +82,25 @@ def end_test(draft: Draft, command: EndRestoreTest) -> AnyOutcome:
     _update_tests(draft, stack, namespace="", last=result, ended_at_s=draft.time_s, passed_at_s=passed_at_s)
     if draft.state.feature_level >= GUARDED_BACKUPS:
         _update_tests(draft, stack, skips=tests.skips + 1 if result.status == "skipped" else 0)
-    if message := _describe_problem(get_stack_backup(draft.state, stack), result, draft.time_s):
+    if message := _describe_problem(draft, get_stack_backup(draft.state, stack), result):
         alert.raise_kind(draft, kind, stack, Severity.WARNING, f"stack-backup/{stack}", message)
     elif result.status != "skipped":
         alert.resolve_kind(draft, kind, stack)
     return Done()
 
 
-def _describe_problem(row: StackBackup, result: RestoreTestResult, now_s: float) -> str:
-    stack, passed_at_s = row.stack, row.tests.passed_at_s
+def _describe_problem(draft: Draft, row: StackBackup, result: RestoreTestResult) -> str:
+    stack, passed_at_s, now_s = row.stack, row.tests.passed_at_s, draft.time_s
     repeat = f"`hivemind backup verify {stack}` repeats the test"
+    if result.status == "failed" and draft.state.feature_level >= RESTIC_FORMAT:
+        return (
+            f"the restore test of stack {stack} failed: {result.message}. `hivemind backup run {stack}` replaces"
+            f" damaged data, and {repeat}"
+        )
     if result.status == "failed":
         return (
             f"the restore test of stack {stack} failed: {result.message}. `hivemind backup run {stack}` uploads all"
-            f" data again, and {repeat}"
+            f" data again, and `hivemind backup verify {stack}` repeats the test"
         )
     if result.has_failed_start and passed_at_s is not None and now_s < passed_at_s + _PASS_COUNTS_S:
         return (
