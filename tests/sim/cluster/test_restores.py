@@ -408,3 +408,15 @@ def test_the_backup_after_a_failed_restore_test_does_not_build_on_damaged_data(o
     shop.back_up()
     shop.restore()
     shop.check("old")
+
+
+def test_a_restore_can_skip_the_migrations(open_shop):
+    shop = open_shop()
+    after = {"depends_on": {"migrate": {"condition": "service_completed_successfully"}}}
+    shop.release("1", migrate={"command": ["true"], "environment": {}}, web=after)
+    shop.back_up()
+    for options, is_skipped in ((), False), (("--skip-migrations",), True):
+        shop.restore(*options)
+        (task,) = shop.state.list_app_tasks("shop/migrate")
+        assert (task.has_completed, task.is_restored) == (True, is_skipped)
+        shop.check("1")
