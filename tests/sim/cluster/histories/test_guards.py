@@ -26,7 +26,7 @@ GUARDS = {
     "consensus.queries.claims:_list_migrations": (
         empty,
         "migration-keeps-database",
-        "1 plain+; deploy; until migrating; deploy no-migration db",
+        "3 copies+; deploy; until migrating; move spare",
     ),
     "consensus.queries.operations:find_move_conflict": (
         nothing,
