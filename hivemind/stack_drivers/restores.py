@@ -127,6 +127,7 @@ class RestoreDriver:
         return make() if len(apps) < _THREAD_FROM_APPS else await trio.to_thread.run_sync(make)
 
     async def _try_step(self, row: Restore, step: Step) -> None:
+        seen = _list_objects(self._fsm.state, row.stack)
         try:
             await self._execute(row, step)
         except Exception as raised:
@@ -134,7 +135,9 @@ class RestoreDriver:
             log.info("restore_step_failed", restore=row.id, step=step.name, reason=error.message)
             # Any other error ends the restore, so that a stopped stack runs again.
             is_late = step is Step.SWAP and self._deps.now_s() > row.step_at_s + STOP_LIMIT_S
-            if isinstance(error, Unavailable | Timeout) and not is_late:
+            # A deploy that goes on until the stop may delete an object between the plan and its check.
+            is_outdated = step is not Step.LOAD_IMAGES and _list_objects(self._fsm.state, row.stack) != seen
+            if (isinstance(error, Unavailable | Timeout) or is_outdated) and not is_late:
                 await trio.sleep(RETRY_S)
             elif await self._decide(self._fsm.state, row) is step:
                 await self._propose(fail(row, error.message.removesuffix("; nothing was done")))
@@ -191,3 +194,7 @@ class RestoreDriver:
     async def _propose(self, command: AnyCommand) -> None:
         if not (await try_command(self._proposer, command)).is_accepted:
             await trio.sleep(RETRY_S)
+
+
+def _list_objects(state: State, stack: str) -> list[list[str]]:
+    return [list_keys(state, table, stack) for table in ("apps", "jobs", "secrets", "config_files", "services")]

@@ -11,6 +11,7 @@ import pytest
 import trio
 import yaml
 
+from api.restores import swap
 from consensus.model.restore import RestoreStatus
 from consensus.model.stack_deploy import StackDeployStatus
 from consensus.queries.restores import find_newest_restore
@@ -67,7 +68,8 @@ def test_a_hung_migration_is_named_raises_an_alert_and_can_be_interrupted(open_s
     [alert] = [each for each in shop.read("alert", "ls") if each["kind"] == "operation-waits"]
 
     shop.run(*shlex.split(re.search("`hivemind (.*?)`", alert["message"])[1]))
-    assert shop.wait_restored().status is RestoreStatus.SUCCEEDED
+    restore = shop.wait_restored()
+    assert restore.status is RestoreStatus.SUCCEEDED, restore.message
     shop.check("old")
     assert not [each for each in shop.read("alert", "ls") if each["kind"] == "operation-waits"]
 
@@ -112,3 +114,25 @@ def test_a_volume_undo_waits_for_a_restore_and_a_cancelled_restore_says_what_it_
     shop.restore("--detach")
     wait_until(lambda: find_newest_restore(shop.state, "shop").has_stopped, 60, "the stop", poll_s=0.1)
     assert "the services were stopped" in " ".join(shop.run("backup", "undo", "shop").split())
+
+
+def test_a_restore_plans_again_if_a_service_is_deleted_during_its_last_check(open_shop, monkeypatch):  # noqa: F811
+    """The race: the plan deletes `extra`, and a rollback or a user deletes it before the plan is rehearsed."""
+    shop = open_shop()
+    shop.release("old")
+    shop.back_up()
+    shop.release("new", extra={})
+    slow_down_fetches(monkeypatch, 3)
+    shop.restore("--detach")
+    rehearse, planned = swap.rehearse, []
+
+    async def rehearse_late(*arguments, **options):
+        planned.append(True)
+        await trio.sleep(5)
+        return await rehearse(*arguments, **options)
+
+    monkeypatch.setattr(swap, "rehearse", rehearse_late)
+    wait_until(lambda: planned, 60, "the plan", poll_s=0.1)
+    shop.run("app", "delete", "extra", "-n", "shop")
+    restore = shop.wait_restored()
+    assert restore.status is RestoreStatus.SUCCEEDED, restore.message
