@@ -29,6 +29,7 @@ REGRESSIONS = [
     "3 copies; isolate data; wait 15",
     "1 plain; cordon data; restore",
     "1 plain+; drain web; deploy",
+    "1 plain; drain data; deploy rename-db prune",
     "3 plain+; deploy db; until migrating; drain data",
     "3 copies+; deploy; until migrating; drain data",
     "3 copies; restore; wait 1; leave data",
