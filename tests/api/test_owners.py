@@ -208,6 +208,8 @@ NEVER_FOR_A_PERSON = {
     "provider_users": "people",
     "volumes": "mounted only for a container",
     "last_deploys": "specs to which a request can return",
+    "stack_states": "likewise",
+    "volume_policies": "they only tune the replication of a volume",
     "clones": "only restricts a namespace",
     "restores": "a request that goes on, whose swap checks its author's permissions again",
     "stack_deploys": "a request that goes on, whose steps check its author's permissions again",
