@@ -35,7 +35,7 @@ def world(tmp_path):
 
 def watch(world, *, lag_s=1.0, **changes):
     """Apply the plan for a link to node b, and return the messages of the alerts. `lag_s` is None before a round."""
-    fields = {"node_id": "b", "problem": "", "began_s": 0.0, "heard_at_s": NOW_S} | changes
+    fields = {"node_id": "b", "problem": "", "began_s": 0.0, "heard_at_s": NOW_S, "rebuilding": ()} | changes
     link = SimpleNamespace(delivered=lag_s and SimpleNamespace(at_s=NOW_S - lag_s), **fields)
     group = find_group(world.state, "shop/data")
     world.feed.accepted(*mirror_watch.plan(world.state, [(group, link)], NOW_S, refresh=True))
@@ -59,6 +59,7 @@ def test_the_alert_has_the_cause_and_ends_with_a_fresh_round(world):
     group = find_group(world.state, "shop/data")
     world.feed.accepted(c.ReportMirror(group.id, group.epoch, "b"))
     assert "changes faster than it can be sent" in watch(world, lag_s=70)[0]
+    assert watch(world, lag_s=70, rebuilding={"key"}) == []
 
 
 @pytest.mark.parametrize("change", ["none", "mirror lost", "writer lost", "mirror replaced", "no copies"])
