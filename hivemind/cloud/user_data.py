@@ -9,6 +9,7 @@ from __future__ import annotations
 import base64
 import gzip
 import json
+import re
 from functools import cache
 from importlib.resources import files
 
@@ -61,7 +62,8 @@ def join_script(*, token: str, servers: tuple[str, ...], members: tuple[str, ...
         "@SECONDS@": str(int(within_s)),
         "@SERVERS@": " ".join(map(quote, servers)),
         "'@MEMBERS@'": quote(",".join(members)),
-        "@INSTALL@": script(),
+        # EC2 takes only 16 KiB of user data, so the comments stay out.
+        "@INSTALL@": re.sub(r"(?m)^ *# .*\n", "", script()),
         "@PROGRESS@": _read_progress_module(),
     }
     return fill(_SCRIPT, values)
