@@ -24,11 +24,12 @@ from api.formats.compose.stack_variables import list_secret_variables
 from api.formats.compose.stored_files import load_files
 from consensus.model.app_spec import AppSpec
 from consensus.model.catalog_source import TEMPLATE_SECRET
-from consensus.model.container_settings import ContainerSettings
 from consensus.model.expansion import TooLarge
 from consensus.model.http_route import HttpRoute
 from consensus.model.secret_references import PREFIX, REFERENCE, SHORTEST
+from consensus.model.side_container import SideContainer
 from consensus.model.stack_settings import Amount, FileValues, StackSettings, Variable
+from consensus.model.workload import WorkloadSpec
 from consensus.queries.stack_deploys import find_row
 
 Source = Literal["setting", "files", "template", "secret", "manual"]
@@ -162,7 +163,9 @@ def _describe_setting(
 def _describe_service_variables(
     settings: StackSettings, running: Wanted, deployed: Mapping[str, AppSpec | None], origin: Source
 ) -> Iterator[StackVariable]:
-    containers: dict[str, ContainerSettings] = {each.name: each for spec in running.workloads for each in spec.sidecars}
+    containers: dict[str, SideContainer | WorkloadSpec] = {
+        each.name: each for spec in running.workloads for each in spec.sidecars
+    }
     containers.update((spec.name, spec) for spec in running.workloads)
     for service in sorted({*settings.services, *containers}):
         container = containers.get(service)

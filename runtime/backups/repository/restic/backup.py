@@ -156,7 +156,7 @@ class SnapshotBackup:
             await slots.acquire()
             nursery.start_soon(upload, [pack])
 
-        writer = BlobWriter(self._blobs, partial(trio.from_thread.run, begin_upload))
+        writer = BlobWriter(self._blobs, lambda pack: trio.from_thread.run(begin_upload, pack))
         async with open_plain_nursery() as nursery:
             result = await run_blocking(write, writer)
         self._has_repaired |= writer.has_repaired

@@ -126,7 +126,8 @@ class Index:
         self._lock = threading.Lock()
         self._database = sqlite3.connect("", isolation_level=None, check_same_thread=False)
         self._database.executescript(_SCHEMA)
-        self._spool = tempfile.SpooledTemporaryFile(_SPOOLED_BYTES, dir=scratch)  # noqa: SIM115
+        folder = None if scratch is None else str(scratch)
+        self._spool = tempfile.SpooledTemporaryFile(_SPOOLED_BYTES, dir=folder)  # noqa: SIM115
 
     def close(self) -> None:
         with self._lock:

@@ -17,11 +17,12 @@ from hivemind.reboots import machine
 from runtime.backups.repository.repository import Repository
 from tests.sim.cluster.histories.commands import CLONE, COMMANDS, DEPLOY_OPTIONS, ROLES, SCHEDULE, run_command
 from tests.sim.cluster.histories.faults import FAULTS, begin_fault, heal_faults
+from tests.sim.cluster.histories.left_rows import find_left_row
 from tests.sim.cluster.histories.notation import History, Step, parse_steps
 from tests.sim.cluster.histories.phases import PHASES
 from tests.sim.cluster.histories.project import EDITS, SLOW_MIGRATION_S, STACK
 from tests.sim.cluster.histories.record import Effect, Operation, Record
-from tests.sim.cluster.histories.settled import Complaint, find_left_row, find_leftover, find_untruth
+from tests.sim.cluster.histories.settled import Complaint, find_leftover, find_untruth
 from tests.sim.cluster.histories.site import Site
 from tests.sim.cluster.histories.user import User, log_in
 from tests.sim.cluster.histories.versions import may_be_mixed

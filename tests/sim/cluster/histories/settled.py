@@ -7,9 +7,6 @@ import math
 
 import trio
 
-from consensus.store.state import State
-from consensus.store.tables import TABLES, find_namespace
-from tests.sim.cluster.histories.commands import CLONE
 from tests.sim.cluster.histories.project import STACK, Project
 from tests.sim.cluster.histories.record import Container, Effect, Operation, Record
 from tests.sim.cluster.histories.settings import find_lost_setting
@@ -110,18 +107,3 @@ async def find_leftover(user: User) -> Complaint | None:
     alerts = [each for each in await user.list("/alerts") if each["namespace"] or not user.departed]
     left += [f"alert {each['id']}: {each['message']}" for each in alerts if each["status"] != "resolved"]
     return ("nothing-is-left", ", ".join(left)) if left else None
-
-
-def find_left_row(state: State) -> Complaint | None:
-    """Look for rows of the deleted stacks in all tables. Locks and holds derive from rows, so none remains either.
-
-    Resolved alerts and finished rollouts are history, which expires later.
-    """
-    left = [
-        f"{table} {key}"
-        for table in TABLES.keys() - {"alerts"}
-        for key, row in getattr(state, table).items()
-        if not (table == "deployments" and row.status.finished)
-        if {str(key).partition("/")[0], find_namespace(state, table, key)} & {STACK, CLONE}
-    ]
-    return ("nothing-is-left", ", ".join(sorted(left))) if left else None
