@@ -232,7 +232,7 @@ def _record_stack(draft: Draft, run: PipelineRun) -> None:
     if installed is None or current is None or not own:
         installed = None
     elif current.number in own and not current.restore:
-        # A manual change between the end of the deploy and that of the run is drift.
+        # A manual change after the deploy's end and before the run's is drift.
         objects, installed = installed.objects, None
     deployed = DeployedCommit(
         commit=run.commit, is_rollback=run.reason == "rollback", at_s=draft.time_s, objects=objects

@@ -85,7 +85,7 @@ class MigrationStatus(enum.StrEnum):
 
 
 class Migration(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A deploy's migration. `revision` is that of its app or job; 0 while it is queued, and once it is settled."""
+    """A deploy's migration. `revision` is its app's or job's; 0 while it is queued, and once it is settled."""
 
     status: MigrationStatus = MigrationStatus.PENDING
     revision: int = 0

@@ -54,7 +54,7 @@ async def time_sync(folder: Path, threads: trio.CapacityLimiter) -> float:
 
 
 class SlowDiskWatch:
-    """`get_flush_s` returns the duration of the log's last flush, and `probe` that of a new sync."""
+    """`get_flush_s` returns the duration of the log's last flush, and `probe` times a new sync."""
 
     def __init__(
         self,

@@ -90,7 +90,7 @@ def _add_present(project: Project, given: Collection[Path], present: Mapping[str
     running = dict(each.split("=", 1) for each in present.get("builds", ()))
     for key, service in services.items():
         image, kept = name_image(project.name, key, service), running.get(key.lower())
-        # A clone runs the image of its source's name, and after a rollback, the name is that of a newer build.
+        # A clone runs the image of its source's name, and after a rollback, the name refers to a newer build.
         if kept is not None and (not service.get("image") or tagged(kept.partition("@")[0]) == tagged(image)):
             image = kept
         if service.get("build") and (image == kept or tagged(image) in present.get("images", ())):

@@ -70,7 +70,7 @@ class StackServiceSettings(Struct, frozen=True, kw_only=True):
     Attributes:
         replicas: null if the files decide.
         resources: those that settings decide.
-        spec: that of an added service; null for a service in the files.
+        spec: the spec of an added service; null for a service in the files.
     """
 
     name: str

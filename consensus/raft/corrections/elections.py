@@ -21,7 +21,7 @@ from ..library_types import CANDIDATE, FOLLOWER, Message, Node
 _log = structlog.get_logger()
 _MAX_DOUBLINGS = 3
 _SYNC_ALLOWANCE = 1.5
-"""How many times the duration of its own sync a node waits for that of the others."""
+"""How many times the duration of its own sync a node waits for the others' syncs."""
 _MAX_ALLOWANCE_S = 10.0
 """A disk that was full, or a process that was stopped, says nothing about the others."""
 

@@ -20,7 +20,7 @@ _RESTIC, _PASSKEY = "restic", "passkey"
 
 
 class _StoredPasskey(Struct, frozen=True):
-    """`checksum` is that of the repository's key file. Version 0.6.0 changes only that file with the passphrase."""
+    """`checksum` covers the repository's key file. Version 0.6.0 changes only that file with the passphrase."""
 
     checksum: str
     passkey: Passkey

@@ -35,7 +35,7 @@ _WRITES = 5
 
 
 class Case(Struct, frozen=True, kw_only=True):
-    """`fsync_s` has a value for each voter, and `delay_s` is that of a message. `learners` do not vote."""
+    """`fsync_s` has a value for each voter, and `delay_s` is a message's delay. `learners` do not vote."""
 
     seed: int
     fsync_s: tuple[float, ...]

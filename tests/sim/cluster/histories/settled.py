@@ -51,7 +51,7 @@ async def find_untruth(user: User) -> Complaint | None:
 
 
 async def _map_stored_versions(user: User) -> dict[str, int]:
-    """Return the version in the spec of each service. That of a one-shot is what the next start would run."""
+    """Return the version in the spec of each service. A one-shot's version is what the next start would run."""
     return {each["name"]: int(each["image"].rpartition(":")[2]) for each in await user.list("/apps")}
 
 

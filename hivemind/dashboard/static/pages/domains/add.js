@@ -33,7 +33,7 @@ async function addRoute(key, line, groups) {
   for (const warning of answer.warnings ?? []) note(warning);
 }
 
-/** @param {{namespace?: string}} props that of the apps to choose from; by default all */
+/** @param {{namespace?: string}} props the namespace of the apps to choose from; by default all */
 export function AddDomain({ namespace: only = "" }) {
   const { values, field, reset } = useFields({ domain: "", app: "", port: "", https: true, login: "" });
   const [namespace, name] = values.app.split("/");
