@@ -46,6 +46,8 @@ EXCEPTIONS = {
     "Go: POST /volumes/{volume_name}/clone: labels": "the released method has no parameter for it; Client.Do sends it",
     "Go: PUT /users/{user_id}/password: keep_api_keys": "the released method has no parameter; Client.Do sends it",
     "Go: POST /volumes/{volume_name}/snapshots: labels": "the released method has no parameter; Client.Do sends it",
+    "Go: POST /stacks/{stack_name}/restores/undo: number": "the released method has no parameter; Client.Do sends it",
+    "Go: POST /stacks/{stack_name}/rollback: deploy": "the released method has no parameter; Client.Do sends it",
     "GraphQL: Container.unchecked": "its `health` is `none` then",
     "GraphQL: Container.index": "it follows from the id: report.1.… is the part 0",
 }
