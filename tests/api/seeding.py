@@ -140,6 +140,10 @@ class Seeded:
         is_bare = self.namespace == "default" or self.world.fsm.state.feature_level < NAMES_PER_NAMESPACE
         return name if is_bare else f"{self.namespace}/{name}"
 
+    async def add_rollout(self) -> None:
+        """Start the pending deployment, which makes it a long operation."""
+        await self._propose(commands.ExecuteDeployment(self.deployment))
+
     async def _propose(self, command: Any) -> Any:
         outcome = await self.world.propose(command)
         assert not hasattr(outcome, "code"), outcome

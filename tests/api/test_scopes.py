@@ -67,6 +67,8 @@ async def test_every_route_keeps_a_scoped_permission_within_its_scope(world: Any
     ours, theirs = await Seeded(world, "ours").make(), await Seeded(world, "theirs").make()
     for seeded in (ours, theirs) if route.path.startswith("/databases") else ():
         await seeded.add_database()
+    for seeded in (ours, theirs) if route.path == "/operations" else ():
+        await seeded.add_rollout()
     client = await scoped(world, OURS)
     before = world.fsm.state
     status, text = await status_of(client, route, theirs)

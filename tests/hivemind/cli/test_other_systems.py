@@ -43,6 +43,7 @@ NOT_CALLED = {
     "hivemind.recovery.export.stacks": dict.fromkeys(("extract", "_write_file"), "`create_directory` refuses first"),
     "runtime.volumes.tar_reader": dict.fromkeys(("copy_contents", "_set_metadata"), "`create_directory` refuses first"),
     "hivemind.config": {"has_identity": "the start of a daemon"},
+    "runtime.backups.repository.restic.trees": {"describe_file": "only nodes make backups"},
     "runtime.pipelines.deploy_keys": {"_hold_in_memory": "the command line clones with the user's own keys"},
     "runtime.registry.http": {"_sending_file": "the bridge of `image push` has no files"},
     "runtime.volumes.attributes": dict.fromkeys(("attributes", "_names", "set_attributes"), "`_names` finds none"),
@@ -52,6 +53,7 @@ ONLY_IMPORTED = (
     "consensus.raft.journal",
     "consensus.raft.commit_mark",
     "consensus.raft.snapshot_store",
+    "runtime.backups.repository.restic.restoring",
     "runtime.engine.access",
 )
 """Modules of nodes, by their beginning, which others import for their types. None of their functions is called."""
