@@ -32,6 +32,8 @@ from tests.support.simulated.faults import Faults
 
 _OPERATION_S = 2 * SLOW_MIGRATION_S + 90
 """Every operation ends within this time of the last command or fault."""
+_LEAVE_S = 300
+"""The manual: a node with unreplicated volumes leaves after 5 minutes."""
 _CONVERGENCE_S = 70
 _RESPONSE_S = 1.0
 """The next step follows the response to a command, or else this time."""
@@ -166,7 +168,8 @@ class _Run:
         self.missed.append(phase)
 
     async def _await_operations(self) -> None:
-        if not await _wait(lambda: not self._list_open(), _OPERATION_S):
+        limit_s = _OPERATION_S + _LEAVE_S * any(each.name == "leave" for each in self._list_open())
+        if not await _wait(lambda: not self._list_open(), limit_s):
             stuck = self._list_open()[0]
             self._record.fail("operation-ends", f"{stuck} is {stuck.status}: {stuck.message}", since_s=stuck.began_s)
             await trio.lowlevel.checkpoint()
