@@ -58,7 +58,7 @@ class ServiceChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         return any(matches_route(text, route.domain, route.path) for text in self.remove_routes)
 
 
-class StackSettingsBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
+class StackSettingsChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
     """Changes to the settings of a stack. Settings that it does not name stay.
 
     Attributes:
@@ -109,7 +109,7 @@ def _map_values(changes: VariableChanges) -> dict[str, str]:
     return {name: each.value if isinstance(each, VariableChange) else each or "" for name, each in changes.items()}
 
 
-def patch_settings(settings: StackSettings, body: StackSettingsBody) -> StackSettings:
+def patch_settings(settings: StackSettings, body: StackSettingsChange) -> StackSettings:
     # A domain and path belong to one service.
     taken = {route.key for change in body.services.values() for route in _list_new_routes(change)}
     services = {
@@ -153,7 +153,7 @@ def _patch_variables(variables: Mapping[str, Variable], changes: VariableChanges
     return result
 
 
-def describe_changes(body: StackSettingsBody) -> Iterator[str]:
+def describe_changes(body: StackSettingsChange) -> Iterator[str]:
     """Yield the changed settings for the stack's history, without values."""
     yield from (f"variable {name}" for name in body.variables)
     for service, change in body.services.items():

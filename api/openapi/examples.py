@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 from msgspec import inspect
 
-from api.deploy_engine.settings_patch import StackSettingsBody
+from api.deploy_engine.settings_patch import StackSettingsChange
 from api.views.address import NewAddressBody
 from api.views.namespace import NamespaceItem
 from api.views.reboot import RebootBody
@@ -223,7 +223,7 @@ _BY_TYPE: Mapping[type[msgspec.Struct], dict[str, Any]] = {
     JobSpec: _JOB,
     PipelineSpec: _PIPELINE,
     StackSourceBody: {"repository_url": "https://github.com/user/repo", "stack_config": {"path": "deploy"}},
-    StackSettingsBody: {
+    StackSettingsChange: {
         "variables": {"GREETING": "hello"},
         "services": {"web": {"routes": [{"domain": "shop.example.com", "port": 80}], "replicas": 2}},
     },

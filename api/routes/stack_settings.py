@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from api.deploy_engine.settings_patch import StackSettingsBody
+from api.deploy_engine.settings_patch import StackSettingsChange
 from api.deploy_engine.settings_store import load_settings
 from api.dispatch.call import Call, refuse_problems
 from api.formats.compose.deploying import StackAnswer
@@ -37,7 +37,7 @@ async def update_stack_settings(call: Call) -> Response:
 
     The deploy has the running source and images. A stack that does not exist yet gets them with its first deploy.
     """
-    body = await call.decode_body(StackSettingsBody)
+    body = await call.decode_body(StackSettingsChange)
     name = parse_stack_name(call.path["stack_name"])
     refuse_problems(body.problems())
     for need in (SEE_ENV, Need(Access.OPERATE, "apps:update")):
@@ -67,7 +67,7 @@ ROUTES = (
         path="/stacks/{stack_name}/settings",
         access=Access.SELF,
         handler=update_stack_settings,
-        body=StackSettingsBody,
+        body=StackSettingsChange,
         answer=StackAnswer,
         batchable=False,
         replicated=False,

@@ -17,7 +17,7 @@ from api.deploy_engine.execution import Deployed, execute, rehearse_plan
 from api.deploy_engine.route_guards import name_route
 from api.deploy_engine.settings_merge import SettingsMerge
 from api.deploy_engine.settings_patch import (
-    StackSettingsBody,
+    StackSettingsChange,
     VariableChanges,
     describe_changes,
     patch_settings,
@@ -65,7 +65,7 @@ W = TypeVar("W", AppSpec, JobSpec)
 _MAX_NAMED_CHANGES = 20
 
 
-async def change_settings(call: Call, stack: str, body: StackSettingsBody) -> StackAnswer:
+async def change_settings(call: Call, stack: str, body: StackSettingsChange) -> StackAnswer:
     """Store the changed settings, and deploy them. Raises ApiError, and has changed nothing then."""
     if call.state.feature_level < STACK_SETTINGS:
         raise translate_refusal(refuse_level(call.state.feature_level, STACK_SETTINGS))
@@ -100,7 +100,7 @@ def describe_running(state: State, stack: str) -> Wanted:
     )
 
 
-async def _change_once(call: Call, stack: str, body: StackSettingsBody) -> Deployed:
+async def _change_once(call: Call, stack: str, body: StackSettingsChange) -> Deployed:
     state = call.state
     _refuse_unfinished_deploy(state, stack)
     applied, present = load_deployed(call, stack), load_settings(call, stack)
@@ -167,7 +167,7 @@ def _check_removals(place: str, changes: VariableChanges, known: Collection[str]
         raise NotFound(f"{place}: there is no setting {name[:80]!r}; `hivemind env ls` shows where variables come from")
 
 
-def _check_services(stack: str, body: StackSettingsBody, settings: StackSettings, running: Wanted) -> None:
+def _check_services(stack: str, body: StackSettingsChange, settings: StackSettings, running: Wanted) -> None:
     """Raise NotFound and InvalidRequest for changes that name something that does not exist."""
     merge = SettingsMerge(stack, running, settings)
     for name, change in body.services.items():
@@ -238,7 +238,7 @@ async def _reinterpolate(
 
 def _merge(
     stack: str,
-    body: StackSettingsBody,
+    body: StackSettingsChange,
     running: Wanted,
     settings: tuple[StackSettings, StackSettings],
     files: tuple[Wanted, Wanted],
@@ -350,7 +350,7 @@ def _select(wanted: Wanted, names: Collection[str]) -> Wanted:
     )
 
 
-def _describe_source(state: State, stack: str, body: StackSettingsBody) -> DeploySource:
+def _describe_source(state: State, stack: str, body: StackSettingsChange) -> DeploySource:
     """Return the source of the code that runs, with the names of the changed settings."""
     newest, current = find_newest_deploy(state, stack), find_current_deploy(state, stack)
     # A deploy that has failed without a rollback has left its code.

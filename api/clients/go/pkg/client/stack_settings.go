@@ -15,9 +15,9 @@ func (c *Client) StackSettings(ctx context.Context, name string) (*types.StackSe
 
 // UpdateStackSettings changes the settings of a stack, which every later deploy keeps, and deploy them atomically.
 func (c *Client) UpdateStackSettings(
-	ctx context.Context, name string, stackSetting *types.StackSettings,
+	ctx context.Context, name string, stackSetting *types.StackSettingsChange,
 ) (*types.Stack, error) {
-	return one[types.Stack](ctx, c, patch, "/stacks/"+part(name)+"/settings", without(stackSetting, "name", "routes"))
+	return one[types.Stack](ctx, c, patch, "/stacks/"+part(name)+"/settings", stackSetting)
 }
 
 // StackVariables gets the stack variables to apply to the files before a deploy; none for an unknown stack.

@@ -542,18 +542,6 @@ func (b BackupTarget) MarshalJSON() ([]byte, error) {
 	return marshal(plain(b), b.rest)
 }
 
-// UnmarshalJSON keeps the fields that StackSettings lacks.
-func (s *StackSettings) UnmarshalJSON(data []byte) error {
-	type plain StackSettings
-	return unmarshal(data, (*plain)(s), &s.rest)
-}
-
-// MarshalJSON adds the fields that StackSettings lacks.
-func (s StackSettings) MarshalJSON() ([]byte, error) {
-	type plain StackSettings
-	return marshal(plain(s), s.rest)
-}
-
 // UnmarshalJSON keeps the fields that Manifests lacks.
 func (m *Manifests) UnmarshalJSON(data []byte) error {
 	type plain Manifests

@@ -4,18 +4,10 @@ package types
 
 // StackSettings is the variables and routes of a stack, whatever their source, and its other settings.
 type StackSettings struct {
-	Name string `json:"name,omitempty"`
-	// Variables: fill ${NAME} in the stack's files, and stand in for .env. Null removes one.
-	Variables []StackVariable `json:"variables,omitempty"`
-	Routes    []StackRoute    `json:"routes,omitempty"`
-	// Services: by name.
-	Services []StackServiceSettings `json:"services,omitempty"`
-	// DryRun: whether to return the changes without making them.
-	DryRun bool `json:"dry_run,omitempty"`
-	// Timeout: as for a deploy.
-	Timeout *float64 `json:"timeout,omitempty"`
-
-	rest string // of a newer server
+	Name      string                 `json:"name"`
+	Variables []StackVariable        `json:"variables"`
+	Routes    []StackRoute           `json:"routes"`
+	Services  []StackServiceSettings `json:"services"`
 }
 
 // StackVariable is a variable of a stack or of one of its services.
@@ -49,9 +41,22 @@ type StackServiceSettings struct {
 	Replicas *int `json:"replicas"`
 	// Resources: those that settings decide.
 	Resources map[string]Quantity `json:"resources"`
-	// Spec: that of an added service; null for a service in the files.
+	// Spec: the spec of an added service; null for a service in the files.
 	Spec   map[string]any `json:"spec"`
 	Unused bool           `json:"unused"`
+}
+
+// StackSettingsChange is the body of PATCH /stacks/{stack_name}/settings. Changes to the settings of a stack. Settings
+// that it does not name stay.
+type StackSettingsChange struct {
+	// Variables: fill ${NAME} in the stack's files, and stand in for .env. Null removes one.
+	Variables map[string]any `json:"variables,omitempty"`
+	// Services: by name.
+	Services map[string]ServiceChange `json:"services,omitempty"`
+	// DryRun: whether to return the changes without making them.
+	DryRun bool `json:"dry_run,omitempty"`
+	// Timeout: as for a deploy.
+	Timeout *float64 `json:"timeout,omitempty"`
 }
 
 // VariableChange is the new value of a variable. A string is short for Value.
