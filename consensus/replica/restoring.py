@@ -10,9 +10,10 @@ from consensus.apply import address, backup_policy, copy_record, reboot, restore
 from consensus.apply import node as nodes
 from consensus.apply import user as users
 from consensus.apply.draft import Draft
+from consensus.apply.stack_upgrade import derive_stack_states
 from consensus.commands import RemoveNode
 from consensus.log.entry import CommandId
-from consensus.log.features import GUARDED_PLACEMENT
+from consensus.log.features import GUARDED_PLACEMENT, STACK_STATES
 from consensus.model.anonymous_volume import VolumeAdoption
 from consensus.model.cluster import Cluster
 from consensus.model.domain_health import DomainHealth
@@ -54,6 +55,10 @@ def restore_image(
         before = replace(before, unguarded=find_unguarded(image.state))
     index = image.index + 1
     draft = Draft(image.state, index=index, time_s=time_s, command_id=CommandId(f"restored-{cluster.epoch}", 1))
+    if before.feature_level < STACK_STATES <= cluster.feature_level:
+        # No entry raises the level. The derivation reads the tasks and restores that are dropped below.
+        draft.put_cluster(replace(before, feature_level=cluster.feature_level))
+        derive_stack_states(draft)
     for node_id in sorted(image.state.nodes):
         nodes.remove(draft, RemoveNode(node_id, force=True))
     for node_id in sorted(draft.state.removed_nodes):
