@@ -86,7 +86,7 @@ def others(folder: Path) -> Iterator[dict[str, str]]:
 GIVEN = {
     "command-reference": f"""
         hivemind admin config set domains.acme_directory cluster
-        echo {TOKEN} > token.txt; echo 'events {{}}' > nginx.conf; mkdir -p site
+        echo {TOKEN} > token.txt; echo 'events {{}}' > nginx.conf; mkdir -p site; echo MAIL_KEY=key > .env
         {MAKE_CERTIFICATE}
         hivemind run -d --name db nginx
         hivemind run --name web -v data:/data nginx
