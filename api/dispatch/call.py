@@ -464,6 +464,11 @@ class Call:
         """Whether the request is an operation of an atomic batch, or a rehearsal."""
         return self._propose is not None
 
+    @property
+    def is_rebuilt(self) -> bool:
+        """Whether the request's command is committed already, and only its lost response is being rebuilt."""
+        return self.attempt is not None and self.attempt.committed is not None
+
     def begin_external_step(self, what: str) -> bool:
         """Check the request before a step outside the log, in a handler that then proposes its one command.
 
@@ -471,7 +476,7 @@ class Call:
         """
         if self._propose is not None:
             raise InvalidRequest(f"{what} cannot be part of an atomic batch")
-        if self.attempt is not None and self.attempt.committed is not None:
+        if self.is_rebuilt:
             return False
         if refusal := check_guard(self.state, self._make_guard(None)):
             raise translate_refusal(refusal)

@@ -30,7 +30,7 @@ async def taking_volume(
     Without `replaces`, the data goes to a new volume, so the request only keeps its node from leaving.
     An atomic batch cannot wait, so the state machine refuses its command if there is a conflict.
     """
-    if call.is_batched or volume not in call.state.volumes:
+    if call.is_batched or call.is_rebuilt or volume not in call.state.volumes:
         yield
         return
     row = make_operation(call.state, call.deps.cluster.node_id, step, activity, title, volume, node_id)
