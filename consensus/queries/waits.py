@@ -37,6 +37,20 @@ class Waiter(Struct, frozen=True):
 
 def list_waiters(state: State, stack: str, now_s: float) -> list[Waiter]:
     """Return the operations of a namespace that wait for another one."""
+    schedules = list_keys(state, "backup_schedules", stack)
+    backups = (each for key in schedules for each in list_schedule_waiters(state, key, now_s))
+    return [*list_unscheduled_waiters(state, stack, now_s), *backups]
+
+
+def list_schedule_waiters(state: State, key: str, now_s: float) -> list[Waiter]:
+    """Return the due backup of a volume's schedule, if it waits."""
+    schedule = state.backup_schedules[key]
+    claim = find_awaited_by_backup(state, schedule, now_s)
+    return [Waiter(f"the backup of volume {short(schedule.spec.volume)}", claim.describe())] if claim else []
+
+
+def list_unscheduled_waiters(state: State, stack: str, now_s: float) -> list[Waiter]:
+    """Return `list_waiters` without those of volumes' backup schedules."""
     waiters = [Waiter(title, claim.describe()) for title, claim in _list_claimants(state, stack, now_s) if claim]
     for key in state.find(lookups.ACTIVE_UPGRADES, stack):
         if awaited := describe_awaited_by_upgrade(state, state.databases[key]):
@@ -98,8 +112,6 @@ def _list_claimants(state: State, stack: str, now_s: float) -> Iterator[tuple[st
             yield row.title, operations.find_operation_conflict(state, row)
     for group in map(state.volume_groups.__getitem__, state.find(lookups.MOVING_GROUPS, stack)):
         yield f"the move of volume {short(group.volumes[0])}", operations.find_move_conflict(state, group)
-    for schedule in map(state.backup_schedules.__getitem__, list_keys(state, "backup_schedules", stack)):
-        yield f"the backup of volume {short(schedule.spec.volume)}", find_awaited_by_backup(state, schedule, now_s)
     backup = stack_backups.get_stack_backup(state, stack)
     if state.backup_policy is None or backup.running is not None or not stack_backups.is_covered(state, stack):
         return

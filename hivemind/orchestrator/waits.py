@@ -51,7 +51,7 @@ class WaitWatch:
         stacks = sorted(waits.list_busy_stacks(state))
         nodes = sorted(node.id for node in state.nodes.values() if node.draining)
         found = [
-            *collect("stack", stacks, lambda key: [(key, waits.list_waiters(state, key, wall_s))]),
+            *collect("stack", stacks, lambda key: [(key, _list_waiters(state, key, wall_s))]),
             *collect("node", nodes, lambda key: [(f"node/{key}", waits.list_node_waiters(state, key))]),
         ]
         known, self._since_s, problems = self._since_s, {}, {}
@@ -63,6 +63,13 @@ class WaitWatch:
                 problems[_KIND, subject] = Problem(Severity.WARNING, _name_resource(state, subject), message)
         self._reviewed_s, self._due_at_s = wall_s, wall_s + REVIEW_S if found else math.inf
         return match_alerts(state, [_KIND], problems, wall_s)
+
+
+def _list_waiters(state: State, stack: str, wall_s: float) -> list[waits.Waiter]:
+    """One broken schedule must not hide what else waits in its namespace."""
+    schedules = list_keys(state, "backup_schedules", stack)
+    backups = collect("backup schedule", schedules, lambda key: waits.list_schedule_waiters(state, key, wall_s))
+    return [*waits.list_unscheduled_waiters(state, stack, wall_s), *backups]
 
 
 def _name_resource(state: State, subject: str) -> str:
