@@ -211,7 +211,7 @@ def _warn_of_deploys(state: State, row: Restore) -> Iterator[str]:
     if row.kind == "rollback":
         yield "the stack follows a git repository: revert the change there, or the next push deploys it again"
     elif reverted:
-        yield f"the next push or `hivemind pipeline trigger {row.stack}/{row.stack}` deploys the newest commit again"
+        yield f"the next push or `hivemind pipeline trigger {row.stack} -n {row.stack}` deploys the newest commit again"
 
 
 async def submit_restore(

@@ -97,7 +97,7 @@ def _describe_status(status: str) -> str:
 def _compare_with_repository(stack: Observed, version: str) -> StackSummary | None:
     if (source := stack.source) is None:
         return None
-    remedy = f"the next push or `hivemind pipeline trigger {stack.name}/{stack.name}` deploys the newest commit"
+    remedy = f"the next push or `hivemind pipeline trigger {stack.name} -n {stack.name}` deploys the newest commit"
     if source.poll_error:
         reason = source.poll_error.partition("\n")[0]
         return _make("unreadable", "bad", f"{version} is running, but the repository cannot be read: {reason}")

@@ -105,7 +105,7 @@ def _describe_problem(draft: Draft, row: StackBackup, result: RestoreTestResult)
     if result.has_failed_start and passed_at_s is not None and now_s < passed_at_s + _PASS_COUNTS_S:
         return (
             f"stack {stack} started in an earlier restore test, and no longer does: {result.message}. Check its data"
-            f" with `hivemind stack clone {stack} {stack}-check`; {repeat}"
+            f" with `hivemind stack clone {stack} check-{stack}`; {repeat}"
         )
     if row.tests.skips >= _MOST_SKIPS:
         return f"the last {row.tests.skips} restore tests of stack {stack} were skipped: {result.message}. {repeat}"

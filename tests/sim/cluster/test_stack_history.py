@@ -125,7 +125,7 @@ def test_a_restore_reports_its_commit_and_a_disaster_recovery_catches_up(blog):
     output = blog.run("backup", "restore", "blog", "--point", point)
     assert f"this undoes deploy 2 (commit {second[:10]})" in output
     assert (blog.stack["source"]["commit_hash"], blog.stack["source"]["drifted"]) == (first, False)
-    assert "`hivemind pipeline trigger blog/blog` deploys" in blog.stack["summary"]["message"]
+    assert "`hivemind pipeline trigger blog -n blog` deploys" in blog.stack["summary"]["message"]
     blog.run("backup", "undo", "blog")
     assert (blog.stack["source"]["commit_hash"], blog.stack["summary"]["status"]) == (second, "running")
 

@@ -218,5 +218,5 @@ def _show_reverted_deploys(plan: ClusterPlan, stack: str, at_s: float) -> None:
     if reverted := describe_reverted_deploys(plan.image.state, stack, at_s):
         advice = "Deploy it again"
         if find_stack_pipeline(plan.image.state, stack) is not None:
-            advice = f"Unless it catches up automatically, run `hivemind pipeline trigger {stack}/{stack}`"
+            advice = f"Unless it catches up automatically, run `hivemind pipeline trigger {stack} -n {stack}`"
         click.echo(f"  This undoes {reverted}. {advice}.")
