@@ -10,7 +10,6 @@ import io
 import re
 import secrets
 import tempfile
-import time
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, aclosing, asynccontextmanager, contextmanager
 from functools import partial
@@ -22,6 +21,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 from nacl.exceptions import CryptoError
 
+from consensus import clock
 from consensus.model.backup import S3Target
 from consensus.model.recovery_point import (
     POINT_ID,
@@ -408,7 +408,7 @@ class Repository:
         if point.snapshots:
             # That cluster may still make backups. If this was its last point of the stack, it is taken to be gone.
             newest = max(each.id for each in (point, *others))
-            async with self._open_pruner(point.name, point.incarnation, time.time()) as pruner:
+            async with self._open_pruner(point.name, point.incarnation, clock.now_s()) as pruner:
                 await pruner.prune(
                     others, lambda run: not others or run <= newest, lambda run: bool(others) and run > newest
                 )
