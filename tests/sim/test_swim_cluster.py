@@ -221,7 +221,7 @@ def test_load_per_member_does_not_grow_with_the_cluster() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("count", "period_s"), [(3, 5), (20, 5), (100, 25)])
+@pytest.mark.parametrize(("count", "period_s"), [(3, 5), (20, 5), pytest.param(100, 25, marks=pytest.mark.soak)])
 def test_steady_vitals_add_few_packets_and_stay_fresh(count, period_s):
     """The periods are those of the daemon. Vitals are numbered by the period in which they were announced."""
     sim = Simulation(lan(), seed=7)

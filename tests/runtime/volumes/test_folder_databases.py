@@ -394,7 +394,7 @@ def describe_tree(top):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", [*range(3), *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(3, 10))])
 async def test_any_change_of_generated_trees_is_undone_and_redone(host, tmp_path, seed):
     rng, local, volume = random.Random(seed), tmp_path / "local", await host.mount("v")
     (outside := tmp_path / "outside").mkdir()

@@ -144,7 +144,10 @@ def test_a_one_way_partition_loses_only_the_packets_of_its_senders(open_site):
     trio.run(exchange)
 
 
-@pytest.mark.parametrize("fault", ["isolate", "freeze", "power_off"])
+@pytest.mark.parametrize(
+    "fault",
+    [pytest.param("isolate", marks=pytest.mark.soak), pytest.param("freeze", marks=pytest.mark.soak), "power_off"],
+)
 def test_a_replicated_volume_fails_over_after_its_writer_is_fenced(open_site, fault):
     site = open_site()
     site.deploy(copies=2)
@@ -268,7 +271,7 @@ def record_trace(home, seed, nodes):
     return cluster.trace
 
 
-@pytest.mark.parametrize("nodes", [1, 3])
+@pytest.mark.parametrize("nodes", [1, pytest.param(3, marks=pytest.mark.soak)])
 def test_a_seed_gives_the_same_trace_again(tmp_path, nodes):
     first = record_trace(tmp_path / "first", 5, nodes)
     assert record_trace(tmp_path / "another-folder", 5, nodes) == first

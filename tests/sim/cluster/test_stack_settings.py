@@ -269,6 +269,7 @@ def test_git_variables_are_settings(shop, git):
     assert (shop.read("GREETING"), shop.get_git_variables()) == (["hello"], None)
 
 
+@pytest.mark.soak
 def test_manifests_from_git_keep_their_settings(shop, git):
     def write(version):
         container = {"name": "web", "image": BOX["image"], "imagePullPolicy": "Never", "command": ["serve", "web"]}

@@ -40,7 +40,7 @@ def read_state(cluster):
     [
         (YEAR_S, 8, True),
         (HOURS_S, 8, False),
-        (-YEAR_S, 8, True),
+        pytest.param(-YEAR_S, 8, True, marks=SOAK),
         pytest.param(-HOURS_S, 8, False, marks=SOAK),
         pytest.param(-HOURS_S, SETTLED_S + 60, False, marks=SOAK),
         *(pytest.param(each, SETTLED_S + 60, True, marks=SOAK) for each in (HOURS_S, YEAR_S, -YEAR_S)),

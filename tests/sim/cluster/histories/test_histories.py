@@ -34,7 +34,7 @@ REGRESSIONS = [
     "3 copies+; deploy; until migrating; drain data",
     "3 copies; restore; wait 1; leave data",
 ]
-SEEDS = [9, 12]
+SEEDS = [pytest.param(9, marks=pytest.mark.soak), 12]
 
 
 class KnownViolation(Exception):
