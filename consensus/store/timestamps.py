@@ -86,8 +86,9 @@ def list_rows(state: State) -> Iterator[tuple[str, Struct]]:
     if state.cluster is not None:
         yield "cluster", state.cluster
     for table in TABLES.values():
-        if _list_fields(table.row):
-            yield from ((table.name, row) for row in getattr(state, table.name).values())
+        # The first look at a row type is slow, and most tables are empty.
+        if (rows := getattr(state, table.name)) and _list_fields(table.row):
+            yield from ((table.name, row) for row in rows.values())
 
 
 def change_times(value: Any, change: Change) -> Any:

@@ -23,7 +23,6 @@ log = structlog.get_logger()
 LOOK_S = 5.0
 SEARCH_S = 3600.0
 """A search reads all rows. It also runs when a node begins to lead, and when its time has gone back."""
-_ROWS_PER_STEP = 200
 
 
 async def correct_future_times(clock: Clock, fsm: StateMachine, proposer: Proposer, leads: Callable[[], bool]) -> None:
@@ -42,17 +41,13 @@ async def correct_future_times(clock: Clock, fsm: StateMachine, proposer: Propos
                 continue
             # What has happened since the correction of the clock must stay later.
             command = make_rewind(fsm.state, seen_s, max(right_since_s - 1.0, seen_s - 2 * SETTLED_S))
-            if await _is_needed(fsm.state, command):
+            if await trio.to_thread.run_sync(_is_needed, fsm.state, command):
                 log.warning("future_times_found", action="setting them back")
                 if not (await try_command(proposer, command)).is_answered:
                     continue
             due_s = trio.current_time() + SEARCH_S
 
 
-async def _is_needed(state: State, command: RewindTimes) -> bool:
-    for number, (_, row) in enumerate(list_rows(state), 1):
-        if list_future_s(row, command):
-            return True
-        if number % _ROWS_PER_STEP == 0:
-            await trio.lowlevel.checkpoint()
-    return False
+def _is_needed(state: State, command: RewindTimes) -> bool:
+    """Blocks. A new leader must not miss heartbeats while it inspects the row types for the first time."""
+    return any(list_future_s(row, command) for _, row in list_rows(state))
