@@ -10,6 +10,10 @@ import click
 import pytest
 from msgspec.structs import fields, replace
 
+from consensus.apply.draft import Draft
+from consensus.apply.stack_upgrade import derive_stack_states
+from consensus.log.entry import CommandId
+from consensus.log.features import STACK_STATES
 from consensus.model.anonymous_volume import VolumeAdoption
 from consensus.model.backup import BackupResult
 from consensus.model.cluster import Cluster
@@ -103,12 +107,23 @@ def test_each_field_of_the_cluster_is_kept_or_renewed(tmp_path: Path) -> None:
             assert getattr(after, field.name) != getattr(before, field.name), field.name
 
 
+def upgrade_stacks(state: State) -> State:
+    """Return the state with the rows that an upgrade of its cluster would have derived."""
+    assert state.cluster is not None
+    assert state.cluster.feature_level < STACK_STATES
+    draft = Draft(state, index=0, time_s=0.0, command_id=CommandId("upgrade", 1))
+    draft.put_cluster(replace(state.cluster, feature_level=STACK_STATES))
+    derive_stack_states(draft)
+    return draft.state
+
+
 def test_each_table_is_kept_or_changed_on_purpose(tmp_path: Path) -> None:
     decided = sorted((*KEPT, *EMPTIED, *CHANGED))
     assert decided == sorted(KEYED_TABLES), (
         "decide in consensus/replica/restoring.py what a restore does with a new table"
     )
-    before, after = stored.read_backup(stored.NEWEST).state, restore_stored(tmp_path)[1]
+    before, after = upgrade_stacks(stored.read_backup(stored.NEWEST).state), restore_stored(tmp_path)[1]
+    assert after.stack_states["diary"].current is not None
     assert [name for name in KEPT if getattr(after, name) != getattr(before, name)] == []
     assert [name for name in EMPTIED if getattr(after, name)] == []
     for state in (before, after):
