@@ -107,11 +107,11 @@ def test_each_field_of_the_cluster_is_kept_or_renewed(tmp_path: Path) -> None:
             assert getattr(after, field.name) != getattr(before, field.name), field.name
 
 
-def upgrade_stacks(state: State) -> State:
+def upgrade_stacks(state: State, time_s: float) -> State:
     """Return the state with the rows that an upgrade of its cluster would have derived."""
     assert state.cluster is not None
     assert state.cluster.feature_level < STACK_STATES
-    draft = Draft(state, index=0, time_s=0.0, command_id=CommandId("upgrade", 1))
+    draft = Draft(state, index=0, time_s=time_s, command_id=CommandId("upgrade", 1))
     draft.put_cluster(replace(state.cluster, feature_level=STACK_STATES))
     derive_stack_states(draft)
     return draft.state
@@ -122,7 +122,9 @@ def test_each_table_is_kept_or_changed_on_purpose(tmp_path: Path) -> None:
     assert decided == sorted(KEYED_TABLES), (
         "decide in consensus/replica/restoring.py what a restore does with a new table"
     )
-    before, after = upgrade_stacks(stored.read_backup(stored.NEWEST).state), restore_stored(tmp_path)[1]
+    after = restore_stored(tmp_path)[1]
+    # Version 0.6.0 has left this rejected migration in place, and the upgrade restores its predecessor.
+    before = upgrade_stacks(stored.read_backup(stored.NEWEST).state, after.apps["diary/migrate"].updated_at_s)
     assert after.stack_states["diary"].current is not None
     assert [name for name in KEPT if getattr(after, name) != getattr(before, name)] == []
     assert [name for name in EMPTIED if getattr(after, name)] == []
