@@ -13,7 +13,7 @@ from msgspec.structs import fields, replace
 from consensus.apply.draft import Draft
 from consensus.apply.stack_upgrade import derive_stack_states
 from consensus.log.entry import CommandId
-from consensus.log.features import STACK_STATES
+from consensus.log.features import LEVEL, STACK_STATES
 from consensus.model.anonymous_volume import VolumeAdoption
 from consensus.model.backup import BackupResult
 from consensus.model.cluster import Cluster
@@ -112,7 +112,7 @@ def upgrade_stacks(state: State, time_s: float) -> State:
     assert state.cluster is not None
     assert state.cluster.feature_level < STACK_STATES
     draft = Draft(state, index=0, time_s=time_s, command_id=CommandId("upgrade", 1))
-    draft.put_cluster(replace(state.cluster, feature_level=STACK_STATES))
+    draft.put_cluster(replace(state.cluster, feature_level=LEVEL))
     derive_stack_states(draft)
     return draft.state
 
