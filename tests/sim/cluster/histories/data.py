@@ -44,22 +44,32 @@ class Ledger:
         """Read the database's file, and check it against what was acknowledged."""
         file = db.process.volumes["/data"] / "rows"
         rows = tuple(map(int, file.read_text().split())) if file.exists() else ()
+        self.observe(db, rows)
+        return rows
+
+    def observe(self, db: Container, rows: Rows) -> None:
         since_s, expected = self._states[db.volume][-1]
         if rows != expected:
             self._record.note(f"{db} finds {_describe(rows)} instead of {_describe(expected)}")
             self._check_change(db, rows, expected, since_s)
         self._states[db.volume].append((trio.current_time(), rows))
-        return rows
 
     def write(self, db: Container) -> None:
         """Append a row, and acknowledge it. Nothing is acknowledged if the volume was deleted."""
-        rows, row = self.read(db), len(self._acknowledged_s)
+        self.read(db)
+        row = len(self._acknowledged_s)
         if not (folder := db.process.volumes["/data"]).is_dir():
             return
         with (folder / "rows").open("a") as file:
             file.write(f"{row}\n")
+        self.acknowledge(db)
+
+    def acknowledge(self, db: Container) -> int:
+        """Add the next row to the contents that were just observed, and return it."""
+        row = len(self._acknowledged_s)
         self._acknowledged_s.append(trio.current_time())
-        self._states[db.volume][-1] = (trio.current_time(), (*rows, row))
+        self._states[db.volume][-1] = (trio.current_time(), (*self.get_rows(db.volume), row))
+        return row
 
     def list_states(self, volume: str, from_s: float, until_s: float) -> list[Rows]:
         """Return the contents in this period, with those that were last seen before it and first seen after it."""

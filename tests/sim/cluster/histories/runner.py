@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import tempfile
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -70,7 +70,7 @@ def run_history(history: History, *, closes: bool = True) -> Result:
             (Path(folder) / name).mkdir()
         settings = {"nodes": history.nodes, "seed": history.seed, "options": ["--reboot-command", "true"]}
         cluster = SimulatedCluster(data_dir=Path(folder) / "cluster", **settings)
-        run = _Run(cluster, record, patch)
+        run = _SimulatedRun(cluster, record, patch)
         with cluster:
             if history.nodes > 1:
                 wait_all_voting(cluster)
@@ -79,41 +79,26 @@ def run_history(history: History, *, closes: bool = True) -> Result:
     return Result(record, run.missed, trace, time.process_time() - began_s)
 
 
-class _Run:
+class Run:
+    """The steps of a history, with the checks between them. The soak on real hosts uses this too."""
+
     _user: User
     _faults: Faults
     _nursery: trio.Nursery
 
-    def __init__(self, cluster: SimulatedCluster, record: Record, patch: pytest.MonkeyPatch) -> None:
+    def __init__(self, record: Record, site: Site) -> None:
         self.missed: list[str] = []
-        self._cluster = cluster
         self._record = record
-        self._site = Site(record, lambda one, other: one == other or self._faults.can_reach(one, other))
-        cluster.programs.update(self._site.programs)
-        restore_files = Repository.restore_files
+        self._site = site
 
-        async def fetch_slowly(*arguments: Any, **options: Any) -> Any:
-            await trio.sleep(_FETCH_S if trio.current_time() < record.closing_s else 0)
-            return await restore_files(*arguments, **options)
-
-        def note_replica(parts: Parts, core: Any, membership: Any) -> None:
-            make_parts(parts, core, membership)
-            self._replicas[core.node_id] = parts.api.services.deps.replica
-
-        self._replicas: dict[str, Any] = {}
-        make_parts = Parts.__init__
-        patch.setattr(Parts, "__init__", note_replica)
-        patch.setattr(Repository, "restore_files", fetch_slowly)
-        patch.setattr(machine, "run_command", self._order_reboot)
-
-    async def run(self, closes: bool) -> None:
-        self._faults = Faults(self._cluster)
-        async with log_in(self._cluster, self._record) as self._user, trio.open_nursery() as self._nursery:
+    async def perform(self, user: User, faults: Faults, steps: Iterable[Step], *, closes: bool = True) -> None:
+        self._user, self._faults = user, faults
+        async with trio.open_nursery() as self._nursery:
             self._record.on_violation = self._nursery.cancel_scope.cancel
             self._nursery.start_soon(self._site.keep_writing)
             self._nursery.start_soon(self._check_losses)
             await self._open()
-            for step in self._record.history.steps:
+            for step in steps:
                 await self._take(step)
             await self._heal()
             await self._settle()
@@ -121,7 +106,6 @@ class _Run:
                 await self._close()
             self._nursery.cancel_scope.cancel()
         self._record.is_over = True
-        self._faults.heal_all()
 
     async def _take(self, step: Step) -> None:
         match step:
@@ -179,7 +163,10 @@ class _Run:
         if any(each.is_open for each in self._record.operations if each.name in FAULTS):
             await trio.sleep(1)
             await self._await_recovery()
-            heal_faults(self._user, self._faults)
+            await self._end_faults()
+
+    async def _end_faults(self) -> None:
+        heal_faults(self._user, self._faults)
 
     async def _await_recovery(self) -> None:
         """The client's check ends the history if this takes too long."""
@@ -226,7 +213,7 @@ class _Run:
         record.note("closing")
         record.closing_s = trio.current_time()
         if record.list_operations(Effect.CORDONS) or any(each.name == "reboot" for each in record.operations):
-            for number in sorted({node.number for node in self._cluster.nodes} - user.departed):
+            for number in sorted({node.number for node in user.cluster.nodes} - user.departed):
                 await self._expect("can-be-restored", f"activate {number}")
             self._send(("reboot-cancel",))
         if any(each.name == "backup-disable" for each in record.operations):
@@ -237,7 +224,7 @@ class _Run:
         await self._expect("can-be-restored", "backup; rm volumes")
         await _wait(lambda: not record.list_running(), _CONVERGENCE_S)
         await self._expect("can-be-restored", "restore last")
-        self._site.send_request()
+        await self._site.send_request()
         if not self._site.availability.is_serving:
             record.fail("can-be-restored", "the restore has succeeded, but the site is down")
         self._site.ledger.check_restored(record.operations[-1], record.list_running("db"))
@@ -246,7 +233,6 @@ class _Run:
         await self._converge(find_untruth)
         await self._remove_all()
         await self._converge(find_leftover)
-        await self._converge(self._find_left_row)
 
     async def _repair(self, *, lacks_data: bool) -> None:
         """Deploy a stack that the user has stopped or broken. If the user has given up its data, start again."""
@@ -272,6 +258,37 @@ class _Run:
             await user.request("DELETE", f"/kept-copies/{row['id']}", query={"namespace": row["namespace"]})
         if volumes or any(each.name in ("secret-create", "schedule-run") for each in self._record.operations):
             await user.request("DELETE", "/security/secrets/password")
+
+
+class _SimulatedRun(Run):
+    def __init__(self, cluster: SimulatedCluster, record: Record, patch: pytest.MonkeyPatch) -> None:
+        super().__init__(record, Site(record, lambda one, other: one == other or self._faults.can_reach(one, other)))
+        self._cluster = cluster
+        cluster.programs.update(self._site.programs)
+        restore_files = Repository.restore_files
+
+        async def fetch_slowly(*arguments: Any, **options: Any) -> Any:
+            await trio.sleep(_FETCH_S if trio.current_time() < record.closing_s else 0)
+            return await restore_files(*arguments, **options)
+
+        def note_replica(parts: Parts, core: Any, membership: Any) -> None:
+            make_parts(parts, core, membership)
+            self._replicas[core.node_id] = parts.api.services.deps.replica
+
+        self._replicas: dict[str, Any] = {}
+        make_parts = Parts.__init__
+        patch.setattr(Parts, "__init__", note_replica)
+        patch.setattr(Repository, "restore_files", fetch_slowly)
+        patch.setattr(machine, "run_command", self._order_reboot)
+
+    async def run(self, closes: bool) -> None:
+        async with log_in(self._cluster, self._record) as user:
+            await self.perform(user, Faults(self._cluster), self._record.history.steps, closes=closes)
+        self._faults.heal_all()
+
+    async def _close(self) -> None:
+        await super()._close()
+        await self._converge(self._find_left_row)
 
     async def _find_left_row(self, user: User) -> Complaint | None:
         leader = self._cluster.node(await user.find_node("leader"))

@@ -98,9 +98,7 @@ async def find_leftover(user: User) -> Complaint | None:
     left = []
     for number in range(1, len(user.cluster.nodes) + 1):
         if number not in user.departed:
-            engine = user.cluster.node(number).engine
-            left += [f"container {each.name} on node {number}" for each in engine.containers.values()]
-            left += [f"volume {name} on node {number}" for name in engine.volumes]
+            left += [f"{each} on node {number}" for each in user.list_engine_objects(number)]
     for path in ("/stacks", "/apps", "/containers", "/volumes", "/kept-copies", "/security/secrets"):
         left += [f"{path}/{each.get('name') or each['id']}" for each in await user.list(path, namespace=None)]
     # After a departure, the cluster rightly warns that it is smaller.

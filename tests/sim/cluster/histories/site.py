@@ -38,10 +38,10 @@ class Site:
 
     async def keep_writing(self) -> None:
         while True:
-            self.send_request()
+            await self.send_request()
             await trio.sleep(_REQUEST_PAUSE_S)
 
-    def send_request(self) -> None:
+    async def send_request(self) -> None:
         self._check_writers()
         webs = [each for each in self._record.list_running("web") if each.responds]
         databases = [each for each in self._record.list_running("db") if each.responds]

@@ -60,7 +60,7 @@ class User:
         params = {name: value for name, value in {**scope, **(query or {})}.items() if value is not None}
         for attempt in range(_ATTEMPTS):
             await trio.sleep(attempt)
-            number = self._choose_node()
+            number = self.choose_node()
             url = f"{self.cluster.node(number).url}/api{path}"
             try:
                 raw = await self._client.request(method, url, headers=headers, params=params, **content)
@@ -111,13 +111,18 @@ class User:
         runs = [each for each in self.record.containers if (each.role, each.namespace) == (program, STACK)]
         return next((each.node for each in runs if each.is_running), runs[-1].node if runs else 1)
 
+    def list_engine_objects(self, number: int) -> list[str]:
+        engine = self.cluster.node(number).engine
+        containers = [f"container {each.name}" for each in engine.containers.values()]
+        return containers + [f"volume {name}" for name in engine.volumes]
+
     def read_time(self, text: str) -> float:
         return datetime.fromisoformat(text).timestamp() - self._epoch_s
 
     def _list_faulty(self) -> set[int | None]:
         return {each.node for each in self.record.list_operations(Effect.LOSES_NODE, trio.current_time())}
 
-    def _choose_node(self) -> int:
+    def choose_node(self) -> int:
         faulty = self._list_faulty()
         running = [node.number for node in self.cluster.nodes if self.cluster.node(node.number).is_running()]
         working = [number for number in running if number not in faulty | self.departed] or running or [1]
