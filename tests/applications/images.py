@@ -8,6 +8,7 @@ from __future__ import annotations
 import io
 import json
 import os
+import shutil
 import subprocess
 import sys
 import tarfile
@@ -99,6 +100,22 @@ def _build_python() -> bytes:
         )
 
 
+@built_once
+def _build_guestbook() -> bytes:
+    """The guestbook without its worker, for the histories. They start it often, so its bytecode is compiled."""
+    project = _HERE / "projects/guestbook"
+    requirements = [each for each in (project / "requirements.txt").read_text().split() if "celery" not in each]
+    with tempfile.TemporaryDirectory() as folder:
+        root = shutil.copytree(unpack_package("bookworm", "python3-pip"), Path(folder, "root"), symlinks=True)
+        install = [sys.executable, "-m", "pip", "install", "--quiet", "--only-binary=:all:", "--python-version=3.11"]
+        subprocess.run([*install, "--no-compile", "--target", root / "app", *requirements], check=True)
+        shutil.copytree(project / "book", root / "app/book")
+        compile_all = ["python3", "-m", "compileall", "-q", "-x", "/(contrib|locale)/", "/app", "/usr/lib/python3.11"]
+        subprocess.run(["chroot", root, *compile_all], check=True)
+        environment = [_PATH, "PYTHONPATH=/app", "DJANGO_SETTINGS_MODULE=history.settings"]
+        return _assemble("guestbook", {".": root}, Env=environment, WorkingDir="/app")
+
+
 def _select_program(name: str) -> dict[str, Path]:
     """Return one program with its libraries, by path in the image. All its packages are five times as large."""
     root = unpack_package("trixie", "miniflux", "ntfy")
@@ -137,6 +154,7 @@ def _assemble(name: str, sources: Mapping[str, Path], **process: object) -> byte
 
 IMAGES: Mapping[str, Callable[[], bytes]] = {
     "gitea:latest": _build_gitea,
+    "guestbook:latest": _build_guestbook,
     "mariadb:10": mariadb_archive,
     "miniflux:latest": _build_miniflux,
     "ntfy:latest": _build_ntfy,

@@ -112,17 +112,23 @@ class DockerRegistry:
     def put_artifact(self, name: str, config: tuple[str, bytes], *layers: tuple[str, bytes]) -> str:
         """Store an OCI manifest as `name`, and return its digest. Each blob is a media type and the content."""
         repository, _, tag = name.partition(":")
-        blobs = []
         with self._connect(repository) as client:
-            for media_type, content in (config, *layers):
-                digest = f"sha256:{hashlib.sha256(content).hexdigest()}"
-                upload = httpx2.URL(client.post("blobs/uploads/").raise_for_status().headers["Location"])
-                client.put(upload.copy_merge_params({"digest": digest}), content=content).raise_for_status()
-                blobs.append({"mediaType": media_type, "digest": digest, "size": len(content)})
+            blobs = [_put_blob(client, *each) for each in (config, *layers)]
             kind = f"{_OCI}.manifest.v1+json"
             manifest = {"schemaVersion": 2, "mediaType": kind, "config": blobs[0], "layers": blobs[1:]}
             stored = client.put(f"manifests/{tag}", content=json.dumps(manifest), headers={"Content-Type": kind})
             return stored.raise_for_status().headers["Docker-Content-Digest"]
+
+    def put_variant(self, name: str, tag: str, labels: Mapping[str, str]) -> None:
+        """Store the image `name` with other labels under another tag, without uploading its layers again."""
+        repository, _, source = name.partition(":")
+        kind = f"{_OCI}.manifest.v1+json"
+        with self._connect(repository) as client:
+            manifest = client.get(f"manifests/{source}", headers={"Accept": kind}).raise_for_status().json()
+            config = client.get(f"blobs/{manifest['config']['digest']}").raise_for_status().json()
+            config["config"]["Labels"] = dict(labels)
+            manifest["config"] = _put_blob(client, manifest["config"]["mediaType"], json.dumps(config).encode())
+            client.put(f"manifests/{tag}", json=manifest, headers={"Content-Type": kind}).raise_for_status()
 
     def put_index(self, name: str, images: Mapping[str, str]) -> None:
         """Store an index as `name`. `images`: by architecture, the digests of manifests in the same repository."""
@@ -203,6 +209,13 @@ class DockerRegistry:
             self._process.wait()
         if self.tokens is not None:
             self.tokens.close()
+
+
+def _put_blob(client: httpx2.Client, media_type: str, content: bytes) -> dict[str, object]:
+    digest = f"sha256:{hashlib.sha256(content).hexdigest()}"
+    upload = httpx2.URL(client.post("blobs/uploads/").raise_for_status().headers["Location"])
+    client.put(upload.copy_merge_params({"digest": digest}), content=content).raise_for_status()
+    return {"mediaType": media_type, "digest": digest, "size": len(content)}
 
 
 def _bcrypt(password: str) -> str:

@@ -1,0 +1,1 @@
+"""What the histories add to the guestbook."""
