@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import sys
+from collections.abc import Iterable
 
 import trio
 from msgspec import Struct
@@ -11,7 +12,7 @@ from msgspec.structs import replace
 
 from api.dispatch.call import Call, refuse_problems
 from api.dispatch.repositories import use_repository
-from api.http.errors import Conflict, InvalidRequest, NotFound
+from api.http.errors import Conflict, InvalidRequest, NotFound, translate_refusal
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
 from api.resources.names import get_read_need
@@ -19,15 +20,18 @@ from api.resources.route import Route
 from api.restores.selection import has_same_owner
 from api.views.stack_backup import RecoveryPointItem, StackBackupItem, view_point, view_stack_backup
 from consensus.commands import ForgetRecoveryPoint, RequestStackBackups, SetStackBackupSettings
+from consensus.log.features import GUARDED_BACKUPS
 from consensus.model.backup_policy import OFF, StackBackupSettings
 from consensus.model.namespace import NAME_PATTERN, Name, short
-from consensus.model.recovery_point import PointRetention
+from consensus.model.recovery_point import NoSuchPoint, PointRetention, RecoveryPoint
+from consensus.outcomes import refuse_level
 from consensus.queries import stack_backups
 from consensus.queries.stack_backups import get_stack_backup
 from consensus.rights.access import Access
 from consensus.store import lookups
 from consensus.store.tables import list_keys
 from runtime.backups.capture.services import PROGRESS, Progress, Step
+from runtime.backups.repository.errors import PointPinned
 from runtime.backups.repository.repository import Repository
 from runtime.databases.repository_archive import remove_stack_wal
 from runtime.volumes.results import VolumeError
@@ -140,14 +144,50 @@ async def run_backups(call: Call) -> Response:
 
 async def list_recovery_points(call: Call) -> Response:
     """List the recovery points in the repository, newest first, also those of deleted stacks and other clusters."""
-    stack, points = call.query.text("stack"), []
+    stack, points, pinned = call.query.text("stack"), [], set[str]()
     names = call.reach.namespaces if stack is None else [_read_name(call, stack)]
     with use_repository(call) as repository:
         for name in [None] if names is None else sorted(names):
             listing = await repository.list_points(name)
             points += [each for each in listing.points if call.reach.everywhere or has_same_owner(call.state, each)]
             call.warnings += listing.problems
-    return await call.paginate(points, view_point)
+            pinned |= listing.pinned
+    return await call.paginate(points, lambda point: view_point(point, pinned))
+
+
+async def pin_recovery_point(call: Call) -> Response:
+    """Keep a recovery point until it is unpinned, whatever the retention says."""
+    return await _set_pinned(call, is_pinned=True, message="Recovery point pinned")
+
+
+async def unpin_recovery_point(call: Call) -> Response:
+    """Let a recovery point expire like any other."""
+    return await _set_pinned(call, is_pinned=False, message="Recovery point unpinned")
+
+
+async def _set_pinned(call: Call, *, is_pinned: bool, message: str) -> Response:
+    stack, wanted = _read_name(call, call.path["stack_name"]), call.path["point_id"]
+    if reason := stack_backups.explain_suspension(call.state):
+        raise Conflict(reason)
+    # A leader of an earlier version would prune the point.
+    if call.state.feature_level < GUARDED_BACKUPS:
+        raise translate_refusal(refuse_level(call.state.feature_level, GUARDED_BACKUPS))
+    with use_repository(call) as repository:
+        points = (await repository.list_points(stack)).points
+        own = (each for each in points if call.reach.everywhere or has_same_owner(call.state, each))
+        point = _find_point(own, stack, wanted)
+        try:
+            await repository.set_pinned(point, is_pinned=is_pinned)
+        except NoSuchPoint as error:
+            raise NotFound(str(error)) from error
+    call.note()
+    return Response(Message(name=point.id, message=message))
+
+
+def _find_point(points: Iterable[RecoveryPoint], stack: str, point_id: str) -> RecoveryPoint:
+    if (point := next((each for each in points if each.id == point_id), None)) is None:
+        raise NotFound(f"stack {stack} has no recovery point {point_id[:80]!r}: `hivemind backup ls` lists the IDs")
+    return point
 
 
 async def delete_recovery_point(call: Call) -> Response:
@@ -156,9 +196,10 @@ async def delete_recovery_point(call: Call) -> Response:
     if reason := stack_backups.explain_suspension(call.state):
         raise Conflict(reason)
     with use_repository(call) as repository:
-        point = next((each for each in (await repository.list_points(stack)).points if each.id == wanted), None)
-        if point is None:
-            raise NotFound(f"stack {stack} has no recovery point {wanted[:80]!r}")
+        listing = await repository.list_points(stack)
+        point = _find_point(listing.points, stack, wanted)
+        if point.id in listing.pinned:
+            raise PointPinned(point)
         if point.id in stack_backups.list_points_in_use(call.state):
             raise Conflict(f"recovery point {point.id} is being restored")
         await call.propose(ForgetRecoveryPoint(stack, point.id))
@@ -231,6 +272,26 @@ ROUTES = (
         access=Access.ADMIN,
         permission="cluster:update",
         handler=delete_recovery_point,
+        answer=Message,
+        sifted=True,
+        replicated=False,
+    ),
+    Route(
+        method="POST",
+        path=_STACK + "/points/{point_id}/pin",
+        access=Access.OPERATE,
+        permission="backups:create",
+        handler=pin_recovery_point,
+        answer=Message,
+        sifted=True,
+        replicated=False,
+    ),
+    Route(
+        method="POST",
+        path=_STACK + "/points/{point_id}/unpin",
+        access=Access.OPERATE,
+        permission="volumes:delete",
+        handler=unpin_recovery_point,
         answer=Message,
         sifted=True,
         replicated=False,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import Literal
 
 from msgspec import Struct
@@ -113,6 +113,7 @@ class RecoveryPointItem(Struct, frozen=True, kw_only=True):
         complete: false if it lacks an image, or has a live copy of a database. It is then never restored by default.
         bytes: the size of its data.
         added_bytes: what it has added to the repository.
+        pinned: whether it is kept until it is unpinned.
     """
 
     id: str
@@ -126,6 +127,7 @@ class RecoveryPointItem(Struct, frozen=True, kw_only=True):
     added_bytes: int
     volumes: list[PointVolume]
     uncovered: list[UnprotectedData]
+    pinned: bool = False
 
 
 def view_policy(policy: BackupPolicy, warnings: Iterable[str] = ()) -> BackupPolicyDetail:
@@ -199,7 +201,7 @@ def _view_result(result: PointResult) -> StackBackupResult:
     )
 
 
-def view_point(point: RecoveryPoint) -> RecoveryPointItem:
+def view_point(point: RecoveryPoint, pinned: Collection[str]) -> RecoveryPointItem:
     return RecoveryPointItem(
         id=point.id,
         stack=point.name,
@@ -208,6 +210,7 @@ def view_point(point: RecoveryPoint) -> RecoveryPointItem:
         created_at=format_utc(point.at_s),
         consistency=_find_weakest(each.consistency for each in point.volumes),
         complete=point.complete,
+        pinned=point.id in pinned,
         bytes=point.size_bytes,
         added_bytes=point.added_bytes,
         volumes=[PointVolume(v.name, v.consistency, v.data.size_bytes, v.warning) for v in point.volumes],

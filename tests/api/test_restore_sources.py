@@ -59,6 +59,8 @@ async def test_a_tenant_lists_tests_and_restores_only_its_own_points():
         local = await scoped(world, ("*", "*", "namespace/shop"))
         assert (await local.get("/backups/points"))["points"] == []
         assert len((await member.get("/backups/points"))["points"]) == 1
+        for action in ("pin", "unpin"):
+            assert (await local.send("POST", f"/backups/stacks/shop/points/{world.values['point']}/{action}"))[0] == 404
         test = VerifyRun(world.app.dispatcher.services, Clone(namespace="test", source="shop", is_test=True))
         result = await test.run(world.values["point"])
         assert (result.status, result.point, "another owner" in result.message) == ("skipped", "", True)
@@ -66,6 +68,8 @@ async def test_a_tenant_lists_tests_and_restores_only_its_own_points():
         status, error = await member.send("POST", path, {"repository": location})
         assert (status, "nodes:update" in error["message"]) == (403, True)
         await world.add_backups()
-        assert len((await local.get("/backups/points"))["points"]) == 1
+        (own,) = (await local.get("/backups/points"))["points"]
+        for action in ("pin", "unpin"):
+            assert (await member.send("POST", f"/backups/stacks/shop/points/{own['id']}/{action}"))[0] == 200
         assert (await member.send("POST", path, {}))[0] == 200
         assert (await member.send("POST", f"{path}/undo", {}))[1]["status"] == "cancelled"

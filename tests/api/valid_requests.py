@@ -280,6 +280,8 @@ _CASES = {
     "GET /stacks/{stack_name}/restores": Case(before=_RESTORING),
     "GET /stacks/{stack_name}/restores/{number}": Case(before=_RESTORING),
     "DELETE /backups/stacks/{stack_name}/points/{point_id}": Case(before=_BACKUPS),
+    "POST /backups/stacks/{stack_name}/points/{point_id}/pin": Case(before=_BACKUPS),
+    "POST /backups/stacks/{stack_name}/points/{point_id}/unpin": Case(before=_BACKUPS),
     "POST /helm/charts/fetch": Case({"chart": "demo/nginx"}),
     "POST /helm/templates": Case({"chart": "demo/nginx", "name": "new"}),
     "POST /helm/releases/{release_name}/rollback": Case({"revision": 1}),

@@ -68,6 +68,9 @@ def test_backup_restore_and_undo(open_page, cluster, tmp_path):
     expect(main).to_contain_text("succeeded restore 2")
     confirm(page, "Undo restore", "replaced together")
     expect(main).to_contain_text("succeeded undo 3")
+    click(page, "Pin")
+    confirm(page, "Unpin", "the next backup deletes it")
+    expect(main).not_to_contain_text("pinned")
     confirm(page, "Verify")
     expect(main.locator(".facts")).to_contain_text("data verified")
     assert faults(page) == []

@@ -514,6 +514,12 @@ def _backup_policy(scene: Scene) -> dict[str, Any]:
         "POST /stacks/{stack_name}/restores/undo": lambda name: Write({"dry_run": False}, [name], status=404),
         "PUT /backups/stacks/{stack_name}": lambda name: Write(settings, ["default"]),
         "DELETE /backups/stacks/{stack_name}/points/{point_id}": with_policy(Write(None, ["default", "1"], status=404)),
+        "POST /backups/stacks/{stack_name}/points/{point_id}/pin": with_policy(
+            Write(None, ["default", "1"], status=404)
+        ),
+        "POST /backups/stacks/{stack_name}/points/{point_id}/unpin": with_policy(
+            Write(None, ["default", "1"], status=404)
+        ),
     }
 
 

@@ -80,3 +80,11 @@ class SyncBackupMethods(SyncOperations):
     def delete_recovery_point(self, name: str, point_id: str) -> models.Done:
         """Permanently delete a recovery point."""
         return typed(self.delete(f"/backups/stacks/{path_part(name)}/points/{path_part(point_id)}"), models.Done)
+
+    def pin_recovery_point(self, name: str, point_id: str) -> models.Done:
+        """Keep a recovery point until it is unpinned, whatever the retention says."""
+        return typed(self.post(f"/backups/stacks/{path_part(name)}/points/{path_part(point_id)}/pin"), models.Done)
+
+    def unpin_recovery_point(self, name: str, point_id: str) -> models.Done:
+        """Let a recovery point expire like any other."""
+        return typed(self.post(f"/backups/stacks/{path_part(name)}/points/{path_part(point_id)}/unpin"), models.Done)

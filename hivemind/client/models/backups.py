@@ -195,6 +195,7 @@ class RecoveryPoint(Struct, frozen=True, kw_only=True):
         complete: false if it lacks an image, or has a live copy of a database. It is then never restored by default.
         bytes: the size of its data.
         added_bytes: what it has added to the repository.
+        pinned: whether it is kept until it is unpinned.
     """
 
     id: str
@@ -208,3 +209,4 @@ class RecoveryPoint(Struct, frozen=True, kw_only=True):
     added_bytes: int
     volumes: list[PointVolume]
     uncovered: list[UnprotectedData]
+    pinned: bool = False

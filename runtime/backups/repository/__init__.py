@@ -6,6 +6,7 @@ repository     the interface for everything else
 key_file       the repository's random key, encrypted with the passphrase
 sealed_store   a folder whose objects are encrypted, and bound to their paths
 manifests      lists, reads and writes the manifests of recovery points
+pins           the markers that pin and unpin recovery points
 restic/        volumes and dumps, in restic's format
 snapshots      the restic repositories of all stacks, and their key files
 files          the format of volumes below feature level 7

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from consensus.model.recovery_point import RecoveryPoint
 from runtime.volumes.backups.store import StoreError
 
 DUMP_PATH = "."
@@ -22,6 +23,15 @@ class RepositoryExists(StoreError):
 
 class WrongPassphrase(StoreError):
     """The key file is intact, and the passphrase does not decrypt it."""
+
+
+class PointPinned(StoreError):
+    """A recovery point cannot be deleted."""
+
+    def __init__(self, point: RecoveryPoint) -> None:
+        super().__init__(
+            f"recovery point {point.id} is pinned: run `hivemind backup unpin {point.name} {point.id}` first"
+        )
 
 
 class RepositoryDamaged(StoreError):

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
 
 import msgspec
 from msgspec import Struct
@@ -19,6 +20,7 @@ from consensus.model.recovery_point import (
     sort_points,
 )
 from runtime.backups.repository.errors import ObjectLost, RepositoryDamaged
+from runtime.backups.repository.pins import Marker, map_markers
 from runtime.backups.repository.sealed_store import SealedStore
 from runtime.volumes.backups.store import StoreError
 from runtime.waiting import open_plain_nursery
@@ -29,10 +31,14 @@ _PARALLEL_READS = 8
 
 
 class PointListing(Struct, frozen=True):
-    """`points` has the newest first. `damaged` has the error of each unreadable manifest, by the point's id."""
+    """`points` has the newest first. `damaged` has the error of each unreadable manifest, by the point's id.
+
+    `pinned` has the ids of the points that nothing may delete.
+    """
 
     points: list[RecoveryPoint]
     damaged: dict[str, str]
+    pinned: frozenset[str] = frozenset()
 
     @property
     def problems(self) -> list[str]:
@@ -70,12 +76,15 @@ class Manifests:
 
     async def read_all(self, stack: str | None, *, reread: bool = False) -> PointListing:
         """With `reread`, damage since an earlier call is found too."""
-        names = {each.name: match for each in await self._store.stored() if (match := _NAME.fullmatch(each.name))}
+        listed = await self._store.list_sizes()
+        names, markers = {name: match for name in listed if (match := _NAME.fullmatch(name))}, map_markers(listed)
         self._cache = {name: point for name, point in self._cache.items() if name in names}
-        points, damaged = list[RecoveryPoint](), dict[str, str]()
+        points, damaged, pinned = list[RecoveryPoint](), dict[str, str](), set[str]()
 
         async def read_each(waiting: Iterable[str]) -> None:
             for name in waiting:
+                if await self._is_pinned(markers.get(name, ())):
+                    pinned.add(names[name]["id"])
                 try:
                     points.append(await self.read(name) if reread or name not in self._cache else self._cache[name])
                 except ObjectLost as error:
@@ -89,7 +98,44 @@ class Manifests:
         async with open_plain_nursery() as nursery:
             for _ in range(_PARALLEL_READS):
                 nursery.start_soon(read_each, wanted)
-        return PointListing(sort_points(points), damaged)
+        return PointListing(sort_points(points), damaged, frozenset(pinned))
+
+    async def _is_pinned(self, newest_first: Sequence[Marker]) -> bool:
+        """Any pin counts, but only an unpin that was written with the repository's key."""
+        for marker in newest_first:
+            if marker.is_pin:
+                return True
+            with suppress(RepositoryDamaged):
+                await self._store.get(marker.name, _MOST_BYTES)
+                return False
+        return False
+
+    async def set_pinned(self, point: RecoveryPoint, *, is_pinned: bool) -> None:
+        """Raises NoSuchPoint if a prune was faster. One that is slower finds the pin in `remove_unpinned`."""
+        name = name_manifest(point)
+        markers = map_markers(await self._store.list_sizes()).get(name, ())
+        if await self._is_pinned(markers) != is_pinned:
+            marker = Marker(markers[0].number + 1 if markers else 1, is_pinned, name)
+            await self._store.put(marker.name, marker.name.encode())
+        if name not in await self._store.list_sizes():
+            raise NoSuchPoint(f"recovery point {point.id} was deleted meanwhile")
+
+    async def remove_unpinned(self, points: Sequence[RecoveryPoint]) -> list[RecoveryPoint]:
+        """Delete the manifests of those that are not pinned, and return them. Their data must still be stored."""
+
+        async def list_unpinned(among: Sequence[RecoveryPoint]) -> tuple[list[RecoveryPoint], list[str]]:
+            markers = map_markers(await self._store.list_sizes()) if among else {}
+            free = [each for each in among if not await self._is_pinned(markers.get(name_manifest(each), ()))]
+            return free, [marker.name for each in free for marker in markers.get(name_manifest(each), ())]
+
+        removed, _ = await list_unpinned(points)
+        await self._store.remove_many([name_manifest(each) for each in removed])
+        free, markers = await list_unpinned(removed)
+        for point in (each for each in removed if each not in free):
+            # It was pinned between the listing and the deletion.
+            await self.write(point)
+        await self._store.remove_many(markers)
+        return free
 
     async def read(self, name: str) -> RecoveryPoint:
         self._cache.pop(name, None)

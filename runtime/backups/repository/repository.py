@@ -37,7 +37,7 @@ from consensus.model.recovery_point import (
     sort_points,
 )
 from runtime.backups.repository import key_file
-from runtime.backups.repository.errors import NoRepository, ObjectLost, RepositoryDamaged, RepositoryExists
+from runtime.backups.repository.errors import NoRepository, ObjectLost, PointPinned, RepositoryDamaged, RepositoryExists
 from runtime.backups.repository.files import FilesBackup, Progress, check_objects, name_object, read_tar
 from runtime.backups.repository.manifests import Manifests, PointListing, name_manifest
 from runtime.backups.repository.restic import reading
@@ -281,15 +281,16 @@ class Repository:
         return await self._list(name, incarnation, reread=False)
 
     async def _list(self, name: str | None, incarnation: str | None, *, reread: bool) -> PointListing:
-        points, damaged = list[RecoveryPoint](), dict[str, str]()
+        points, damaged, pinned = list[RecoveryPoint](), dict[str, str](), frozenset[str]()
         for each in [incarnation] if incarnation else await self.list_incarnations():
             listing = await self._open_manifests(each).read_all(name, reread=reread)
             points += listing.points
             damaged |= listing.damaged
+            pinned |= listing.pinned
         if not points:
             # A disk that is not mounted must not look like a repository without backups.
             await self.check()
-        return PointListing(sort_points(points), damaged)
+        return PointListing(sort_points(points), damaged, pinned)
 
     async def find_point(self, name: str, wanted: str | None = None, incarnation: str | None = None) -> RecoveryPoint:
         """Return the point of a stack that `PointListing.select` chooses. Also raises NoSuchPoint."""
@@ -390,20 +391,31 @@ class Repository:
                 packed = compress_pieces(tar, "zstd")
             yield await stack.enter_async_context(aclosing(in_turn(packed)))
 
+    def _open_writable(self, incarnation: str, *folders: str) -> SealedStore:
+        """Only a person's request changes the folder of another incarnation."""
+        return SealedStore(self.location, self.key, [CLUSTERS, incarnation, *folders], self.check)
+
+    async def set_pinned(self, point: RecoveryPoint, *, is_pinned: bool) -> None:
+        """Protect a recovery point from every deletion, or end that. Also raises NoSuchPoint."""
+        manifests = Manifests(self._open_writable(point.incarnation, _POINTS), point.incarnation)
+        await manifests.set_pinned(point, is_pinned=is_pinned)
+
     async def remove_point(self, point: RecoveryPoint) -> None:
-        """Delete a recovery point at a person's request.
+        """Delete a recovery point at a person's request. Raises PointPinned.
 
         In this incarnation, a running backup may build on its data, so that is left to the next prune.
         """
+        open_writable = partial(self._open_writable, point.incarnation)
 
-        def open_writable(*folders: str) -> SealedStore:
-            return SealedStore(self.location, self.key, [CLUSTERS, point.incarnation, *folders], self.check)
+        async def remove_manifest() -> None:
+            if not await Manifests(open_writable(_POINTS), point.incarnation).remove_unpinned([point]):
+                raise PointPinned(point)
 
         if point.incarnation == self.incarnation:
-            await open_writable(_POINTS).remove(name_manifest(point))
+            await remove_manifest()
             return
         others = [each for each in await self._list_intact(point.name, point.incarnation) if each.id != point.id]
-        await open_writable(_POINTS).remove(name_manifest(point))
+        await remove_manifest()
         await open_writable(_DATA, point.name).remove_many(sorted(point.objects.keys() - _list_objects(others)))
         if point.snapshots:
             # That cluster may still make backups. If this was its last point of the stack, it is taken to be gone.
@@ -427,7 +439,7 @@ class Repository:
 
         Args:
             before_s: a time at which no backup of the stack was running. What later runs have stored is kept.
-            protect: the ids of points to keep in any case.
+            protect: the ids of points to keep in any case, like those that are pinned.
             resumes: whether a later backup may use what failed ones have uploaded since the newest complete point.
         """
 
@@ -443,6 +455,8 @@ class Repository:
         store = self.open_folder(_DATA, name)
         points = await self._list_intact(name, self.incarnation)
         ids, sizes = {each.id for each in points}, await store.list_sizes()
+        manifests = self._open_manifests(self.incarnation)
+        protect = {*protect, *(await manifests.read_all(name)).pinned}
         expired = {each.id: each for each in list_expired(points, keep) if each.id not in protect}
         newest = next((each for each in points if each.complete), None)
         async with AsyncExitStack() as stack:
@@ -454,7 +468,8 @@ class Repository:
                 check_objects(store, (newest or points[0]).objects, sizes)
                 if pruner is not None:
                     await pruner.check_whole(newest or points[0])
-            await self.open_folder(_POINTS).remove_many([name_manifest(each) for each in expired.values()])
+            writable = Manifests(self.open_folder(_POINTS), self.incarnation)
+            expired = {each.id: each for each in await writable.remove_unpinned(list(expired.values()))}
             # A second listing shows what is really gone, and any point that a former leader has completed meanwhile.
             remaining = await self._list_intact(name, self.incarnation, reread=False)
             needed = _list_objects([*remaining, *(each for each in points if each.id not in expired)])

@@ -100,6 +100,11 @@ def test_one_policy_covers_all_stacks_and_reports_what_it_cannot(simulate, tmp_p
     owner.run("stack", "stop", "shop")
     (stopped,) = owner.read("backup", "run")
     assert (stopped["consistency"], owner.list_alerts()) == ("stopped", [])
+    owner.run("backup", "pin", "shop", stopped["point"])
+    assert "PINNED" in owner.run("backup", "ls")
+    assert "backup unpin shop" in owner.run("backup", "rm", "shop", stopped["point"], fails=True)
+    assert owner.get_status("shop")["last_good_point"] == stopped["point"]
+    owner.run("backup", "unpin", "shop", stopped["point"])
     owner.run("backup", "rm", "shop", stopped["point"])
     assert owner.get_status("shop")["last_good_point"] is None
 

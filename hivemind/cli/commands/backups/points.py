@@ -1,4 +1,4 @@
-"""``hivemind backup run``, ``ls`` and ``rm``."""
+"""``hivemind backup run``, ``ls``, ``rm``, ``pin`` and ``unpin``."""
 
 from __future__ import annotations
 
@@ -67,7 +67,8 @@ def list_points(session: Session, stack: str | None) -> None:
 
     points, warnings = session.ask(fetch)
     has_several = len({each["cluster_id"] for each in points}) > 1
-    _show_sized(session, points, _POINTS | ({"CLUSTER": "cluster_id"} if has_several else {}))
+    columns = _POINTS | ({"PINNED": "pinned"} if any(each.get("pinned") for each in points) else {})
+    _show_sized(session, points, columns | ({"CLUSTER": "cluster_id"} if has_several else {}))
     for warning in warnings:
         warn(warning)
 
@@ -83,6 +84,28 @@ def remove_points(session: Session, stack: str, point: Sequence[str], yes: bool)
 
     async def work(client: AsyncRequests) -> None:
         for each in point:
-            show(session.output, await client.delete(f"/backups/stacks/{path_part(stack)}/points/{path_part(each)}"))
+            show(session.output, await client.delete(_make_path(stack, each)))
 
     session.ask(work)
+
+
+@click.command()
+@click.argument("stack")
+@click.argument("point")
+@pass_session
+def pin(session: Session, stack: str, point: str) -> None:
+    """Keep a recovery point of STACK until it is unpinned."""
+    show(session.output, session.ask(lambda client: client.post(f"{_make_path(stack, point)}/pin")))
+
+
+@click.command()
+@click.argument("stack")
+@click.argument("point")
+@pass_session
+def unpin(session: Session, stack: str, point: str) -> None:
+    """Let a pinned recovery point of STACK expire again."""
+    show(session.output, session.ask(lambda client: client.post(f"{_make_path(stack, point)}/unpin")))
+
+
+def _make_path(stack: str, point: str) -> str:
+    return f"/backups/stacks/{path_part(stack)}/points/{path_part(point)}"

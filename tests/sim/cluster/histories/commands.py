@@ -275,6 +275,13 @@ async def _remove_point(call: Call) -> None:
     await call.send(point_id=points[0]["id"])
 
 
+@_command("backup-pin", f"POST /backups{_STACK}/points/{{point_id}}/pin")
+@_command("backup-unpin", f"POST /backups{_STACK}/points/{{point_id}}/unpin")
+async def _change_pin(call: Call) -> None:
+    points = call.require(await call.user.list("/backups/points", stack=STACK), "recovery point")
+    await call.send(point_id=points[-1]["id"])
+
+
 @_command("backup-init", "PUT /backups/policy")
 async def _set_up_backups(call: Call) -> None:
     target = {"type": "directory", "path": str(call.user.cluster.data_dir.parent / "target")}

@@ -50,12 +50,13 @@ def test_every_write_is_drawn_or_exempt():
 
 @pytest.mark.slow
 def test_random_histories_have_every_step_and_replay_from_their_text():
-    histories = [draw_history(seed) for seed in range(1000)]
+    # The rarest commands are in two of 1,000 histories.
+    histories = [draw_history(seed) for seed in range(4000)]
     steps = {step for history in histories for step in history.steps}
     assert {step[0] for step in steps} == {*COMMANDS, *FAULTS, "wait", "until", "settle", "heal"}
     assert {word for step in steps if step[0] == "deploy" for word in step[1:]} == {*EDITS, *DEPLOY_OPTIONS}
     assert {step[1] for step in steps if step[0] == "until"} == set(PHASES)
-    for history in (*histories, *(history for _, history in list_overlaps())):
+    for history in (*histories[:1000], *(history for _, history in list_overlaps())):
         assert parse_history(str(history)) == history
         check_steps(history)
 

@@ -83,3 +83,13 @@ func (c *Client) RecoveryPoints(ctx context.Context, query Query) (*Page[types.R
 func (c *Client) DeleteRecoveryPoint(ctx context.Context, name, pointID string) (*types.Done, error) {
 	return one[types.Done](ctx, c, remove, "/backups/stacks/"+part(name)+"/points/"+part(pointID), nil)
 }
+
+// PinRecoveryPoint keeps a recovery point until it is unpinned, whatever the retention says.
+func (c *Client) PinRecoveryPoint(ctx context.Context, name, pointID string) (*types.Done, error) {
+	return one[types.Done](ctx, c, post, "/backups/stacks/"+part(name)+"/points/"+part(pointID)+"/pin", nil)
+}
+
+// UnpinRecoveryPoint lets a recovery point expire like any other.
+func (c *Client) UnpinRecoveryPoint(ctx context.Context, name, pointID string) (*types.Done, error) {
+	return one[types.Done](ctx, c, post, "/backups/stacks/"+part(name)+"/points/"+part(pointID)+"/unpin", nil)
+}

@@ -92,7 +92,7 @@ const POINTS = [
     wraps: true,
     value: (point) => point.consistency,
     show: (point) => html`<${Status} of=${point.complete ? "complete" : "incomplete"} tone=${point.complete ? "good" : "bad"}
-      why=${[point.consistency, ...point.uncovered.map((/** @type {any} */ data) => `without ${data.name}`)].filter(Boolean).join(", ")} />`,
+      why=${[point.pinned && "pinned", point.consistency, ...point.uncovered.map((/** @type {any} */ data) => `without ${data.name}`)].filter(Boolean).join(", ")} />`,
   },
   { title: "Size", value: (point) => point.bytes, show: (point) => bytes(point.bytes), number: true },
 ];
@@ -109,11 +109,16 @@ export async function fetchPoints(query) {
 
 /** @param {{stack: string, number?: number}} props `number`: of the last backup */
 function Points({ stack, number }) {
-  const [deleted, setDeleted] = useState("");
-  const { data, error } = useResponse(() => fetchPoints({ stack }), [stack, number, deleted]);
-  const buttons = actions(({ id }) => html`<${Verify} stack=${stack} point=${id} /><${Clone} stack=${stack} point=${id} /><${Restore} stack=${stack} point=${id} />
-    <${Action} needs="DELETE /backups/stacks/{stack_name}/points/{point_id}" namespace=${stack} label="Delete" kind="danger" title=${`Delete recovery point ${id}?`}
-      about="This cannot be undone." command=${["backup", "rm", stack, id]} run=${() => del(`${locate(stack)}/points/${part(id)}`).then(() => setDeleted(id))} />`);
+  const [changes, setChanges] = useState(0);
+  const reload = () => setChanges((/** @type {number} */ count) => count + 1);
+  const { data, error } = useResponse(() => fetchPoints({ stack }), [stack, number, changes]);
+  const buttons = actions(({ id, pinned }) => html`<${Verify} stack=${stack} point=${id} /><${Clone} stack=${stack} point=${id} /><${Restore} stack=${stack} point=${id} />
+    ${pinned
+      ? html`<${Action} needs="POST /backups/stacks/{stack_name}/points/{point_id}/unpin" namespace=${stack} label="Unpin" title=${`Unpin recovery point ${id}?`} done="Recovery point unpinned"
+        about="If it has expired, the next backup deletes it." command=${["backup", "unpin", stack, id]} run=${() => post(`${locate(stack)}/points/${part(id)}/unpin`).then(reload)} />`
+      : html`<${Action} needs="POST /backups/stacks/{stack_name}/points/{point_id}/pin" namespace=${stack} label="Pin" done="Recovery point pinned" run=${() => post(`${locate(stack)}/points/${part(id)}/pin`).then(reload)} />
+        <${Action} needs="DELETE /backups/stacks/{stack_name}/points/{point_id}" namespace=${stack} label="Delete" kind="danger" title=${`Delete recovery point ${id}?`}
+          about="This cannot be undone." command=${["backup", "rm", stack, id]} run=${() => del(`${locate(stack)}/points/${part(id)}`).then(reload)} />`}`);
   return html`<${Panel} title="Recovery points" actions=${data?.points.length > 0 && html`<${Restore} stack=${stack} />`}>
     <${Warnings} of=${data?.warnings ?? []} />
     <${Table} plain label="recovery points" rows=${data?.points} error=${error} columns=${[...POINTS, buttons]} id=${(/** @type {any} */ point) => point.id} empty=${html`<p class="nothing">No recovery points yet.</p>`} />

@@ -224,6 +224,8 @@ type RecoveryPoint struct {
 	AddedBytes int               `json:"added_bytes"`
 	Volumes    []PointVolume     `json:"volumes"`
 	Uncovered  []UnprotectedData `json:"uncovered"`
+	// Pinned: whether it is kept until it is unpinned.
+	Pinned bool `json:"pinned"`
 }
 
 // PointVolume is a volume in a recovery point.
