@@ -33,8 +33,9 @@ function Navigation({ here }) {
           html`<a key=${path} href=${path || "./"} aria-current=${path === here ? "page" : null}><${Icon} name=${icon} />${name}${path === "alerts" && html` <${AlertCount} />`}</a>`,
       );
       if (!shown.length) return null;
+      // The start page leaves all sections folded.
       return isRare
-        ? html`<details key=${title} class="group" open=${shown.some((entry) => entry.path === here) || undefined}><summary>${title}</summary>${links}</details>`
+        ? html`<details key=${title} class="group" open=${(here && shown.some((entry) => entry.path === here)) || undefined}><summary>${title}</summary>${links}</details>`
         : html`<div key=${title} class="group">${links}</div>`;
     })}
   </nav>`;

@@ -36,10 +36,10 @@ export function AddMachine({ kind = "primary" }) {
       setError(/** @type {Error} */ (problem));
     }
   };
-  return html`<button type="button" class=${`button ${kind}`} onClick=${start}><${Icon} name="deploy" />Add a machine</button>
+  return html`<button type="button" class=${`button ${kind}`} onClick=${start}><${Icon} name="deploy" />Add a node</button>
     ${open &&
-    html`<${Dialog} title="Add a machine" wide close=${() => setOpen(false)}>
-      <p>Run this as root on the new machine. It installs the program and the container engine, and joins the cluster. The token is valid for one machine and expires in an hour.</p>
+    html`<${Dialog} title="Add a node" wide close=${() => setOpen(false)}>
+      <p>Run this as root on the new server. It installs the program and the container engine, and joins the cluster. The token is valid for one node and expires in an hour.</p>
       <${Problem} error=${error} />
       ${line &&
       html`<div class="secret"><code>${line}</code></div>`}

@@ -34,7 +34,7 @@ const TABS = [
 export function App({ path: [name, open = ""] }) {
   const namespace = useNamespace();
   const { data: app, error } = useLive(`/apps/${part(name)}?namespace=${part(namespace)}`);
-  const up = /** @type {[string, string][]} */ ([["Apps", "apps"]]);
+  const up = /** @type {[string, string][]} */ ([["Services", "apps"]]);
   if (!app) return html`<${Waiting} title=${name} up=${up} error=${error} />${error && html`<${JobOfName} name=${name} namespace=${namespace} />`}`;
   const tab = TABS.find((one) => one.path === open) ?? TABS[0];
   const tabs = TABS.filter((one) => may(one.needs, namespace) && (one.path !== "requests" || app.routes?.length) && (one.path !== "database" || app.database)).map((one) => ({
@@ -45,7 +45,7 @@ export function App({ path: [name, open = ""] }) {
   const stack = findStack(app);
   const about = html`<code>${app.image}</code>${stack ? html` in stack <a href=${to("stacks", stack)}>${stack}</a>` : namespace !== "default" && ` in namespace ${namespace}`}`;
   const command = tab.command && ["app", tab.command, name, ...inNamespace(namespace)];
-  return html`<${Page} title=${name} up=${up} tabs=${tabs} about=${about} command=${command || undefined}
+  return html`<${Page} title=${name} up=${stack ? [["Stacks", "stacks"], [stack, to("stacks", stack)]] : up} tabs=${tabs} about=${about} command=${command || undefined}
     state=${html`<${Status} of=${app.status} />`} actions=${html`<${Actions} app=${app} />`}>
     <${Problem} error=${error} />
     <${tab.show} app=${app} />

@@ -14,6 +14,7 @@ import { Empty, Meter } from "../parts/state.js";
 import { Table } from "../parts/table.js";
 import { useUsageColumns } from "../parts/usage.js";
 import { App } from "./app.js";
+import { NewStackLink } from "./stacks/new-link.js";
 
 const FIELDS = "name,namespace,image,replicas,running_replicas,status,updated_at,ports,domains";
 
@@ -33,7 +34,7 @@ const Addresses = ({ app }) => {
 
 /** @type {import("../parts/table.js").Column[]} */
 export const COLUMNS = [
-  { title: "App", value: (app) => app.name, width: "20%" },
+  { title: "Service", value: (app) => app.name, width: "20%" },
   status("Status", "status"),
   {
     title: "Replicas",
@@ -60,11 +61,11 @@ function List() {
   const { rows, error } = useRows("/apps", { fields: FIELDS });
   const usage = useUsageColumns(rows);
   const columns = [NAME, ...COLUMNS.slice(1, 3), ...usage, ...COLUMNS.slice(3)];
-  const deploy = may("POST /deploy") && html`<a class="button primary" href="deploy"><${Icon} name="deploy" />Deploy</a>`;
-  return html`<${Page} title="Apps" actions=${deploy} command=${["app", "ls"]}>
-    <${Table} sorted label="apps" rows=${rows} error=${error} columns=${columns} id=${(/** @type {any} */ app) => `${app.namespace}/${app.name}`}
+  const deploy = may("POST /deploy") && html`<a class="button" href="deploy">Deploy</a>`;
+  return html`<${Page} title="Services" actions=${deploy} command=${["app", "ls"]}>
+    <${Table} sorted label="services" rows=${rows} error=${error} columns=${columns} id=${(/** @type {any} */ app) => `${app.namespace}/${app.name}`}
       href=${(/** @type {any} */ app) => to("apps", app.name, "", app.namespace)}
       filters=${{ Status: (/** @type {any} */ app) => words(app.status), Namespace: (/** @type {any} */ app) => app.namespace }}
-      empty=${html`<${Empty} title="No apps yet."><p>An app is an image that runs in one or more containers.</p>${deploy}<//>`} />
+      empty=${html`<${Empty} title="No services yet."><p>A service is an image that runs in one or more containers.</p><${NewStackLink} /><//>`} />
   <//>`;
 }

@@ -25,7 +25,7 @@ const Warnings = ({ of = [] }) => of.map((warning) => html`<p key=${warning} cla
 
 /** @type {import("../parts/table.js").Column[]} */
 const TEMPLATES = [
-  { title: "App", value: (one) => one.name, show: (one) => html`<${Logo} of=${one} />${one.name}`, width: "24%" },
+  { title: "Template", value: (one) => one.name, show: (one) => html`<${Logo} of=${one} />${one.name}`, width: "24%" },
   { title: "Description", wraps: true, value: (one) => `${one.description} ${one.title} ${one.tags.join(" ")}`, show: (one) => one.problem || one.description, width: "50%" },
   { title: "Category", wide: true, value: (one) => one.category },
   { title: "Source", value: (one) => one.source },
@@ -37,7 +37,7 @@ function Templates() {
   const common = new Set(Object.keys(data?.categories ?? {}).slice(0, 30));
   const filters = { Category: (/** @type {any} */ one) => (common.has(one.category) ? one.category : "other"), Source: (/** @type {any} */ one) => one.source };
   return html`<${Warnings} of=${data?.warnings} />
-    <${Table} label="apps" ranked rows=${data?.templates} error=${error} columns=${TEMPLATES} filters=${filters} id=${(/** @type {any} */ one) => one.id} href=${(/** @type {any} */ one) => pageOf(one.id)}
+    <${Table} label="templates" ranked rows=${data?.templates} error=${error} columns=${TEMPLATES} filters=${filters} id=${(/** @type {any} */ one) => one.id} href=${(/** @type {any} */ one) => pageOf(one.id)}
       empty=${html`<${Empty} title="No templates."><p>They come from the <a href="catalog/sources">sources</a>.</p><//>`} />`;
 }
 
@@ -100,7 +100,7 @@ function AddSource() {
 
 /** @type {import("../parts/page.js").Tab[]} */
 const TABS = [
-  { path: "", name: "Apps", needs: "GET /catalog/templates", show: Templates, command: ["catalog", "search"] },
+  { path: "", name: "Templates", needs: "GET /catalog/templates", show: Templates, command: ["catalog", "search"] },
   { path: "installed", name: "Installed", needs: "GET /catalog/installed", show: Installed, command: ["catalog", "ls"] },
   { path: "sources", name: "Sources", needs: "GET /catalog/sources", show: Sources, add: AddSource, command: ["catalog", "source", "ls"] },
 ];

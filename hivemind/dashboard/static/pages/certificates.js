@@ -38,7 +38,7 @@ function List() {
   return html`<${Page} title="Certificates" tabs=${tabs(true)} actions=${html`<${Upload} />`} command=${["certificate", "ls"]}>
     <${Table} label="certificates" rows=${rows} error=${error} columns=${COLUMNS} id=${(/** @type {any} */ one) => `${one.namespace}/${one.name}`}
       href=${(/** @type {any} */ one) => to("certificates", one.name, "", one.namespace)} filters=${{ Status: (/** @type {any} */ one) => one.status, Namespace: (/** @type {any} */ one) => one.namespace }}
-      empty=${html`<${Empty} title="No certificates yet."><p>The cluster obtains one for each domain of an app, or you upload your own.</p><//>`} />
+      empty=${html`<${Empty} title="No certificates yet."><p>The cluster obtains one for each domain of a service, or you upload your own.</p><//>`} />
   <//>`;
 }
 
@@ -83,7 +83,7 @@ function Certificate({ name }) {
         <//>`
       : html`<${Action} needs="POST /certificates/{certificate_name}/renew" namespace=${namespace} label=${data.expires_at ? "Renew now" : "Try again"} kind="primary" run=${() => post(`${path}/renew${query}`)} done="New certificate requested" />`}
     <${Delete} needs="DELETE /certificates/{certificate_name}" namespace=${namespace} name=${name} command=${["certificate", "rm", name, ...where]}
-      about=${uploaded ? "The cluster obtains new certificates for the domains that it covered." : "A new one is obtained if an app still has the domain."}
+      about=${uploaded ? "The cluster obtains new certificates for the domains that it covered." : "A new one is obtained if a service still has the domain."}
       path=${path + query} back="certificates" />
   `;
   return html`<${Page} title=${name} up=${up} actions=${actions} state=${html`<${Status} of=${data.status} />`} command=${["certificate", "info", name, ...where]}>

@@ -32,7 +32,7 @@ const Certificate = ({ certificate, known = "" }) =>
 const COLUMNS = [
   { title: "Domain", value: (domain) => domain.name, width: "24%" },
   { title: "Status", value: (domain) => `${domain.status} ${domain.message}`, show: (domain) => html`<${DomainState} domain=${domain} />`, width: "34%" },
-  { title: "Apps", value: (domain) => domain.apps.join(", ") || "Dashboard and API" },
+  { title: "Services", value: (domain) => domain.apps.join(", ") || "Dashboard and API" },
   { title: "Certificate", value: (domain) => domain.certificate?.status ?? "", show: (domain) => html`<${Certificate} certificate=${domain.certificate} known=${domain.message} />` },
   { title: "Nodes", value: (domain) => domain.answering_nodes, show: (domain) => `${domain.answering_nodes} of ${domain.nodes}`, number: true },
 ];
@@ -45,7 +45,7 @@ function List() {
   return html`<${Page} title="Domains" tabs=${tabs(false)} actions=${html`<${AddDomain} />`} command=${["domain", "ls"]}>
     <${Table} label="domains" rows=${rows} error=${error} columns=${COLUMNS} id=${(/** @type {any} */ domain) => domain.name} href=${(/** @type {any} */ domain) => to("domains", domain.name)}
       empty=${html`<${Empty} title="No domains yet.">
-        <p>Add a domain to an app, and every node serves it on ports 80 and 443, with automatic HTTPS.</p>
+        <p>Add a domain to a service, and every node serves it on ports 80 and 443, with automatic HTTPS.</p>
       <//>`} />
   <//>`;
 }

@@ -33,7 +33,7 @@ const HELD = [
   since("Pushed", "pushed_at"),
   actions(
     (image) => html`<${Action} needs="POST /images/remove" namespace=${image.namespace} label="Delete" kind="danger" title=${`Delete ${image.name}?`} command=${["image", "rm", image.name, ...inNamespace(image.namespace)]}
-      about="New replicas can no longer pull it. Older versions that app revisions use are kept." run=${() => post("/images/remove", { image: image.name, namespace: image.namespace }, { namespace: image.namespace })} done=${`${image.name} deleted`} />`,
+      about="New replicas can no longer pull it. Older versions that service revisions use are kept." run=${() => post("/images/remove", { image: image.name, namespace: image.namespace }, { namespace: image.namespace })} done=${`${image.name} deleted`} />`,
   ),
 ];
 
@@ -82,7 +82,7 @@ function Pull() {
 
 function Prune() {
   const [all, setAll] = useState(false);
-  return html`<${Action} needs="POST /images/prune" label="Prune" title="Remove unused images?" kind="danger quiet" command=${["image", "prune", ...(all ? ["--all"] : [])]} about="Images that no container uses are removed from all nodes. Apps that need one again pull it."
+  return html`<${Action} needs="POST /images/prune" label="Prune" title="Remove unused images?" kind="danger quiet" command=${["image", "prune", ...(all ? ["--all"] : [])]} about="Images that no container uses are removed from all nodes. Services that need one again pull it."
     opened=${() => setAll(false)} run=${async () => report(await post("/images/prune", { all }))}>
     <${Check} label="Include images that Hivemind did not pull" value=${all} set=${setAll} />
   <//>`;

@@ -10,7 +10,7 @@ import { Service } from "./network/service.js";
 import { NewService, Services } from "./network/services.js";
 
 const TABS = [
-  { path: "", name: "Services", needs: "GET /services", show: Services, command: ["service", "ls"], add: NewService },
+  { path: "", name: "Load balancers", needs: "GET /services", show: Services, command: ["service", "ls"], add: NewService },
   { path: "ports", name: "Published ports", needs: "GET /apps", show: Ports, command: ["app", "ls"] },
   { path: "addresses", name: "Floating addresses", needs: "GET /addresses", show: Addresses, command: ["address", "ls"], add: NewAddress },
   { path: "policies", name: "Policies", needs: "GET /security/network-policies", show: Policies, command: ["network-policy", "ls"], add: NewPolicy },

@@ -23,7 +23,7 @@ const FIELDS = "id,app,namespace,status,message,health,started_at,restart_count"
 const COLUMNS = [
   { title: "Container", value: (one) => replicaName(one.id) },
   status("Status", "status", "message"),
-  { title: "App", value: (one) => one.app },
+  { title: "Service", value: (one) => one.app },
   NAMESPACE,
   { title: "Restarts", value: (one) => one.restart_count, number: true },
   since("Started", "started_at"),
@@ -53,7 +53,7 @@ export function Node({ id }) {
     html`<${Panel} title="Problems">
       <ul class="rows">${node.conditions.map((/** @type {any} */ one) => html`<li key=${one.type}><${Status} of=${one.type} tone="bad" /><span class="grow">${one.message}</span><${Ago} at=${one.since} /></li>`)}</ul>
     <//>`}
-    <${Panel} title="Machine">
+    <${Panel} title="Host">
       <${Facts} rows=${[
         ["CPU", used("cpu", (value) => `${number(value)} cores`)],
         ["Memory", used("memory", bytes)],
@@ -68,7 +68,7 @@ export function Node({ id }) {
         ["Taints", node.taints.map((/** @type {any} */ taint) => `${taint.key}=${taint.value}:${taint.effect}`).join(", ")],
       ]} />
     <//>
-    <${Survival} title="What stops if this machine fails" path=${`/nodes/${part(id)}/survival`} />
+    <${Survival} title="What stops if this node fails" path=${`/nodes/${part(id)}/survival`} />
     ${may("GET /history") && html`<${Usage} parameters=${{ by: "node", node: id }} title="Usage" />`}
     ${may("GET /containers") &&
     html`<${Panel} title="Containers">
@@ -85,7 +85,7 @@ const linkTo = (section, key) => to(section, key.slice(key.indexOf("/") + 1), ""
 const Drain = ({ drain }) =>
   html`<${Panel} title="Drain" kind="rollout">
     <progress max=${Math.max(1, drain.total)} value=${drain.done} aria-label="Drained containers"></progress>
-    <p>${drain.remaining.length ? `${drain.done} of ${drain.total} containers drained.` : "The node is drained. You can switch the machine off."}</p>
+    <p>${drain.remaining.length ? `${drain.done} of ${drain.total} containers drained.` : "The node is drained. You can switch the node off."}</p>
     <ul class="rows">
       ${drain.remaining.map(
         (/** @type {any} */ one) => html`<li key=${one.id}>${one.app || one.volume ? html`<a href=${one.app ? linkTo("apps", one.app) : linkTo("volumes", one.volume)}>${one.id}</a>` : one.id}
@@ -109,13 +109,13 @@ function Actions({ node }) {
       command=${["node", "maintenance", id]} run=${set({ enable: true })} />`}
     ${!node.draining &&
     html`<${Action} needs=${needs} label="Drain" title=${`Drain ${id}`} command=${["node", "drain", id]} run=${set({ enable: true, drain: true })}
-      about="Containers move to other nodes; if possible, replacements start before the old ones stop. Replicated volumes move with their apps. Apps with another volume on this node stay until you stop them or move the volume." />`}
+      about="Containers move to other nodes; if possible, replacements start before the old ones stop. Replicated volumes move with their services. Services with another volume on this node stay until you stop them or move the volume." />`}
     <${Reboot} id=${id} />
     <${Action} needs="DELETE /nodes/{node_id}" label="Remove" kind="danger" title=${`Remove ${id} from the cluster?`} command=${["node", "rm", id, ...(lockOut ? ["--force", "--rotate-keys"] : [])]}
-      about="Drain it first, so that nothing is interrupted. Its machine keeps the join token, the cluster's keys and all secrets."
+      about="Drain it first, so that nothing is interrupted. Its host keeps the join token, the cluster's keys and all secrets."
       opened=${() => setLockOut(false)} run=${() => goAfter(lockOut ? post(`/nodes/${part(id)}/lock-out`, { force: true }) : del(`/nodes/${part(id)}`), "nodes")}>
-      <${Check} label="Lock the machine out" value=${lockOut} set=${setLockOut}
-        hint="For a stolen or compromised machine. Its containers are replaced, and the join token and keys are rotated. Everyone must log in again. Change the values of your secrets afterwards." />
+      <${Check} label="Lock the node out" value=${lockOut} set=${setLockOut}
+        hint="For a stolen or compromised node. Its containers are replaced, and the join token and keys are rotated. Everyone must log in again. Change the values of your secrets afterwards." />
     <//>
   `;
 }

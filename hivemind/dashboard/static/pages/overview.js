@@ -1,4 +1,4 @@
-// The cluster at a glance: its projects, its health, its capacity over time, and what changed lately.
+// The cluster at a glance: its stacks, its health, its capacity over time, and what changed lately.
 
 import { CHANGES, described } from "../core/events.js";
 import { bytes, number, percent, plural } from "../core/format.js";
@@ -15,6 +15,7 @@ import { Table } from "../parts/table.js";
 import { Usage, useUsageColumns } from "../parts/usage.js";
 import { AddMachine } from "./add-machine.js";
 import { NAME } from "./apps.js";
+import { NewStackLink } from "./stacks/new-link.js";
 import { Sites } from "./stacks/sites.js";
 
 const HEALTHY = ["running", "completed"];
@@ -40,29 +41,30 @@ export function Overview() {
   const failing = stacks?.filter((stack) => stack.summary.tone === "bad").length ?? 0;
   const state =
     health?.status === "healthy" && failing > 0
-      ? html`<${Status} of=${`${plural(failing, "project")} ${failing > 1 ? "need" : "needs"} attention`} tone="busy" />`
+      ? html`<${Status} of=${`${plural(failing, "stack")} ${failing > 1 ? "need" : "needs"} attention`} tone="busy" />`
       : health && html`<${Status} of=${health.status} tone=${health.status === "healthy" ? "good" : health.status === "degraded" ? "busy" : "bad"} />`;
   return html`<${Page} title="Overview" state=${state} command=${["status"]}>
     <${Problem} error=${error} />
     <${WaitingOperations} />
+    ${apps?.length === 0 &&
+    !stacks?.length &&
+    html`<${Empty} title="Nothing is running yet.">
+        <p>Deploy a git repository, a compose file, an image or a template.${nodes?.length === 1 && " With two more nodes, the cluster survives the loss of one."}</p>
+        <${NewStackLink} /> ${nodes?.length === 1 && html`<${AddMachine} kind="" />`}
+      <//><br />`}
     <${Sites} stacks=${stacks ?? []} apps=${stacks ? (apps ?? []) : []} alerts=${alerts ?? []} />
     ${alerts && alerts.length > 0 && html`<${Panel} title=${plural(alerts.length, "alert")} kind="warns"><${Alerts} rows=${alerts} /><//>`}
     <div class="tiles">
       ${nodes && html`<${NodeTiles} nodes=${nodes} />`}
       ${apps &&
-      html`<a class="tile" href="apps"><span>Apps</span><b>${(started.length - unhealthy.length).toLocaleString()}<small> of ${started.length.toLocaleString()} running</small></b>
-          <${Meter} part=${started.length - unhealthy.length} whole=${started.length} label="Running apps"
+      html`<a class="tile" href="apps"><span>Services</span><b>${(started.length - unhealthy.length).toLocaleString()}<small> of ${started.length.toLocaleString()} running</small></b>
+          <${Meter} part=${started.length - unhealthy.length} whole=${started.length} label="Running services"
             text=${apps.length > started.length ? `${apps.length - started.length} stopped` : plural(sum(apps, "running_replicas"), "replica")} /></a>`}
     </div>
-    ${apps?.length === 0 &&
-    html`<${Empty} title="Nothing is running yet.">
-        <p>Run an image, or paste a compose file.${nodes?.length === 1 && " With two more machines, the cluster survives the loss of one."}</p>
-        ${may("POST /deploy") && html`<a class="button primary" href="deploy">Deploy</a>`} ${nodes?.length === 1 && html`<${AddMachine} kind="" />`}
-      <//><br />`}
-    ${may("GET /history") && html`<${Usage} parameters=${{ by: seesNodes ? "node" : "app" }} title=${seesNodes ? "Node usage" : "App usage"} />`}
+    ${may("GET /history") && html`<${Usage} parameters=${{ by: seesNodes ? "node" : "app" }} title=${seesNodes ? "Node usage" : "Service usage"} />`}
     <div class="columns">
       ${unnamed.length > 0 &&
-      html`<${Panel} title="Apps that need attention">
+      html`<${Panel} title="Services that need attention">
         <ul class="rows">
           ${unnamed.slice(0, SHOWN).map(
             (app) => html`<li key=${`${app.namespace}/${app.name}`}>
@@ -80,7 +82,7 @@ export function Overview() {
           : html`<p class="nothing">No events yet.</p>`}
       <//>`}
     </div>
-    ${!seesNodes && !may("GET /apps") && html`<${Empty} title=${`${user?.username} has no permission to see apps or nodes.`}><p>An administrator can grant a role.</p><//>`}
+    ${!seesNodes && !may("GET /apps") && html`<${Empty} title=${`${user?.username} has no permission to see services or nodes.`}><p>An administrator can grant a role.</p><//>`}
   <//>`;
 }
 
@@ -90,8 +92,8 @@ function Busiest({ apps }) {
   const used = (/** @type {any} */ app) => usage.map((column) => Number(column.value(app) ?? 0));
   const busy = (usage.length ? (apps ?? []) : []).filter((app) => used(app).some(Boolean)).sort((one, other) => used(other)[0] - used(one)[0] || used(other)[1] - used(one)[1]);
   if (!busy.length) return null;
-  return html`<${Panel} title="Busiest apps" actions=${html`<a class="more" href="apps">All apps</a>`}>
-    <${Table} plain label="busiest apps" rows=${busy.slice(0, BUSIEST)} columns=${[NAME, ...usage.map((column) => ({ ...column, small: true }))]}
+  return html`<${Panel} title="Busiest services" actions=${html`<a class="more" href="apps">All services</a>`}>
+    <${Table} plain label="busiest services" rows=${busy.slice(0, BUSIEST)} columns=${[NAME, ...usage.map((column) => ({ ...column, small: true }))]}
       id=${(/** @type {any} */ app) => `${app.namespace}/${app.name}`} href=${(/** @type {any} */ app) => to("apps", app.name, "", app.namespace)} />
   <//>`;
 }

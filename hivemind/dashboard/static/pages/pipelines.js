@@ -30,7 +30,7 @@ function List() {
   return html`<${Page} title="Pipelines" actions=${html`<${NewPipeline} />`} command=${["pipeline", "ls"]}>
     <${Table} label="pipelines" rows=${rows} error=${error} columns=${COLUMNS} id=${(/** @type {any} */ pipeline) => pipeline.id}
       href=${(/** @type {any} */ pipeline) => to("pipelines", pipeline.name, "", pipeline.namespace)} filters=${{ Namespace: (/** @type {any} */ pipeline) => pipeline.namespace }}
-      empty=${html`<${Empty} title="No pipelines yet."><p>A pipeline builds, tests and deploys an app from a git repository.</p><//>`} />
+      empty=${html`<${Empty} title="No pipelines yet."><p>A pipeline builds, tests and deploys a service from a git repository.</p><//>`} />
   <//>`;
 }
 

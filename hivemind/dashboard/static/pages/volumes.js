@@ -55,7 +55,7 @@ function List() {
     <${Table} sorted label="volumes" rows=${rows?.filter((one) => !one.snapshot)} error=${error} columns=${columnsOf(rows)} id=${(/** @type {any} */ volume) => `${volume.namespace}/${volume.name}`}
       href=${(/** @type {any} */ volume) => to("volumes", volume.name, "", volume.namespace)}
       filters=${{ Node: (/** @type {any} */ volume) => volume.node_id, Namespace: (/** @type {any} */ volume) => volume.namespace, Type: (/** @type {any} */ volume) => volume.type }}
-      empty=${html`<${Empty} title="No volumes yet."><p>A volume keeps files when the containers of an app are replaced. It is created when an app first mounts it.</p><//>`} />
+      empty=${html`<${Empty} title="No volumes yet."><p>A volume keeps files when the containers of a service are replaced. It is created when a service first mounts it.</p><//>`} />
   <//>`;
 }
 
@@ -84,7 +84,7 @@ function NewVolume() {
   return html`<${Action} needs="POST /volumes/create" label="New volume" icon="deploy" kind="primary" command=${command} opened=${() => reset()} run=${create}>
     ${field("name", "Name", { required: true, more: { autofocus: true } })} ${field("type", "Type", { type: "choice", options: TYPES })}
     ${field("size", "Size", { hint: "Such as 10G. Leave empty for no limit." })}
-    ${!remote && field("node", "Node", { hint: "Leave empty to use the node of the first app that mounts it." })}
+    ${!remote && field("node", "Node", { hint: "Leave empty to use the node of the first service that mounts it." })}
     ${form.type === "local" && policyFields(form, field)}
     ${remote && field("server", "Server", { required: true })} ${form.type === "network" && field("filesystem", "Filesystem", { required: true, hint: "Such as cifs." })}
     ${!["local", "ephemeral"].includes(form.type) && field("path", "Directory", { required: true, hint: remote ? "The path that the server exports." : "A path on the node." })}

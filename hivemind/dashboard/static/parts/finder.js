@@ -11,7 +11,7 @@ const SHOWN = 9;
 
 /** What has a page of its own: the page, the operation that lists it, and the words for it. @type {[string, string, string][]} */
 const NOUNS = [
-  ["apps", "GET /apps", "App"],
+  ["apps", "GET /apps", "Service"],
   ["stacks", "GET /stacks", "Stack"],
   ["jobs", "GET /jobs", "Job"],
   ["pipelines", "GET /cicd/pipelines", "Pipeline"],
@@ -81,7 +81,7 @@ export function Finder({ pages, close }) {
   return html`<dialog ref=${dialog} class="finder" aria-label="Go to" onClose=${close} onMouseDown=${(/** @type {MouseEvent} */ event) => isBeside(event) && close()}>
     <label class="search">
       <${Icon} name="search" />
-      <input type="text" role="combobox" aria-expanded="true" aria-controls="found" aria-activedescendant=${found[at] ? `found-${at}` : null} aria-label="Go to" autocomplete="off" autofocus placeholder="Go to an app, a node, a page…"
+      <input type="text" role="combobox" aria-expanded="true" aria-controls="found" aria-activedescendant=${found[at] ? `found-${at}` : null} aria-label="Go to" autocomplete="off" autofocus placeholder="Go to a service, a node, a page…"
         value=${text} onKeyDown=${press} onInput=${(/** @type {any} */ event) => [setText(event.target.value), setChosen("")]} />
     </label>
     <ul id="found" role="listbox" aria-label="Found">

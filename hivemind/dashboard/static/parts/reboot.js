@@ -15,12 +15,12 @@ const FAILURE_SHOWN_MS = 3600 * 1000;
 export function Reboot({ id }) {
   const [acceptGap, setAcceptGap] = useState(false);
   const body = { ...(id ? { nodes: [id] } : { all: true }), accept_gap: acceptGap };
-  return html`<${Action} needs="POST /cluster/reboot" label=${id ? "Reboot" : "Reboot all"} kind="danger" title=${id ? `Reboot ${id}?` : "Reboot all machines, one at a time?"}
-    about="Each node is drained, rebooted and reactivated. The reboot is refused if it would lose the quorum or stop an app."
+  return html`<${Action} needs="POST /cluster/reboot" label=${id ? "Reboot" : "Reboot all"} kind="danger" title=${id ? `Reboot ${id}?` : "Reboot all nodes, one at a time?"}
+    about="Each node is drained, rebooted and reactivated. The reboot is refused if it would lose the quorum or stop a service."
     command=${["node", "reboot", id ?? "--all", ...(acceptGap ? ["--accept-gap"] : [])]}
     opened=${() => setAcceptGap(false)} run=${() => post("/cluster/reboot", body)} done="Reboot started">
     <${Check} label="Allow downtime" value=${acceptGap} set=${setAcceptGap}
-      hint="Reboot even if apps, floating addresses or the quorum stop while a machine is down." />
+      hint="Reboot even if services, floating addresses or the quorum stop while a node is down." />
   <//>`;
 }
 
@@ -32,12 +32,12 @@ export function RebootProgress({ id }) {
   if (!running && !(run.status === "failed" && Date.now() - Date.parse(run.ended_at) < FAILURE_SHOWN_MS)) return null;
   const about = run.cancelling
     ? `The reboot already ends when ${run.node_id} is back. Ending it now leaves that node drained.`
-    : "No more machines are rebooted. A machine that is already down is reactivated when it returns.";
+    : "No more nodes are rebooted. A node that is already down is reactivated when it returns.";
   const cancel = html`<${Action} needs="POST /cluster/reboot/cancel" label="End reboot" about=${about}
     command=${["node", "reboot", "--cancel"]} run=${() => post("/cluster/reboot/cancel")} />`;
   return html`<${Panel} title="Reboot" kind="rollout" actions=${running && cancel}>
-    <progress max=${run.nodes.length} value=${run.rebooted.length} aria-label="Rebooted machines"></progress>
-    <p>${run.rebooted.length} of ${run.nodes.length} machines rebooted.</p>
+    <progress max=${run.nodes.length} value=${run.rebooted.length} aria-label="Rebooted nodes"></progress>
+    <p>${run.rebooted.length} of ${run.nodes.length} nodes rebooted.</p>
     <ul class="rows">
       <li>
         <span>${run.node_id}</span><${Status} of=${running ? run.stage : run.status} tone=${running ? "busy" : "bad"} />

@@ -14,6 +14,6 @@ export function StackNote({ of, effect = "undoes changes made here" }) {
   const stack = findStack(of);
   if (!stack) return null;
   return html`<p class="caution" role="note">
-    ${of.name} is part of the stack <b>${stack}</b>. The stack's next deploy ${effect}. To make a lasting change, edit <a href=${to("stacks", stack, "file")}>its files</a> or <a href=${to("stacks", stack, "settings")}>its settings</a>.
+    ${of.name} is part of the stack <b>${stack}</b>. The stack's next deploy ${effect}. To make a lasting change, edit <a href=${to("stacks", stack, "settings")}>its files or settings</a>.
   </p>`;
 }

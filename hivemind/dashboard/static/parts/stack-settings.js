@@ -2,9 +2,34 @@
 
 import { ApiError, get, part, patch } from "../core/api.js";
 import { differences } from "../core/differences.js";
+import { html } from "../core/html.js";
+import { Action } from "./dialog.js";
+
+/** The operations whose permissions reading and changing the settings need. */
+export const READ_SETTINGS = "POST /deploy";
+export const EDIT_SETTINGS = "PUT /apps/{app_name}";
+/** @type {Record<string, string>} */
+const SOURCES = {
+  setting: "set here",
+  files: "from the files",
+  template: "from the template",
+  secret: "from a secret",
+  database: "from a database",
+  manual: "manual change, until the next deploy",
+};
 
 /** @param {string} stack */
 export const settingsPath = (stack) => `/stacks/${part(stack)}/settings`;
+
+/** Where a variable or a route comes from. @param {any} row */
+export const describeSource = (row) => [SOURCES[row.source], row.overrides && "overrides the files"].filter(Boolean).join(", ");
+
+/** A change of one service's settings; of the stack's without a service. @param {string | null} service @param {any} change */
+export const forService = (service, change) => (service ? { services: { [service]: change } } : change);
+
+/** Other props are those of `Action`. @param {{stack: string, what: string, change: any}} props */
+export const RemoveSetting = ({ stack, what, change, ...action }) =>
+  html`<${Action} needs=${EDIT_SETTINGS} namespace=${stack} label="Remove" kind="danger" title=${`Remove ${what}?`} done=${`Removing ${what}`} run=${() => patch(settingsPath(stack), change)} ...${action} />`;
 
 /**
  * Changes the settings of one service. Until all nodes are upgraded, `otherwise` changes the app directly.

@@ -34,7 +34,7 @@ export function NewSilence() {
   return html`<${Action} needs="POST /silences" label="New silence" kind="primary" icon="deploy" command=${["silence", "create", "--file", "silence.yaml"]} opened=${() => reset()} run=${save} done="Silence created"
     about="Mutes notifications during planned work. The alerts stay visible here.">
     ${field("kind", "Alerts", { type: "choice", options: [["", "all"], ...kinds.map((kind) => [kind, words(kind.replaceAll("-", " "))])] })}
-    ${field("subject", "Resource", { hint: "The name of a node, an app or a schedule, such as node-3." })} ${field("hours", "Duration (hours)", { type: "number", required: true, more: { min: 0.1, step: "any" } })}
+    ${field("subject", "Resource", { hint: "The name of a node, a service or a schedule, such as node-3." })} ${field("hours", "Duration (hours)", { type: "number", required: true, more: { min: 0.1, step: "any" } })}
     ${field("reason", "Reason")}
   <//>`;
 }

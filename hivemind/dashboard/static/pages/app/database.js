@@ -100,7 +100,7 @@ const POINTS = /** @type {[string, string][]} */ ([
 ]);
 
 const PLACES = /** @type {[string, string][]} */ ([
-  ["beside", "A new app next to the live database"],
+  ["beside", "A new service next to the live database"],
   ["replace", "The live database, which loses all later commits"],
 ]);
 
@@ -128,7 +128,7 @@ function Restore({ database, ranges }) {
     ${!isLatest && field("time", "Time", { type: "datetime-local", required: true, more: { step: 1 }, hint: `In the time zone of this browser.${time && ` That is ${time.replace("T", " ").replace("Z", " UTC")}.`}` })}
     ${histories.size > 1 && field("history", "History", { type: "choice", options: [["", "Newest real data"], ...histories] })}
     ${field("place", "Restore into", { type: "choice", options: PLACES })}
-    ${!replace && field("name", "Name of the new app", { hint: `Leave empty for ${name}-restored.` })}
+    ${!replace && field("name", "Name of the new service", { hint: `Leave empty for ${name}-restored.` })}
     ${time && html`<${RestorePlan} key=${JSON.stringify(body)} database=${database} body=${body} />`}
   <//>`;
 }
@@ -153,7 +153,7 @@ function Version({ database, app }) {
   const mount = app.volumes?.find((/** @type {any} */ one) => one.name === database.volume);
   const action =
     upgrade && !upgrade.finished_at
-      ? html`<${Action} key="cancel" needs="DELETE /databases/{app_name}/upgrade" namespace=${namespace} label="Cancel the upgrade" confirm="End it" about="The app returns to its data and image from before the upgrade."
+      ? html`<${Action} key="cancel" needs="DELETE /databases/{app_name}/upgrade" namespace=${namespace} label="Cancel the upgrade" confirm="End it" about="The service returns to its data and image from before the upgrade."
           command=${["database", "upgrade", name, "--cancel", ...inNamespace(namespace)]} run=${() => del(pathOf(database, "/upgrade"))} done="Upgrade cancelled" />`
       : html`<${Upgrade} database=${database} />`;
   return html`<${Panel} title="Version" actions=${action}>
@@ -163,7 +163,7 @@ function Version({ database, app }) {
       ["Its state", upgrade && html`<${Status} of=${upgrade.stage} tone=${upgrade.stage === "checked" ? "good" : undefined} why=${upgrade.message} />`],
       ["Warnings", upgrade?.warnings?.length > 0 && html`<${UpgradeWarnings} upgrade=${upgrade} />`],
       [
-        "If a file describes the app",
+        "If a file describes the service",
         upgrade?.stage === "completed" && html`It needs <code>image: ${app.image}</code>${mount && html` and the volume <code>${mount.name}:${mount.mount_path}</code>`} before the next deploy.`,
       ],
     ]} />
@@ -183,7 +183,7 @@ function Upgrade({ database }) {
     command=${["database", "upgrade", name, "--image", image || "IMAGE", ...(check ? ["--check"] : []), ...inNamespace(namespace)]}
     run=${() => post(pathOf(database, "/upgrade"), { image, check })} done=${check ? "Check started" : "Upgrade started"}>
     ${field("image", "Image", { required: true, hint: "Such as postgres:18.", more: { autofocus: true } })}
-    ${field("check", "Only check", { hint: "Rehearses the upgrade on a snapshot, and lists what it drops. The app keeps running." })}
+    ${field("check", "Only check", { hint: "Rehearses the upgrade on a snapshot, and lists what it drops. The service keeps running." })}
     ${!check && html`<p class="warning">After the check, ${name} is stopped while its data is dumped and loaded.</p>`}
     ${!check && (upgrade?.stage === "checked" && upgrade.image === image ? html`<${UpgradeWarnings} upgrade=${upgrade} />` : html`<p class="warning">Run the check first to see what the upgrade drops, such as replication slots.</p>`)}
   <//>`;

@@ -10,7 +10,7 @@ const CORRECTIONS = [
   [/no access to|pull access denied/i, "Check the image's name. For a private image, add the registry's credentials under Secrets."],
   [/image .*not found|manifest unknown|no such image/i, "Correct the image's name or tag."],
   [/cannot pull/, "Check the image's name, and that the nodes can reach its registry."],
-  [/no node fits/, "Add a machine that fits, or lower the app's requirements."],
+  [/no node fits/, "Add a node that fits, or lower the service's requirements."],
   [/out of memory|\bOOM/i, "Raise the memory limit."],
   [/nothing listens/i, "Use the port that the program listens on."],
   [/executable file not found|exited with code 12[67]\b/i, "Correct the command or the entrypoint."],
@@ -38,7 +38,7 @@ function suggestStep({ name, namespace }, stack, reason, output) {
   const [, volume, node, state] = reason.match(/the data of volume (\S+) is on node (\S+), which is (down|drained)/) ?? [];
   if (volume) {
     const [home, data] = [link(to("nodes", node), node), link(to("volumes", volume, "", namespace), volume)];
-    return state === "down" ? html`Start the machine ${home}. If it is permanently gone, restore a backup of the volume ${data}.` : html`Activate the node ${home}, or move the volume ${data}.`;
+    return state === "down" ? html`Start the node ${home}. If it is permanently gone, restore a backup of the volume ${data}.` : html`Activate the node ${home}, or move the volume ${data}.`;
   }
   if (reason.includes("`hivemind ")) return null;
   if (/no space left on device|disk quota exceeded/i.test(`${reason}\n${output}`)) {
@@ -50,7 +50,7 @@ function suggestStep({ name, namespace }, stack, reason, output) {
     ? html`Find the cause in the ${link(to("apps", dependency, "logs", namespace), `logs of ${dependency}`)}.`
     : (CORRECTIONS.find(([pattern]) => pattern.test(reason))?.[1] ?? "Find the cause in the logs.");
   const editor = stack
-    ? may("POST /deploy", namespace) && link(to("stacks", stack, "file"), "Edit the compose file")
-    : may("PUT /apps/{app_name}", namespace) && link(`deploy?${new URLSearchParams({ app: name, namespace })}`, "Edit the app");
+    ? may("POST /deploy", namespace) && link(to("stacks", stack, "settings"), "Edit the compose file")
+    : may("PUT /apps/{app_name}", namespace) && link(`deploy?${new URLSearchParams({ app: name, namespace })}`, "Edit the service");
   return html`${correction}${editor && html` ${editor} and deploy again.`}`;
 }

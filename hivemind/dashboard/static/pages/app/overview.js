@@ -56,7 +56,7 @@ export function AppOverview({ app }) {
     <${Panel} title="Replicas" actions=${running}>
       ${hindered && !app.deployment_id && html`<${NextStep} app=${app} reason=${hindered.message ?? ""} output=${output} />`}
       <${Table} plain label="replicas" rows=${app.containers} columns=${columns} id=${(/** @type {any} */ one) => one.id}
-        empty=${html`<${Empty} title="No replicas."><p>Choose Start to run the app.</p><//>`} />
+        empty=${html`<${Empty} title="No replicas."><p>Choose Start to run the service.</p><//>`} />
     <//>
     ${output &&
     html`<${Panel} title=${`Recent logs of ${replicaName(failing.id)}`} actions=${html`<a class="more" href=${withReplica(to("apps", name, "logs", namespace), failing.id)}>View logs</a>`}>

@@ -43,7 +43,7 @@ export function AppRequests({ app: { name, namespace } }) {
     ${(log.data || log.error) &&
     html`<${Panel} title="Latest logs" actions=${html`<a class="more" href=${to("apps", name, "logs", namespace)}>All logs</a>`}>
       <${Problem} error=${log.error} />
-      ${log.data && html`<pre class="last">${log.data.logs || "The app has no log output."}</pre>`}
+      ${log.data && html`<pre class="last">${log.data.logs || "The service has no log output."}</pre>`}
     <//>`}
     <${Command} words=${["app", "requests", name, ...(status ? ["--status", status] : []), ...inNamespace(namespace)]} />
   `;

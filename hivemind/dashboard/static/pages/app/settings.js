@@ -46,7 +46,7 @@ export function Settings({ app }) {
         ["Image", html`<code>${app.image}</code>`],
         ["Digest", app.image_digest && html`<code class="value">${app.image_digest}</code>`],
         ["New images", app.image_check && html`<${NewImages} check=${app.image_check} />`],
-        ["Service", app.service],
+        ["Load balancer", app.service],
         ["CPU", [cpu && `${plural(cpu, "core")} reserved`, mostCpu && `limit ${plural(mostCpu, "core")}`].filter(Boolean).join(", ") || "no limit"],
         ["Memory", [memory && `${bytes(memory)} reserved`, mostMemory && `limit ${bytes(mostMemory)}`].filter(Boolean).join(", ") || "no limit"],
         ["Image scan", app.image_scans?.length && app.image_scans.map((/** @type {any} */ scan) => html`<${Status} of=${scan.compliant === false ? "not compliant" : "compliant"} why=${scan.warnings?.join("; ")} tone=${scan.compliant === false ? "bad" : "good"} /> `)],

@@ -76,7 +76,7 @@ export function AppForm({ app = "", namespace = "" }) {
   const fields = html`
     <${Panel} title="General">
       <div class="pair">
-        ${field("name", "Name", { hint: "Other apps reach it by this name.", required: true, more: { readonly: Boolean(app), autofocus: !app } })}
+        ${field("name", "Name", { hint: "Other services reach it by this name.", required: true, more: { readonly: Boolean(app), autofocus: !app } })}
         ${field("image", "Image", { hint: "Such as nginx:1.27 or registry.example.com/shop:2.", required: true })}
         ${field("replicas", "Replicas", { type: "number", required: true, more: { min: 0 } })} ${field("namespace", "Namespace", { more: { readonly: Boolean(app) } })}
       </div>
@@ -95,7 +95,7 @@ export function AppForm({ app = "", namespace = "" }) {
         ${field("secrets", "Secrets", { ...rows(2), hint: "One per line. KEY=name sets a variable; name mounts the file /run/secrets/name." })}
         ${field("configs", "Config files", { ...rows(2), hint: "One per line, such as name:/etc/app.conf." })}
         ${field("cpu", "CPU limit", { type: "number", hint: "Cores, such as 0.5.", more: { min: 0, step: "any" } })} ${field("memory", "Memory limit", { hint: "Such as 512M." })}
-        ${field("check", "Health check", { hint: "An HTTP path that responds while the app is healthy, such as /healthz." })}
+        ${field("check", "Health check", { hint: "An HTTP path that responds while the service is healthy, such as /healthz." })}
         ${field("updates", "New versions", { hint: "When the tag moves, notify raises an alert and auto rolls it out. auto@1h checks every hour." })}
         ${field("database", "Database", { type: "choice", options: DATABASES, hint: "Replicates each commit synchronously, and enables point-in-time recovery." })}
         ${(values.database || values.withoutCopy === "wait") && field("withoutCopy", "Without a copy", { type: "choice", options: WITHOUT_COPY, hint: "Applies while the database has no synchronous standby." })}

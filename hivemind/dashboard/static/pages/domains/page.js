@@ -18,6 +18,6 @@ export function PageActions({ domain: { name, namespace, maintenance, page } }) 
     ${maintenance
       ? html`<${Action} key="end" ...${common} label="End maintenance" kind="primary" run=${() => change({ maintenance: false })} done=${`${name} is out of maintenance`} />`
       : html`<${Action} key="begin" ...${common} label="Begin maintenance" title=${`Put ${name} into maintenance?`} command=${["domain", "maintenance", name, "on"]} done=${`${name} is in maintenance`}
-          about="All visitors get its error page until you end the maintenance. Its apps keep running, and you can deploy them." run=${() => change({ maintenance: true })} />`}
+          about="All visitors get its error page until you end the maintenance. Its services keep running, and you can deploy them." run=${() => change({ maintenance: true })} />`}
   `;
 }

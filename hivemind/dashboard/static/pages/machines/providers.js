@@ -37,10 +37,10 @@ const fields = (field, { type }) => {
   const hasRoles = ["aws", "azure", "gcp"].includes(type);
   return html`<div class="pair">
       ${field("region", "Region", { required: true, hint: "As the provider names it, such as fsn1 or eu-central-1." })}
-      ${field("secret", "Credentials secret", { as: SecretField, required: !hasRoles, hint: hasRoles && "Leave empty to use the IAM role of the cluster's machines." })}
+      ${field("secret", "Credentials secret", { as: SecretField, required: !hasRoles, hint: hasRoles && "Leave empty to use the IAM role of the cluster's nodes." })}
       ${["gcp", "azure"].includes(type) && field("project", type === "gcp" ? "Project" : "Resource group", { required: type === "azure", hint: type === "gcp" && "Leave empty to use the project of the credentials." })}
-      ${field("network", "Network", { hint: "For new machines. Leave empty to let the provider choose." })} ${field("firewalls", "Firewalls", { hint: "For new machines, comma-separated." })}
-      ${hasRoles && field("role", "Role for new machines", { hint: "Optional." })}
+      ${field("network", "Network", { hint: "For new nodes. Leave empty to let the provider choose." })} ${field("firewalls", "Firewalls", { hint: "For new nodes, comma-separated." })}
+      ${hasRoles && field("role", "Role for new nodes", { hint: "Optional." })}
     </div>
     ${field("keys", "SSH keys", { type: "area", more: { rows: 2 }, hint: "One per line: the name of a key at the provider, or a public key." })}`;
 };
@@ -56,17 +56,17 @@ const COLUMNS = [
   { title: "Name", value: (one) => one.name },
   { title: "Provider", value: (one) => TYPES.find(([type]) => type === one.provider_type)?.[1] ?? one.provider_type },
   { title: "Region", value: (one) => one.region },
-  { title: "Secret", value: (one) => one.secret || "the machines' own role" },
+  { title: "Secret", value: (one) => one.secret || "the nodes' own role" },
   actions(
     (one) => html`<${Action} needs="GET /cloud/providers/{provider_name}/types" label="Test" run=${() => test(one.name)} />
       <${SpecAction} needs="PUT /cloud/providers/{provider_name}" label="Edit" title=${`Edit ${one.name}`} settings=${PROVIDER} fields=${fields} spec=${one} save=${(/** @type {any} */ spec, /** @type {any} */ known) => replace(`/cloud/providers/${part(one.name)}`, spec, known)} command=${["cloud-provider", "update", one.name]} done=${`${one.name} updated`} />
-      <${Delete} needs="DELETE /cloud/providers/{provider_name}" name=${one.name} about="Delete its machines first." command=${["cloud-provider", "delete", one.name]} path=${`/cloud/providers/${part(one.name)}`} />`,
+      <${Delete} needs="DELETE /cloud/providers/{provider_name}" name=${one.name} about="Delete its nodes first." command=${["cloud-provider", "delete", one.name]} path=${`/cloud/providers/${part(one.name)}`} />`,
   ),
 ];
 
 export function Providers() {
   const { rows, error } = useRows("/cloud/providers");
-  return html`<${Table} label="providers" rows=${rows} error=${error} columns=${COLUMNS} id=${(/** @type {any} */ one) => one.name} empty=${html`<${Empty} title="No cloud providers yet."><p>Add an account to create machines that join the cluster automatically.</p><//>`} />`;
+  return html`<${Table} label="providers" rows=${rows} error=${error} columns=${COLUMNS} id=${(/** @type {any} */ one) => one.name} empty=${html`<${Empty} title="No cloud providers yet."><p>Add an account to create nodes that join the cluster automatically.</p><//>`} />`;
 }
 
 export function NewProvider() {

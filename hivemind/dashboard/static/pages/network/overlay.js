@@ -34,7 +34,7 @@ export function Overlay() {
     <${Panel} title="Addresses" actions=${actions}>
       <${Facts} rows=${[
         ["Containers", overlay.ranges.join(", ")],
-        ["Services", overlay.service_range],
+        ["Load balancers", overlay.service_range],
         ["Node subnets", html`<${Meter} part=${overlay.subnets_used} whole=${overlay.subnets_total} label="Used subnets" text=${`${overlay.subnets_used} of ${overlay.subnets_total} subnets used`} />`],
         ["Encryption", encrypted ? overlay.encryption : "off"],
       ]} />

@@ -22,7 +22,7 @@ export function Ports() {
   const { rows, error } = useRows("/apps", { fields: "name,namespace,ports" });
   const ports = useMemo(() => rows && published(rows), [rows]);
   return html`<${Table} label="ports" rows=${ports} error=${error} columns=${COLUMNS} id=${(/** @type {any} */ one) => `${one.address} ${one.port}/${one.protocol} ${one.namespace}/${one.name}`}
-    empty=${html`<${Empty} title="No published ports."><p>An app with the port 8080:80 is reachable on port 8080 of every node.</p>${may("POST /deploy") && html`<a class="button" href="deploy">Deploy</a>`}<//>`} />`;
+    empty=${html`<${Empty} title="No published ports."><p>A service with the port 8080:80 is reachable on port 8080 of every node.</p>${may("POST /deploy") && html`<a class="button" href="deploy">Deploy</a>`}<//>`} />`;
 }
 
 /** @param {any[]} apps */

@@ -51,7 +51,7 @@ export function Service({ name }) {
         ["DNS name", html`<code>${service.domain}</code>`],
         ["Address", service.virtual_ip && html`<code>${service.virtual_ip}</code>`],
         ["Ports", ports.join("; ") || "none"],
-        ["Apps", service.apps.map((/** @type {string} */ app) => html`<a key=${app} href=${to("apps", app, "", namespace)}>${app}</a> `)],
+        ["Services", service.apps.map((/** @type {string} */ app) => html`<a key=${app} href=${to("apps", app, "", namespace)}>${app}</a> `)],
         ["Distribution", service.load_balancing_strategy],
         ["Clients", service.session_affinity === "client-ip" && `stay at one endpoint for ${service.session_timeout}`],
         ["Nodes", service.prefer === "local" && "prefer their own endpoints"],

@@ -14,7 +14,7 @@ import { Table } from "../../parts/table.js";
 
 /** @type {import("../../parts/table.js").Column[]} */
 const COLUMNS = [
-  { title: "Service", value: (service) => service.name, width: "22%" },
+  { title: "Load balancer", value: (service) => service.name, width: "22%" },
   {
     title: "Endpoints",
     value: (service) => service.endpoints.length,
@@ -22,16 +22,16 @@ const COLUMNS = [
   },
   code("DNS name", "domain"),
   code("Address", "virtual_ip"),
-  { title: "Apps", value: (service) => service.apps.join(", ") },
+  { title: "Services", value: (service) => service.apps.join(", ") },
   { title: "Load balancing", value: (service) => service.load_balancing_strategy, wide: true },
   NAMESPACE,
 ];
 
 export function Services() {
   const { rows, error } = useRows("/services");
-  return html`<${Table} sorted label="services" rows=${rows} error=${error} columns=${COLUMNS} id=${(/** @type {any} */ service) => `${service.namespace}/${service.name}`}
+  return html`<${Table} sorted label="load balancers" rows=${rows} error=${error} columns=${COLUMNS} id=${(/** @type {any} */ service) => `${service.namespace}/${service.name}`}
     href=${(/** @type {any} */ service) => to("network", "services", service.name, service.namespace)} filters=${{ Namespace: (/** @type {any} */ service) => service.namespace }}
-    empty=${html`<${Empty} title="No services yet."><p>Each app gets one: a DNS name and an address for its healthy replicas.</p><//>`} />`;
+    empty=${html`<${Empty} title="No load balancers yet."><p>Each service gets one: a DNS name and an address for its healthy replicas.</p><//>`} />`;
 }
 
 const FIRST = { name: "", namespace: "default", port: "", host: "", endpoints: "" };
@@ -50,9 +50,9 @@ export function NewService() {
     await goAfter(post("/services", { name, namespace, ports: [port], endpoints: lines.map(endpoint) }), to("network", "services", name, namespace));
   };
   const command = ["service", "create", form.name || "NAME", "--port", `${form.host && `${form.host}:`}${form.port || "PORT"}`, ...lines.flatMap((line) => ["--endpoint", line]), ...inNamespace(form.namespace)];
-  return html`<${Action} needs="POST /services" label="New service" kind="primary" icon="deploy" command=${command} opened=${() => reset()} run=${create} about="Each app already has a service. Create one to reach servers outside the cluster, or to combine several apps.">
+  return html`<${Action} needs="POST /services" label="New load balancer" kind="primary" icon="deploy" command=${command} opened=${() => reset()} run=${create} about="Each service already has one. Create another to reach servers outside the cluster, or to combine several services.">
     ${field("name", "Name", { required: true, more: { autofocus: true } })} ${field("port", "Port", { type: "number", required: true, more: { min: 1, max: 65535 } })}
-    ${field("endpoints", "Servers", { type: "area", hint: "One per line, such as 10.0.0.5 or 10.0.0.5:5432. Leave empty to use only the apps that join this service.", more: { rows: 3 } })}
+    ${field("endpoints", "Servers", { type: "area", hint: "One per line, such as 10.0.0.5 or 10.0.0.5:5432. Leave empty to use only the services that join it.", more: { rows: 3 } })}
     ${field("host", "Published port", { type: "number", hint: "On every node. Leave empty to keep it inside the cluster.", more: { min: 1, max: 65535 } })} ${field("namespace", "Namespace", { required: true })}
   <//>`;
 }

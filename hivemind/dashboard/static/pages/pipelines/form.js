@@ -36,7 +36,7 @@ export function NewPipeline() {
   const create = (/** @type {any} */ spec) => goAfter(post("/cicd/pipelines", spec), to("pipelines", spec.name, "", spec.namespace));
   return html`<${SpecAction} needs="POST /cicd/pipelines" label="New pipeline" icon="deploy" kind="primary" command=${["pipeline", "create"]} settings=${PIPELINE} spec=${{ deployment_config: {} }} save=${create}
     fields=${(/** @type {any} */ field, /** @type {any} */ values) => html`<div class="pair">
-        ${field("name", "Name", { required: true, hint: "Also the name of the app that it deploys.", more: { autofocus: true } })} ${field("namespace", "Namespace", { required: true })} ${usual(field, values.namespace)}
+        ${field("name", "Name", { required: true, hint: "Also the name of the service that it deploys.", more: { autofocus: true } })} ${field("namespace", "Namespace", { required: true })} ${usual(field, values.namespace)}
       </div>
       ${field("deploys", "Build the Dockerfile and deploy the image")}`} />`;
 }

@@ -55,7 +55,7 @@ export function Pipeline({ name, tab }) {
     <${Webhook} path=${path + query} name=${name} where=${where} namespace=${namespace} />
     <${EditPipeline} pipeline=${pipeline} />
     <${Delete} needs="DELETE /cicd/pipelines/{id}" namespace=${namespace} what="pipeline" name=${name} command=${["pipeline", "delete", name, ...where]}
-      about="Its runs are deleted with their logs. The app that it deployed is kept."
+      about="Its runs are deleted with their logs. The service that it deployed is kept."
       path=${path + query} back="pipelines" />
   `;
   return html`<${Page} title=${name} up=${up} tabs=${tabs} actions=${actions} command=${["pipeline", settings ? "info" : "runs", name, ...where]}

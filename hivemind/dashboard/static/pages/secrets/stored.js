@@ -66,7 +66,7 @@ export function Stored({ kind, name }) {
         ["Login to", data.host],
         ["User name", data.username],
         ["Version", data.version],
-        ["Used by", data.used_by.length ? html`<${AppLinks} names=${data.used_by} namespace=${namespace} />` : "no app or job"],
+        ["Used by", data.used_by.length ? html`<${AppLinks} names=${data.used_by} namespace=${namespace} />` : "no service or job"],
         ["Changed", html`<${Ago} at=${data.updated_at} /> by ${data.updated_by}`],
         ["Last used", data.last_accessed && html`<${Ago} at=${data.last_accessed} />`],
         ["Labels", Object.entries(data.labels).map(([label, value]) => `${label}=${value}`).join(", ")],

@@ -31,6 +31,6 @@ export function StackDurability({ stack, volumes }) {
   return html`<${Panel} title="Durable responses" actions=${html`<${Status} of="off" tone="quiet" />`}>
     <p>A failover can lose the last seconds of writes to files, SQLite and MariaDB. With durable responses, it loses no acknowledged HTTP write. ${LATENCY}</p>
     <p>To turn them on, add <code>durable_responses: true</code> under <code>x-hivemind</code> at the top level of the compose file.</p>
-    ${!stack.source && may("POST /deploy", stack.name) && html`<a class="button" href=${to("stacks", stack.name, "file")}>Open the compose file</a>`}
+    ${!stack.source && may("POST /deploy", stack.name) && html`<a class="button" href=${to("stacks", stack.name, "settings")}>Open the compose file</a>`}
   <//>`;
 }

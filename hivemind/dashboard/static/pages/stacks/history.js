@@ -69,9 +69,9 @@ export function History({ stack }) {
     // On phones, the page of an entry has them.
     { ...actions((one) => html`<${Actions} stack=${stack} entry=${one} />`), small: false },
   ];
-  return html`<${Panel} title="History">
-    <${Table} plain label="history" rows=${rows} error=${error} columns=${columns} id=${(/** @type {any} */ one) => one.id}
-      href=${(/** @type {any} */ one) => to("stacks", stack.name, `history/${one.id}`)} empty=${html`<p class="nothing">No deploys are recorded yet. The next one will be.</p>`} />
+  return html`<${Panel} title="Deploys">
+    <${Table} plain label="deploys" rows=${rows} error=${error} columns=${columns} id=${(/** @type {any} */ one) => one.id}
+      href=${(/** @type {any} */ one) => to("stacks", stack.name, `deploys/${one.id}`)} empty=${html`<p class="nothing">No deploys are recorded yet. The next one will be.</p>`} />
   <//>`;
 }
 
@@ -113,6 +113,6 @@ export function LastEntry({ stack }) {
   const { data: entry, error } = useLive(`/stacks/${part(stack.name)}/history/${part(stack.summary.entry)}`, { every: 3 });
   if (!entry) return html`<${Problem} error=${error} />`;
   const title = html`Last ${entry.kind} <span class="faint">${entry.number && `#${entry.number}, `}<${Ago} at=${entry.created_at} />, ${entry.title}</span>`;
-  const log = html`<${Actions} stack=${stack} entry=${entry} /><a class="more" href=${to("stacks", stack.name, `history/${entry.id}`)}>View the log</a>`;
+  const log = html`<${Actions} stack=${stack} entry=${entry} /><a class="more" href=${to("stacks", stack.name, `deploys/${entry.id}`)}>View the log</a>`;
   return html`<${Panel} title=${title} kind=${entry.status === "failed" ? "rollout failed" : "rollout"} actions=${log}><${Outcome} entry=${entry} /><//>`;
 }

@@ -147,7 +147,7 @@ function DeployLog({ stack, since, isOpen }) {
     <summary>Deploy log</summary>
     <${Problem} error=${error} />
     <pre tabindex="0">${data ? lines.join("\n") || "No events since this deploy." : "Loading…"}</pre>
-    ${stack.source && stack.last_deploy && html`<a href=${to("stacks", stack.name, `history/${stack.last_deploy.number}`)}>View the whole log, with the build</a>`}
+    ${stack.source && stack.last_deploy && html`<a href=${to("stacks", stack.name, `deploys/${stack.last_deploy.number}`)}>View the whole log, with the build</a>`}
   </details>`;
 }
 

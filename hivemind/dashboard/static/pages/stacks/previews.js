@@ -31,7 +31,7 @@ const makeColumns = (stack) => [
 
 /** @param {{stack: string, row: any}} props */
 const End = ({ stack, row }) => html`<${Action} needs="DELETE /apps/{app_name}" namespace=${stack} label="End" kind="danger" title=${`End preview ${row.name}?`}
-  about="Its apps and volumes are deleted. The pull request's next commit recreates it."
+  about="Its services and volumes are deleted. The pull request's next commit recreates it."
   command=${["stack", "previews", "rm", stack, String(row.number)]} done="Preview ended" run=${() => del(`/stacks/${part(stack)}/previews/${row.number}`)} />`;
 
 /** @param {{name: string}} props */

@@ -40,7 +40,7 @@ export function Survival({ title, path, namesNodes = false }) {
 /** @param {{fate: any, namesNode: boolean}} props */
 function Fate({ fate, namesNode }) {
   const { kind, name, namespace, remedy } = fate;
-  const subject = name ? `${kind === "app" ? "App" : "Volume"} ${namesNode || namespace === "default" ? name : `${namespace}/${name}`}` : kind === "cluster" ? "The cluster" : "The domains";
+  const subject = name ? `${kind === "app" ? "Service" : "Volume"} ${namesNode || namespace === "default" ? name : `${namespace}/${name}`}` : kind === "cluster" ? "The cluster" : "The domains";
   const needsNode = remedy.includes("hivemind node add");
   return html`<li>
     <div>

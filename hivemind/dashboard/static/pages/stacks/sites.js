@@ -1,10 +1,11 @@
-// The projects at a glance: each stack, and each other app with a domain.
+// The stacks at a glance, and each other service with a domain.
 
 import { html } from "../../core/html.js";
 import { to } from "../../core/router.js";
 import { Panel } from "../../parts/page.js";
 import { Ago, Status, prose } from "../../parts/state.js";
 import { Outside } from "../domains.js";
+import { NewStackLink } from "./new-link.js";
 import { Protection } from "./protection.js";
 
 const SHOWN = 12;
@@ -15,7 +16,7 @@ export const StackStatus = ({ stack: { summary } }) => html`<${Status} of=${summ
 
 /** The sentence that explains the status. @param {{stack: any}} props */
 export const StackSentence = ({ stack: { name, summary } }) =>
-  html`${prose(summary.message)} ${summary.entry && html`<a href=${to("stacks", name, `history/${summary.entry}`)}>Details</a>`}`;
+  html`${prose(summary.message)} ${summary.entry && html`<a href=${to("stacks", name, `deploys/${summary.entry}`)}>Details</a>`}`;
 
 /** @param {any} stack */
 export const isWell = (stack) => ["good", "quiet"].includes(stack.summary.tone);
@@ -30,7 +31,7 @@ export function Sites({ stacks, apps, alerts }) {
     ...stacks.map((stack) => ({ isWell: isWell(stack), show: () => html`<${StackSite} key=${stack.name} stack=${stack} />` })),
     ...others.map((app) => ({ isWell: app.status === "running" && !isFailing(app), show: () => html`<${AppSite} key=${`${app.namespace}/${app.name}`} app=${app} isFailing=${isFailing(app)} />` })),
   ].sort((one, other) => Number(one.isWell) - Number(other.isWell));
-  return html`<${Panel} title="Projects" actions=${rows.length > SHOWN && html`<a class="more" href=${others.length ? "domains" : "stacks"}>All ${rows.length.toLocaleString()}</a>`}>
+  return html`<${Panel} title="Stacks" actions=${html`${rows.length > SHOWN && html`<a class="more" href=${others.length ? "domains" : "stacks"}>All ${rows.length.toLocaleString()}</a>`}<${NewStackLink} />`}>
     <ul class="sites">${rows.slice(0, SHOWN).map((row) => row.show())}</ul>
   <//>`;
 }

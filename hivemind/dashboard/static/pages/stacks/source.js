@@ -91,7 +91,7 @@ export function Source({ stack: { name, source } }) {
       ["Owner", source.owner ?? "a deleted user"],
     ]} />
     ${source.poll_error && html`<p class="problem" role="note">The repository cannot be read: ${prose(source.poll_error)}</p>`}
-    ${!source.has_webhook && !source.poll_interval && html`<p class="caution" role="note">Pushes are not deployed yet. <a href=${to("stacks", name, "file")}>Add a webhook or a polling interval.</a></p>`}
+    ${!source.has_webhook && !source.poll_interval && html`<p class="caution" role="note">Pushes are not deployed yet. <a href=${to("stacks", name, "settings")}>Add a webhook or a polling interval.</a></p>`}
     ${source.drift.length > 0 && html`<${Table} plain label="drift" rows=${source.drift} columns=${DRIFT} id=${(/** @type {any} */ one) => `${one.kind}/${one.name}`} />`}
   <//>`;
 }
@@ -107,6 +107,6 @@ export function Deploys({ stack: { name, source } }) {
       run=${() => goAfter(del(`/stacks/${part(name)}/source`), "stacks")} />`;
   return html`<${Problem} error=${error} />
     <${Panel} title="Repository" actions=${changes}>
-      <p>The files of this stack are in <code>${source.repository_url}</code>. Push to <b>${source.branch}</b> to change them. Builds and deploys are in the <a href=${to("stacks", name, "history")}>history</a>.</p>
+      <p>The files of this stack are in <code>${source.repository_url}</code>. Push to <b>${source.branch}</b> to change them. Builds are listed under <a href=${to("stacks", name, "deploys")}>Deploys</a>.</p>
     <//>`;
 }

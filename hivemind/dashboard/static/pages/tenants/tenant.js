@@ -15,7 +15,7 @@ export const QUOTAS = [
   { name: "memory", title: "Memory", hint: "Such as 16G.", limit: "memory_limit", usage: "memory_usage", text: bytes },
   { name: "storage", title: "Storage", hint: "Volumes and images in the cluster registry, such as 100G.", limit: "storage_limit", usage: "storage_usage", text: bytes },
   { name: "containers", title: "Containers", hint: "", limit: "max_containers", usage: "container_count", text: number },
-  { name: "services", title: "Services", hint: "", limit: "max_services", usage: "service_count", text: number },
+  { name: "services", title: "Load balancers", hint: "", limit: "max_services", usage: "service_count", text: number },
 ];
 
 /** @param {string} name @param {string} value */

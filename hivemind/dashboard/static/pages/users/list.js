@@ -88,6 +88,6 @@ export function NewUser() {
   return html`<${Action} needs="POST /users" label="New user" kind="primary" icon="deploy" command=${["user", "create", form.username || "NAME", "--role", form.role]} opened=${() => reset()}
     run=${() => post("/users", { ...form, username: form.username.trim() })} done=${`${form.username} created`}>
     ${field("username", "User name", { required: true, more: { autofocus: true } })} ${field("password", "Password", { type: "password", required: true, more: { autocomplete: "new-password" } })}
-    ${field("role", "Role", { type: "choice", options: useRoles(), hint: "Viewers have read-only access, operators also manage apps, and admins have full access. To limit a user to one stack, first create a role under Roles." })}
+    ${field("role", "Role", { type: "choice", options: useRoles(), hint: "Viewers have read-only access, operators also manage services, and admins have full access. To limit a user to one stack, first create a role under Roles." })}
   <//>`;
 }

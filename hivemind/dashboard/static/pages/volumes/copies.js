@@ -47,7 +47,7 @@ const goalOf = (/** @type {any} */ move) => (move.reason === "pool" ? "the stora
 /** The panel of a volume's page; nothing if the volume has no copies and awaits none. @param {{volume: any}} props */
 export function Copies({ volume }) {
   const { replication } = volume;
-  if (!replication) return volume.awaits_replica && html`<${Panel} title="Copies"><p>${prose(volume.progress?.stage === "blocked" ? volume.progress.message : "A replica is added automatically once the cluster has three nodes, if another node can run its apps and has room.")}</p><//>`;
+  if (!replication) return volume.awaits_replica && html`<${Panel} title="Copies"><p>${prose(volume.progress?.stage === "blocked" ? volume.progress.message : "A replica is added automatically once the cluster has three nodes, if another node can run its services and has room.")}</p><//>`;
   const { move, failed_move: failed, pending_failover: pending, last_failover: last } = replication;
   const lossless = last?.lossless_databases?.join(", ");
   return html`<${Panel} title="Copies">
@@ -105,7 +105,7 @@ export function EditCopies({ volume }) {
   const save = async () => flags.length && patch(`/volumes/${part(name)}?namespace=${part(namespace)}`, body);
   return html`<${Action} needs="PATCH /volumes/{volume_name}" namespace=${namespace} label="Edit" title=${`Edit ${name}`} command=${["volume", "update", name, ...flags, ...inNamespace(namespace)]} opened=${open} run=${save} done=${`${name} updated`}>
     ${policyFields(form, field)} ${(volume.in_pool || !volume.node_id) && field("size", "Size", { hint: "Such as 10G. Leave empty for no limit." })}
-    ${restarts && html`<p class="warning">The data moves into the storage pool, which restarts its apps once.</p>`}
+    ${restarts && html`<p class="warning">The data moves into the storage pool, which restarts its services once.</p>`}
     ${Number(form.copies || before.copies) < Number(before.copies) && html`<p class="warning">Copies beyond this number are deleted.</p>`}
   <//>`;
 }

@@ -39,5 +39,5 @@ export function DatabaseList() {
   const { rows, error } = useRows("/databases", FOLLOW_DATABASES);
   return html`<${Table} sorted label="databases" rows=${rows} error=${error} columns=${COLUMNS} id=${(/** @type {any} */ one) => `${one.namespace}/${one.name}`}
     href=${(/** @type {any} */ one) => to("apps", one.name, "database", one.namespace)}
-    empty=${html`<${Empty} title="No databases yet."><p>With <code>x-hivemind: {database: postgres}</code> in its service, PostgreSQL loses no commit with its machine, and supports point-in-time recovery.</p><//>`} />`;
+    empty=${html`<${Empty} title="No databases yet."><p>Open a stack, and choose Data, then Add a database.</p><//>`} />`;
 }

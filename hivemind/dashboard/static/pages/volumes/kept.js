@@ -37,7 +37,7 @@ const idOf = (/** @type {any} */ copy) => copy.id;
 export function KeptCopies() {
   const { rows, error } = useRows("/kept-copies");
   return html`<${Table} label="kept copies" rows=${rows} error=${error} columns=${[...COLUMNS, NAMESPACE, ACTIONS]} id=${idOf}
-    empty=${html`<${Empty} title="No kept copies."><p>Data that a volume no longer uses is listed here: data replaced by a restore or a deploy, and data on a machine that returned after a failure.</p><//>`} />`;
+    empty=${html`<${Empty} title="No kept copies."><p>Data that a volume no longer uses is listed here: data replaced by a restore or a deploy, and data on a node that returned after a failure.</p><//>`} />`;
 }
 
 /** The panel of a volume's page; nothing if the volume has no kept copies. @param {{volume: any}} props */
@@ -65,7 +65,7 @@ function RowActions({ copy }) {
       about="A compressed tar archive of its files." run=${() => download(`${path}/backup`, file)} done="Copy downloaded" />
     <${Action} needs="POST /kept-copies/{copy_id}/restore" namespace=${namespace} label="Restore" title=${`Restore copy ${id}?`} disabled=${away || copy.is_partial}
       command=${["volume", "kept", "restore", id, ...(name === copy.volume ? [] : ["--volume", name || "NAME"]), ...where]} opened=${() => setVolume(copy.volume)}
-      about=${`The volume gets the data of this copy, on node ${copy.node_id}. Its current data becomes a kept copy. Stop the app that uses it first.`}
+      about=${`The volume gets the data of this copy, on node ${copy.node_id}. Its current data becomes a kept copy. Stop the service that uses it first.`}
       run=${() => post(`${path}/restore`, { volume: name })} done=${`${name} restored from the copy`}>
       <${Field} label="Volume" value=${volume} set=${setVolume} required hint="A new name creates a volume, and leaves the others as they are." />
     <//>
@@ -79,7 +79,7 @@ function Files({ copy: { id, namespace, volume } }) {
   const path = `/kept-copies/${part(id)}`;
   const { data, error } = useLive(`${path}/files`, { every: 5 });
   return html`
-    <p>These changes had not reached the replica at the failover. Copying back adds only missing files, and skips database and lock files. The apps keep running.</p>
+    <p>These changes had not reached the replica at the failover. Copying back adds only missing files, and skips database and lock files. The services keep running.</p>
     <${Table} plain label="unreplicated files" rows=${data?.files} error=${error} columns=${FILE_COLUMNS} id=${(/** @type {any} */ file) => file.path} empty=${html`<p class="nothing">The volume has all files again.</p>`} />
     ${data?.total > data?.files.length && html`<p class="faint">The first ${data.files.length.toLocaleString()} of ${data.total.toLocaleString()} changes.</p>`}
     <footer>

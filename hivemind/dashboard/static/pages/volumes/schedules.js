@@ -38,9 +38,8 @@ export function Schedules({ volume, namespace }) {
   const shown = volume ? rows?.filter((one) => one.volume === volume.name && one.namespace === volume.namespace) : rows;
   const of = { title: "Volume", value: (/** @type {any} */ one) => one.volume, show: (/** @type {any} */ one) => html`<a href=${to("volumes", one.volume, "", one.namespace)}>${one.volume}</a>` };
   const columns = [...COLUMNS.slice(0, 2), ...(volume ? [] : [of]), ...COLUMNS.slice(2), actions((one) => html`<${RowActions} schedule=${one} />`)];
-  const table = html`<${Table} plain label="schedules" rows=${shown} error=${error} columns=${columns} id=${(/** @type {any} */ one) => `${one.namespace}/${one.name}`}
-    empty=${html`<p class="nothing">No scheduled backups.</p>`} note=${describe} />`;
-  return volume ? table : Boolean(error || shown?.length) && html`<${Panel} title="Schedules of single volumes">${table}<//>`;
+  const table = html`<${Table} plain label="schedules" rows=${shown} error=${error} columns=${columns} id=${(/** @type {any} */ one) => `${one.namespace}/${one.name}`} note=${describe} />`;
+  return Boolean(error || shown?.length) && html`<${Panel} title=${volume ? "Schedules of this volume" : "Schedules of single volumes"}>${table}<//>`;
 }
 
 /** What happens to the data on a node that is away, after a space; "" if the node is not. @param {any} volume */
@@ -69,7 +68,7 @@ function RowActions({ schedule }) {
   return html`
     <${Action} needs="POST /backup-schedules/{name}/run" namespace=${namespace} label="Back up now" disabled=${schedule.status === "running"} run=${() => post(`${path}/run${query}`)} done=${`Backup of ${schedule.volume} started`} />
     <${Action} needs="POST /volumes/{volume_name}/restore" namespace=${namespace} label="Restore" kind="danger quiet" title=${`Restore ${schedule.volume}?`} command=${["volume", "backup-schedule", "restore", name, ...(backup ? [backup] : []), ...where]}
-      about=${isDump ? "The dump replaces the data of the running database." : "All files in the volume are replaced by those of the backup. Stop the app that uses it first."} opened=${() => setBackup("")}
+      about=${isDump ? "The dump replaces the data of the running database." : "All files in the volume are replaced by those of the backup. Stop the service that uses it first."} opened=${() => setBackup("")}
       run=${() => post(`/volumes/${part(schedule.volume)}/restore${query}`, { schedule: name, backup: backup || shown?.source, require_undo: shown?.is_kept })} done=${`${schedule.volume} restored`}>
       <${Loss} name=${schedule.volume} namespace=${namespace} order=${{ schedule: name, backup: backup || undefined }} seen=${setShown} />
       <${Stored} path=${`${path}/backups${query}`} value=${backup} set=${setBackup} />
@@ -164,10 +163,10 @@ export function NewSchedule({ volume }) {
     <div class="pair">
       ${field("name", "Name", { required: true, more: { autofocus: true } })} ${field("schedule", "Schedule", { required: true, hint: "In UTC, such as 0 3 * * * or @daily." })}
       ${field("contents", "Contents", { type: "choice", options: CONTENTS })}
-      ${dumps && field("app", "App", { hint: "The dump is made in its container. Leave empty if only one app mounts the volume." })}
+      ${dumps && field("app", "Service", { hint: "The dump is made in its container. Leave empty if only one service mounts the volume." })}
       ${custom && html`${field("dump", "Dump command", { required: true, hint: "A shell command that prints the dump." })} ${field("load", "Restore command", { required: true, hint: "It reads the dump from its input." })}`}
       ${field("keep", "Backups to keep", { type: "number", more: { min: 1 }, hint: "Leave empty to keep all." })}
-      ${targetFields(form, field, `It must exist on ${volume.node_id ?? "the volume's node"}. These backups are lost if that machine is.`)}
+      ${targetFields(form, field, `It must exist on ${volume.node_id ?? "the volume's node"}. These backups are lost if that node is.`)}
       ${field("passphrase", "Passphrase", { type: "password", hint: "Encrypts the backups. They cannot be restored without it.", more: { autocomplete: "new-password" } })}
     </div>
   <//>`;

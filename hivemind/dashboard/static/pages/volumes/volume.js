@@ -14,11 +14,12 @@ import { Check, Field } from "../../parts/form.js";
 import { Facts, Page, Panel, Waiting } from "../../parts/page.js";
 import { Ago, Problem, Status, prose } from "../../parts/state.js";
 import { Table } from "../../parts/table.js";
+import { VolumeBackups } from "./backups.js";
 import { Copies, EditCopies, FOLLOW_LAGS, Promote } from "./copies.js";
 import { Files } from "./files.js";
 import { KeptCopiesOf } from "./kept.js";
 import { Loss, Undo } from "./losses.js";
-import { NewSchedule, Schedules, restoreNote } from "./schedules.js";
+import { restoreNote } from "./schedules.js";
 
 /** @param {any} volume */
 export const sizeOf = (volume) => (volume.size === null ? "no limit" : bytes(volume.size));
@@ -47,7 +48,7 @@ export function Volume({ name, tab }) {
         ["Recovery", volume.recovery && `From ${volume.recovery.message}`],
         ["Size limit", sizeOf(volume)],
         ["Type", volume.in_pool ? "local, in the storage pool" : volume.type],
-        ["Node", volume.node_id ? html`<a href=${to("nodes", volume.node_id)}>${volume.node_id}</a>` : volume.type === "local" && "not assigned until an app mounts it"],
+        ["Node", volume.node_id ? html`<a href=${to("nodes", volume.node_id)}>${volume.node_id}</a>` : volume.type === "local" && "not assigned until a service mounts it"],
         ["Server", volume.server],
         ["Directory", volume.path],
         ["Filesystem", volume.filesystem],
@@ -60,7 +61,7 @@ export function Volume({ name, tab }) {
     <//>
     ${volume.type === "local" &&
     html`<${Copies} volume=${volume} /><${KeptCopiesOf} volume=${volume} />
-      ${may("GET /backup-schedules", namespace) && html`<${Panel} title="Scheduled backups" actions=${html`<${NewSchedule} volume=${volume} />`}><${Schedules} volume=${volume} /><//>`}
+      <${VolumeBackups} volume=${volume} />
       ${may("GET /volumes/{volume_name}/snapshots", namespace) && html`<${Snapshots} volume=${volume} />`}`}
   <//>`;
 }
@@ -80,7 +81,7 @@ function Used({ path }) {
 /** Why nothing can replace the data now. @param {any} volume */
 const inUse = ({ used_by: containers }) => {
   const apps = appsOf(containers);
-  return apps.length > 0 && `${apps.join(", ")} ${apps.length === 1 ? "uses" : "use"} it: stop the app first.`;
+  return apps.length > 0 && `${apps.join(", ")} ${apps.length === 1 ? "uses" : "use"} it: stop the service first.`;
 };
 
 /** @param {{volume: any}} props */
@@ -99,7 +100,7 @@ function Actions({ volume }) {
     ${local && !volume.snapshot && html`<${Undo} volume=${volume} /><${Promote} volume=${volume} /><${EditCopies} volume=${volume} />`}
     ${local &&
     html`<${Action} needs="GET /volumes/{volume_name}/backup" namespace=${namespace} label="Download" title=${`Download ${name}`} command=${["volume", "backup", name, `${name}.backup`, ...where]}
-        about="Downloads its files as a compressed tar archive, even while an app uses it. For a database, a dump may be safer." run=${() => download(`${path}/backup${query}`, `${name}.backup`)} done=${`${name} downloaded`} />
+        about="Downloads its files as a compressed tar archive, even while a service uses it. For a database, a dump may be safer." run=${() => download(`${path}/backup${query}`, `${name}.backup`)} done=${`${name} downloaded`} />
       <${Action} needs="PUT /volumes/{volume_name}/restore" namespace=${namespace} label="Restore from a file" confirm="Restore" kind="danger quiet" title=${`Restore ${name} from a file?`} command=${["volume", "restore", name, file?.name ?? "FILE", ...where]}
         about=${prose(`${(volume.status !== "missing" && used) || "All files in the volume are replaced by those of the backup."}`)} opened=${() => setFile(null)}
         run=${async () => {
@@ -111,7 +112,7 @@ function Actions({ volume }) {
       <//>
       ${["missing", "unreachable"].includes(volume.status) &&
       html`<${Action} needs="POST /volumes/{volume_name}/reset" namespace=${namespace} label="Start empty" kind="danger quiet" title=${`Start ${name} empty?`} command=${["volume", "reset", name, ...where]}
-        about=${prose(`Its apps start without their data. Nothing is deleted.${restoreNote(volume)}`)} run=${() => post(`${path}/reset${query}`)} done=${`${name} reset`} />`}
+        about=${prose(`Its services start without their data. Nothing is deleted.${restoreNote(volume)}`)} run=${() => post(`${path}/reset${query}`)} done=${`${name} reset`} />`}
       <${Action} needs="POST /volumes/{volume_name}/clone" namespace=${namespace} label="Clone" title=${`Clone ${name}`} command=${["volume", "clone", name, text || "NEW_NAME", ...where]} about=${!volume.in_pool && used} opened=${() => setText("")}
         run=${() => goAfter(post(`${path}/clone${query}`, { name: text.trim() }), to("volumes", text.trim(), "", namespace))}>
         <${Field} label="Name of the new volume" value=${text} set=${setText} required more=${{ autofocus: true }} />
@@ -120,7 +121,7 @@ function Actions({ volume }) {
       html`<${Action} needs="DELETE /volumes/{volume_name}/move" namespace=${namespace} label="Cancel move" run=${() => del(`${path}/move${query}`)} done=${`${name} stays on ${volume.node_id}`} />`}
       ${nodes.length > 1 &&
       html`<${Action} needs="POST /volumes/{volume_name}/move" namespace=${namespace} label="Move" title=${`Move ${name}`} command=${["volume", "move", name, text || "NODE", ...where]}
-        about=${volume.in_pool ? "Its data is copied while its apps run, together with their other volumes. The apps stop for the final sync, and start on the other node." : used || "Its data is copied to the other node. Apps that use it then run there."} opened=${() => setText(nodes.find((node) => node.id !== volume.node_id)?.id ?? "")} run=${() => post(`${path}/move${query}`, { node: text })} done=${`${name} moved to ${text}`}>
+        about=${volume.in_pool ? "Its data is copied while its services run, together with their other volumes. The services stop for the final sync, and start on the other node." : used || "Its data is copied to the other node. Services that use it then run there."} opened=${() => setText(nodes.find((node) => node.id !== volume.node_id)?.id ?? "")} run=${() => post(`${path}/move${query}`, { node: text })} done=${`${name} moved to ${text}`}>
         <${Field} label="Node" type="choice" options=${nodes.map((node) => node.id).filter((id) => id !== volume.node_id)} value=${text} set=${setText} />
       <//>`}`}
     <${Delete} needs="DELETE /volumes/{volume_name}" namespace=${namespace} name=${name} command=${["volume", "delete", name, ...(force ? ["--force"] : []), ...where]}
@@ -153,7 +154,7 @@ function Snapshots({ volume }) {
           about="The volume is not affected." path=${`/volumes/${part(one.name)}${query}`} />`,
     ),
   ];
-  const add = html`<${Action} needs="POST /volumes/{volume_name}/snapshots" namespace=${namespace} label="New snapshot" about=${volume.in_pool ? "A point-in-time copy on the same node. Its apps keep running." : used || "A copy on the same node."} command=${["volume", "snapshot", name, text || "SNAPSHOT_NAME", ...where]}
+  const add = html`<${Action} needs="POST /volumes/{volume_name}/snapshots" namespace=${namespace} label="New snapshot" about=${volume.in_pool ? "A point-in-time copy on the same node. Its services keep running." : used || "A copy on the same node."} command=${["volume", "snapshot", name, text || "SNAPSHOT_NAME", ...where]}
     opened=${() => setText(`${name}-${new Date().toISOString().slice(0, 10)}`)} run=${() => post(`${path}/snapshots${query}`, { name: text.trim() })} done=${`${text} created`}>
     <${Field} label="Name" value=${text} set=${setText} required more=${{ autofocus: true }} />
   <//>`;

@@ -1,0 +1,141 @@
+// The variables of a stack and of its services, with their sources. Changes are saved as settings.
+
+import { patch } from "../../core/api.js";
+import { HIDDEN, isCredential } from "../../core/differences.js";
+import { html, useEffect, useState } from "../../core/html.js";
+import { useLive } from "../../core/live.js";
+import { Action } from "../../parts/dialog.js";
+import { Check, Field, useFields } from "../../parts/form.js";
+import { Panel } from "../../parts/page.js";
+import { EDIT_SETTINGS, RemoveSetting, describeSource, forService, settingsPath } from "../../parts/stack-settings.js";
+import { Loading, Problem, Status, prose } from "../../parts/state.js";
+import { parseVariables } from "../../parts/variables.js";
+
+const TYPING_MS = 200;
+const SECRET_HINT = "Secret values are stored encrypted, and never shown again.";
+
+/** @param {string} name @param {string | null} value */
+const looksSecret = (name, value) => isCredential({ field: `env.${name}`, after: value });
+
+/** @param {string} stack @param {string | null} service */
+const scopeFlags = (stack, service) => ["-n", stack, ...(service ? ["--service", service] : [])];
+
+/** @param {{stack: any}} props */
+export function Variables({ stack }) {
+  const { data, error } = useLive(settingsPath(stack.name), { every: 5 });
+  const [reveals, setReveals] = useState(false);
+  if (!data) return error ? html`<${Problem} error=${error} />` : html`<${Loading} />`;
+  const rows = /** @type {any[]} */ (data.variables);
+  const services = [...new Set(rows.flatMap((row) => row.service ?? []))];
+  const list = (/** @type {string | null} */ service) =>
+    html`<ul class="entries" aria-label=${service ? `variables of ${service}` : "stack variables"}>
+      ${rows.filter((row) => (row.service ?? null) === service).map((row) => html`<${Variable} key=${row.name} stack=${stack} row=${row} reveals=${reveals} />`)}
+    </ul>`;
+  const reveal =
+    rows.some((row) => !row.secret && looksSecret(row.name, row.value)) &&
+    html`<button type="button" class="button" aria-pressed=${reveals} onClick=${() => setReveals(!reveals)}>${reveals ? "Hide values" : "Show values"}</button>`;
+  return html`
+    <${Problem} error=${error} />
+    <${Panel} title="Stack variables" actions=${html`${reveal}<${AddVariables} stack=${stack} known=${rows} />`}>
+      <p class="faint">They stand in for the stack's <code>.env</code> file, and every deploy keeps them. A change redeploys the running version, without a build.</p>
+      ${rows.some((row) => !row.service) ? list(null) : html`<p class="nothing">No stack variables.</p>`}
+    <//>
+    ${services.map((service) => html`<${Panel} key=${service} title=${`Service ${service}`}>${list(service)}<//>`)}
+  `;
+}
+
+/** @param {{stack: any, row: any, reveals: boolean}} props */
+function Variable({ stack, row, reveals }) {
+  const isHidden = row.secret || (!reveals && looksSecret(row.name, row.value));
+  const whyUnused = row.service ? "the stack has no such service" : "the files do not use it; edit it to give it to a service";
+  return html`<li>
+    <div>
+      <p><code><b>${row.name}</b>=${isHidden ? HIDDEN : row.value}</code></p>
+      <p class="faint">${[row.secret && "secret", describeSource(row)].filter(Boolean).join(", ")}</p>
+      ${row.unused && html`<p><${Status} of="unused" tone="busy" why=${whyUnused} /></p>`}
+    </div>
+    <div class="row-actions">
+      <${EditVariable} stack=${stack} row=${row} />
+      ${row.source === "setting" &&
+      html`<${RemoveSetting} stack=${stack.name} what=${row.name} change=${forService(row.service, { variables: { [row.name]: null } })}
+        about=${row.overrides ? "The value in the stack's files applies again." : "Services that use it restart without it."} command=${["env", "unset", row.name, ...scopeFlags(stack.name, row.service)]} />`}
+    </div>
+  </li>`;
+}
+
+/** The choice between the stack and one of its services. @param {{stack: any, value: string, set: (value: string) => void, label: string}} props */
+function Scope({ stack, value, ...field }) {
+  const names = new Set([...stack.services, ...(stack.jobs ?? [])].map((/** @type {any} */ one) => one.name).concat(value || []));
+  return html`<${Field} ...${field} value=${value} type="choice" options=${[["", "The stack"], ...[...names].map((name) => [name, `Service ${name}`])]}
+    hint=${value ? "Its containers get them directly." : "Services get them wherever the stack's files use them, or read .env."} />`;
+}
+
+/** What the server reads in `text`, shortly after the last keystroke. @param {string} text */
+function useParsed(text) {
+  const [parsed, setParsed] = useState(/** @type {{variables?: Record<string, string>, warnings?: string[], error?: Error}} */ ({}));
+  useEffect(() => {
+    if (!text.trim()) return setParsed({});
+    let isCurrent = true;
+    const show = (/** @type {any} */ result) => isCurrent && setParsed(result);
+    const timer = setTimeout(() => parseVariables(text).then(show, (error) => show({ error })), TYPING_MS);
+    return () => {
+      isCurrent = false;
+      clearTimeout(timer);
+    };
+  }, [text]);
+  return parsed;
+}
+
+/** @param {{stack: any, known: any[]}} props `known`: the present variables */
+function AddVariables({ stack, known }) {
+  const { values, field, reset } = useFields({ text: "", service: "" });
+  const [switches, setSwitches] = useState(/** @type {Map<string, boolean>} */ (new Map()));
+  const { variables = {}, warnings = [], error } = useParsed(values.text);
+  const find = (/** @type {string} */ name) => known.find((row) => row.name === name && (row.service ?? "") === values.service);
+  const isSecret = (/** @type {string} */ name, /** @type {string} */ value) => switches.get(name) ?? Boolean(find(name)?.secret || (value && looksSecret(name, value)));
+  const save = async () => {
+    // The preview may be older than the text.
+    const entries = Object.entries((await parseVariables(values.text)).variables);
+    if (!entries.length) throw new Error("Variables: expected at least one line such as NAME=value");
+    const changes = Object.fromEntries(entries.map(([name, value]) => [name, { value, secret: isSecret(name, value) }]));
+    return patch(settingsPath(stack.name), forService(values.service, { variables: changes }));
+  };
+  const open = () => {
+    reset();
+    setSwitches(new Map());
+  };
+  const entries = Object.entries(variables);
+  return html`<${Action} wide needs=${EDIT_SETTINGS} namespace=${stack.name} label="Add variables" confirm="Save" kind="primary" icon="deploy" opened=${open} run=${save} done="Variables saved"
+    command=${["env", "set", "--file", ".env", ...scopeFlags(stack.name, values.service)]}>
+    ${field("text", "Variables", { type: "area", required: true, hint: "Type NAME=value, or paste a .env file.", more: { autofocus: true } })}
+    ${error && html`<p class="warning">${prose(error.message)}</p>`}
+    ${warnings.map((text) => html`<p key=${text} class="warning">${prose(text)}</p>`)}
+    ${entries.length > 0 &&
+    html`<ul class="entries" aria-label="new variables">
+        ${entries.map(([name, value]) => html`<li key=${name}>
+          <div><code><b>${name}</b>=${isSecret(name, value) ? HIDDEN : value}</code>${find(name) && html` <span class="faint">replaces the current value</span>`}</div>
+          <${Check} label="Secret" value=${isSecret(name, value)} set=${(/** @type {boolean} */ on) => setSwitches(new Map(switches).set(name, on))} />
+        </li>`)}
+      </ul>
+      <p class="faint">${SECRET_HINT}</p>`}
+    ${field("service", "For", { as: Scope, stack })}
+  <//>`;
+}
+
+/** @param {{stack: any, row: any}} props */
+function EditVariable({ stack, row }) {
+  const [name, from] = [row.name, row.service ?? ""];
+  const { values, field, reset } = useFields({ value: "", secret: false, service: "" });
+  const first = { value: row.value ?? "", secret: row.secret, service: from };
+  const save = () => {
+    const set = forService(values.service, { variables: { [name]: { value: values.value, secret: values.secret } } });
+    const unset = values.service === from ? {} : forService(from, { variables: { [name]: null } });
+    return patch(settingsPath(stack.name), { ...unset, ...set, services: { ...unset.services, ...set.services } });
+  };
+  const isSetting = row.source === "setting";
+  return html`<${Action} needs=${EDIT_SETTINGS} namespace=${stack.name} label=${isSetting ? "Edit" : "Override"} confirm="Save" title=${`${isSetting ? "Edit" : "Override"} ${name}`} opened=${() => reset(first)} run=${save} done=${`${name} saved`}
+    command=${["env", "set", ...(values.secret ? [name, "--secret"] : [`${name}=${values.value}`]), ...scopeFlags(stack.name, values.service)]}>
+    ${field("value", "Value", { type: "area", required: row.secret, hint: row.secret ? "The current value cannot be shown. Enter the new one." : "Used as written, without quotes.", more: { rows: 2, autofocus: true } })}
+    ${field("secret", "Secret", { hint: SECRET_HINT })} ${isSetting && field("service", "For", { as: Scope, stack })}
+  <//>`;
+}
