@@ -9,7 +9,7 @@ import pytest
 from playwright.sync_api import Browser, Page, expect
 
 from tests.dashboard.conftest import MARKUP
-from tests.support.browser import faults, load, logged_in
+from tests.support.browser import faults, load, logged_in, open_tab
 from tests.support.cluster import Cluster
 from tests.support.images import BUSYBOX_IMAGE
 from tests.support.registry import Registry
@@ -30,7 +30,7 @@ def test_the_login_is_that_of_all_tabs(open_page: Any, cluster: Any) -> None:
     page = open_page("apps", alone=True)
     other = page.context.new_page()
     load(other, page.url)
-    expect(other.get_by_role("heading", name="Apps")).to_be_visible()
+    expect(other.get_by_role("heading", name="Services")).to_be_visible()
     page.get_by_role("button", name="Log out").click()
     for tab in (page, other):
         expect(tab.get_by_label("Password")).to_be_visible()
@@ -41,7 +41,7 @@ def test_the_login_is_that_of_all_tabs(open_page: Any, cluster: Any) -> None:
     page.get_by_label("Password").fill(cluster.admin_password)
     page.get_by_role("button", name="Log in").click()
     for tab in (page, other):
-        expect(tab.get_by_role("heading", name="Apps")).to_be_visible()
+        expect(tab.get_by_role("heading", name="Services")).to_be_visible()
 
 
 def test_the_life_of_an_app(open_page: Any, cluster: Any) -> None:
@@ -104,7 +104,7 @@ def test_the_life_of_an_app(open_page: Any, cluster: Any) -> None:
 
     page.get_by_role("button", name="Delete").click()
     page.get_by_role("dialog").get_by_role("button", name="Delete").click()
-    expect(page.get_by_role("heading", name="Apps")).to_be_visible()
+    expect(page.get_by_role("heading", name="Services")).to_be_visible()
     expect(page.get_by_role("link", name="shop")).to_have_count(0)
 
 
@@ -121,14 +121,13 @@ def test_a_compose_file_with_its_plan(open_page: Any, cluster: Any) -> None:
     file.press_sequentially("services:\nweb: {image: hivemind/whoami}")
     expect(file).to_have_value("services:\n  web: {image: hivemind/whoami}")
     page.get_by_role("button", name="Show the plan").click()
-    expect(page.get_by_text("web app")).to_be_visible()
+    expect(page.get_by_text("web service")).to_be_visible()
     page.get_by_role("button", name="Deploy", exact=True).click()
     expect(page.get_by_role("row", name="web").get_by_text("running")).to_be_visible()
 
-    page.get_by_role("link", name="Edit").click()
+    open_tab(page, "Settings")
     expect(file).to_have_value("services:\n  web: {image: hivemind/whoami}")
-    file.fill("services:\n  web: {image: hivemind/whoami, environment: {COLOUR: '${COLOUR}'}}\n")
-    page.get_by_label("Variables").fill("COLOUR=red")
+    file.fill("services:\n  web: {image: hivemind/whoami, environment: {COLOUR: '${COLOUR:-red}'}}\n")
     page.get_by_role("button", name="Show the plan").click()
     expect(page.locator(".plan")).to_contain_text("update")
     expect(page.locator(".plan ins")).to_contain_text("+ env.COLOUR: red")
@@ -144,6 +143,7 @@ def test_a_compose_file_with_its_plan(open_page: Any, cluster: Any) -> None:
     expect(page.locator(".rollout")).to_contain_text("Deploy succeeded")
     stop_and_start(page)
 
+    open_tab(page, "Settings")
     page.get_by_role("button", name="Delete").click()
     page.get_by_role("dialog").get_by_role("button", name="Delete").click()
     expect(page.get_by_text("No stacks yet.")).to_be_visible()
@@ -154,8 +154,7 @@ def test_a_failed_deploy_of_a_stack_is_shown_until_it_is_taken_back(open_page: A
     good += "  api: {image: busybox, command: [sleep, '601']}\nvolumes: {rows: {}}\n"
     bad = good.replace("[sleep, '601']", f"[sh, -c, \"echo '{MARKUP}'; exit 3\"]")
     page = open_page("deploy/compose")
-    file, tabs = page.get_by_label("File", exact=True), page.get_by_role("navigation", name="Parts of this page")
-    result = page.locator(".rollout")
+    file, result = page.get_by_label("File", exact=True), page.locator(".rollout")
 
     def deploy(text: str) -> None:
         file.fill(text)
@@ -168,7 +167,9 @@ def test_a_failed_deploy_of_a_stack_is_shown_until_it_is_taken_back(open_page: A
     with cluster.client(1) as client:
         job = {"name": "dump", "namespace": "wiki", "image": "busybox", "schedule": "@yearly"}
         client.post("/api/jobs", json=job).raise_for_status()
+    open_tab(page, "Data")
     expect(page.get_by_role("table", name="volumes").get_by_role("link").first).to_have_text("rows")
+    open_tab(page, "Overview")
     expect(page.get_by_role("table", name="jobs").get_by_role("link")).to_have_text(["dump"])
 
     page.get_by_role("table", name="services").get_by_role("link", name="api").click()
@@ -187,7 +188,7 @@ def test_a_failed_deploy_of_a_stack_is_shown_until_it_is_taken_back(open_page: A
     expect(page.locator("header.page")).to_contain_text("deploy failed")
     assert not faults(page)
 
-    tabs.get_by_role("link", name="Compose file").click()
+    open_tab(page, "Settings")
     expect(page.get_by_role("note")).to_contain_text("Deploy #2 was rolled back, and the previous file was restored")
     expect(file).to_have_value(good)
     deploy(good)
@@ -219,7 +220,7 @@ def test_a_failed_deploy_names_the_missing_image(browser: Browser, docker_host: 
         plan(BUSYBOX_IMAGE)
         page.get_by_role("button", name="Deploy", exact=True).click()
         expect(result).to_contain_text("Deploy succeeded")
-        page.get_by_role("link", name="Compose file").click()
+        open_tab(page, "Settings")
         plan(f"{registry.host}/redsi:1")
         expect(page.locator(".plan")).to_contain_text("image not found")
         expect(page.locator(".plan del").first).to_contain_text(f"- image: {BUSYBOX_IMAGE}")
@@ -231,7 +232,7 @@ def test_a_failed_deploy_names_the_missing_image(browser: Browser, docker_host: 
 def test_a_node_is_drained_and_another_one_can_join(open_page: Any, cluster: Any) -> None:
     name = cluster.node(2).name
     page = open_page("nodes")
-    page.get_by_role("button", name="Add a machine").click()
+    page.get_by_role("button", name="Add a node").click()
     expect(page.get_by_role("dialog")).to_contain_text("/install | sh -s -- --token hm1.")
     page.keyboard.press("Escape")
     page.get_by_role("link", name=name).click()

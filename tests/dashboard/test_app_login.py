@@ -78,7 +78,7 @@ def test_members_get_in_at_any_node_until_they_lose_the_group_or_log_out(tmp_pat
             load(other, f"{HIVE}domains")
             other.get_by_role("button", name="Add a domain").click()
             other.get_by_label("Domain", exact=True).fill("docs.example.com")
-            other.get_by_label("App").select_option("default/wiki")
+            other.get_by_label("Service", exact=True).select_option("default/wiki")
             other.get_by_label("Login for groups").fill("staff, ops")
             other.get_by_role("button", name="Add", exact=True).click()
             wait_until(lambda: admin.get("/api/domains/docs.example.com").is_success, 60, "the new domain")

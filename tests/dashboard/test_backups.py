@@ -56,6 +56,11 @@ def test_backup_restore_and_undo(open_page, cluster, tmp_path):
     assert faults(page) == []
 
     with cluster.client(1) as client:
+        client.post("/api/volumes/create", json={"name": "rows", "namespace": "store"}).raise_for_status()
+        volume = open_page("volumes/rows?namespace=store").get_by_role("main")
+        expect(volume).to_contain_text("the backups of store")
+        expect(volume.get_by_role("button", name="Schedule backups")).to_have_count(0)
+        client.delete("/api/volumes/rows?namespace=store").raise_for_status()
         client.delete("/api/stacks/store").raise_for_status()
     expect(page.locator("tr.opens", has_text="store")).to_have_count(0)
     click(page, "Find deleted stacks")

@@ -51,8 +51,8 @@ def test_a_search_ranks_name_matches_first(open_page: Any, cluster: Any) -> None
         client.put("/api/catalog/sources/ranked", json={"template_files": files}).raise_for_status()
         try:
             page = open_page("catalog")
-            page.get_by_label("Search apps").fill("Press")
-            expect(page.get_by_role("table", name="apps").get_by_role("link")).to_have_text(names)
+            page.get_by_label("Search templates").fill("Press")
+            expect(page.get_by_role("table", name="templates").get_by_role("link")).to_have_text(names)
         finally:
             client.delete("/api/catalog/sources/ranked").raise_for_status()
 

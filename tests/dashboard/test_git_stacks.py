@@ -8,7 +8,7 @@ import pytest
 from playwright.sync_api import Browser, Page, expect
 
 from tests.dashboard.conftest import MARKUP
-from tests.support.browser import faults, load, logged_in
+from tests.support.browser import faults, load, logged_in, open_tab
 from tests.support.cluster import Cluster
 from tests.support.git_server import GitServer
 from tests.support.images import BUSYBOX_IMAGE
@@ -50,13 +50,13 @@ def test_a_stack_fails_follows_drifts_and_goes_back(
         ):
             page = context.new_page()
             load(page, f"{cluster.node(1).url}/stacks")
-            header, deploys = page.locator("header.page"), page.get_by_role("link", name="Repository", exact=True)
+            header = page.locator("header.page")
             fields = {"Name": "blog", "Repository": git.url, "Folder": "deploy", "Variables": "TITLE=Notes"}
             confirm(page, "Deploy from git", fields, by="Deploy")
             expect(header).to_contain_text("build 0.1", timeout=RUN_MS)
             page.get_by_role("link", name="View the log").click()
             expect(page.locator(".logs")).to_contain_text("compose.yaml")
-            page.get_by_role("link", name="Overview", exact=True).last.click()
+            open_tab(page, "Overview")
 
             first = git.push(MARKUP, {"deploy/compose.yaml": COMPOSE})
             confirm(page, "Deploy now")
@@ -66,17 +66,17 @@ def test_a_stack_fails_follows_drifts_and_goes_back(
             expect(page.get_by_role("table", name="drift")).to_contain_text("replicas")
 
             second = git.push("Scale it", {"deploy/compose.yaml": f"{COMPOSE}    scale: 1\n"})
-            deploys.click()
+            open_tab(page, "Settings")
             confirm(page, "Settings", {"Polling interval": "1h"}, by="Deploy")
             expect(page.locator(".facts").first).to_contain_text(second[:10], timeout=RUN_MS)
-            page.get_by_role("link", name="History", exact=True).click()
+            open_tab(page, "Deploys")
             confirm(page, "Roll back to this deploy", by="Roll back")
             expect(header).to_contain_text("rolled back", timeout=RUN_MS)
             expect(page.locator(".facts").first).to_contain_text(first[:10])
             assert client.get("/api/apps/web?namespace=blog").json()["data"]["env"] == {"TITLE": "Notes"}
             assert not faults(page)
 
-            deploys.click()
+            open_tab(page, "Settings")
             confirm(page, "Detach")
             expect(page.get_by_role("row", name="blog")).not_to_contain_text(first[:10])
             assert client.get("/api/stacks/blog").json()["data"]["source"] is None

@@ -54,12 +54,11 @@ def measure_steps(open_page: Any, cluster: Any, apps: int, turn: int) -> dict[st
     """Returns the longest step of each action in a new page, in ms of CPU."""
     page = open_page("secrets")
     expect(page.get_by_role("heading", level=1)).to_be_visible()
-    navigation = page.get_by_role("navigation", name="Pages")
-    search = page.get_by_label("Search apps")
+    search = page.get_by_label("Search services")
 
     def open_list() -> None:
-        navigation.get_by_role("link", name="Apps").click()
-        expect(page.get_by_text(f"{apps + 2:,} apps")).to_be_visible()
+        open_from_menu(page, "Services")
+        expect(page.get_by_text(f"{apps + 2:,} services")).to_be_visible()
 
     def find() -> None:
         search.press_sequentially("app-99")
@@ -68,7 +67,7 @@ def measure_steps(open_page: Any, cluster: Any, apps: int, turn: int) -> dict[st
 
     def sort() -> None:
         page.get_by_role("button", name="Updated").click()
-        page.get_by_role("button", name="App", exact=True).click()
+        page.get_by_role("button", name="Service", exact=True).click()
 
     def scroll() -> None:
         for _ in range(30):
@@ -81,12 +80,11 @@ def measure_steps(open_page: Any, cluster: Any, apps: int, turn: int) -> dict[st
         page.wait_for_timeout(3000)
 
     def overview() -> None:
-        navigation.get_by_role("link", name="Overview").click()
+        open_from_menu(page, "Overview")
         expect(page.get_by_text(f"of {apps + 2:,} running")).to_be_visible()
 
     def older_events() -> None:
-        navigation.get_by_text("More", exact=True).click()
-        navigation.get_by_role("link", name="Events").click()
+        open_from_menu(page, "Events")
         expect(page.get_by_text("1,000 events")).to_be_visible()
         page.get_by_role("button", name="Load older entries").click()
         expect(page.get_by_text("2,000 events")).to_be_visible()

@@ -9,6 +9,8 @@ from typing import Any
 import pytest
 from playwright.sync_api import Page, WebSocketRoute, expect
 
+from tests.support.browser import open_from_menu
+
 pytestmark = pytest.mark.browser
 
 
@@ -84,11 +86,10 @@ def test_late_answers_leave_the_user_alone(open_page: Any) -> None:
     page.get_by_label("Image", exact=True).fill("hivemind/whoami")
     page.get_by_role("button", name="Show the plan").click()
     page.get_by_role("button", name="Deploy", exact=True).click()
-    navigation = page.get_by_role("navigation", name="Pages")
-    navigation.get_by_role("link", name="Apps").click()
+    open_from_menu(page, "Services")
     held.let_go(page, then="POST /scale")
     expect(page.get_by_text("Deploying slow")).to_be_visible()
-    expect(page.get_by_role("heading", name="Apps")).to_be_visible()
+    expect(page.get_by_role("heading", name="Services")).to_be_visible()
 
     page.get_by_role("link", name="slow").click()
     page.get_by_role("button", name="Scale").click()

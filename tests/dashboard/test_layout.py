@@ -13,7 +13,7 @@ import yaml
 from playwright.sync_api import expect
 
 from tests.dashboard.test_pages import PAGES, TOO_WIDE, settled, visit
-from tests.support.browser import load, logged_in
+from tests.support.browser import load, logged_in, open_tab
 from tests.support.cluster import Cluster
 from tests.support.templates import make_coolify, replace_public_sources
 from tests.support.waiting import wait_until
@@ -26,8 +26,9 @@ FILE = "a-configuration-file-with-a-rather-long-name.production.yaml"
 MISSING = "/mnt/a-directory-with-a-long-name-that-does-not-exist/on-any-of-the-machines/nightly-backups"
 LONG_LIST = 36
 HERE = f"?namespace={STACK}"
+STACK_TABS = ("", "deploys", "deploys/1", "variables", "domains", "data", "logs", "settings")
 OWN_PAGES = [
-    *(f"stacks/{STACK}{tab}" for tab in ("", "/survival", "/settings", "/logs", "/history", "/history/1")),
+    *(f"stacks/{STACK}/{tab}" for tab in STACK_TABS),
     *(f"apps/{APP}{tab}{HERE}" for tab in ("", "/requests", "/revisions", "/settings")),
     *(f"volumes/{VOLUME}{tab}{HERE}" for tab in ("", "/files")),
     f"apps/{APP}-that-crashes{HERE}",
@@ -190,11 +191,11 @@ def test_a_project_leads_to_its_gaps_its_schedule_and_its_maintenance(open_wide,
     expect(site).to_contain_text(DOMAIN)
     expect(site).to_contain_text("unprotected")
     site.get_by_role("link", name=STACK).click()
+    open_tab(page, "Data")
     page.get_by_role("row", name=VOLUME).get_by_role("button", name="Edit").click()
     page.get_by_role("dialog").get_by_label("Schedule", exact=True).fill("@weekly")
     page.get_by_role("button", name="Save").click()
     expect(page.get_by_text("@weekly", exact=True)).to_be_visible()
-    page.get_by_role("link", name="Survival").click()
     expect(page.get_by_role("listitem").filter(has_text=f"Volume {VOLUME}").first).to_contain_text(
         "all its data is lost"
     )

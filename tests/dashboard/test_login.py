@@ -24,4 +24,4 @@ def test_a_page_without_tls_warns_and_leads_to_https(cluster: Cluster, browser: 
         page.get_by_label("User name").fill("admin")
         page.get_by_label("Password").fill(cluster.admin_password)
         page.get_by_role("button", name="Log in").click()
-        expect(page.get_by_role("link", name="Apps", exact=True).first).to_be_visible()
+        expect(page.get_by_role("link", name="Stacks", exact=True).first).to_be_visible()

@@ -117,7 +117,7 @@ BREAKS = {
     "job": Break(fail_job, "password authentication failed", "Check the run's logs", app=""),
     "backup": Break(fail_backup, "there is no directory", "Check the target", app=""),
     "full-volume": Break(fill_volume, "No space left on device", "is full", app="db"),
-    "machine-off": Break(lambda shop: shop.cluster.node(3).kill9(), "which is down", "Start the machine", app="db"),
+    "machine-off": Break(lambda shop: shop.cluster.node(3).kill9(), "which is down", "Start the node", app="db"),
 }
 LONGEST_MS = 90_000
 """For a busy machine. The simulated tests of the same breaks judge how soon they are noticed."""

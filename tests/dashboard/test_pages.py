@@ -11,7 +11,7 @@ from playwright.sync_api import Page, expect
 
 from hivemind.dashboard import static_files
 from tests.dashboard.conftest import MARKUP
-from tests.support.browser import faults
+from tests.support.browser import faults, open_from_menu
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.browser
@@ -71,6 +71,16 @@ def test_every_page_fits_and_has_no_serious_fault(open_page: Any, cluster: Any, 
     assert not problems, "\n".join(problems)
 
 
+def test_the_menu_has_five_pages_and_folds_the_others(open_page: Any) -> None:
+    page = open_page()
+    links = page.get_by_role("navigation", name="Pages").get_by_role("link")
+    expect(links).to_have_text(
+        [re.compile(f"^{name}") for name in ("Stacks", "Nodes", "Backups", "Alerts", "Settings")]
+    )
+    open_from_menu(page, "Volumes")
+    expect(page.get_by_role("heading", name="Volumes")).to_be_visible()
+
+
 def test_users_text_stays_text(open_page: Any) -> None:
     page = open_page("apps/web/settings")
     page.get_by_role("button", name="Show values").click()
@@ -91,13 +101,13 @@ def test_a_user_of_one_namespace_has_working_pages(open_page: Any, cluster: Any)
     page = open_page(user=("nina", "nina-password"))
     expect(page.get_by_text("1 of 1 running")).to_be_visible()
     navigation = page.get_by_role("navigation", name="Pages")
-    expect(navigation.get_by_role("link", name="Nodes")).to_have_count(0)
-    navigation.get_by_role("link", name="Apps").click()
+    expect(navigation.get_by_role("link", name="Nodes", include_hidden=True)).to_have_count(0)
+    open_from_menu(page, "Services")
     expect(page.get_by_role("link", name="till")).to_be_visible()
     expect(page.get_by_role("link", name="web")).to_have_count(0)
     page.get_by_role("link", name="till").click()
     expect(page.get_by_role("button", name="Scale")).to_be_visible()
-    names = [link.get_attribute("href") for link in navigation.get_by_role("link").all()]
+    names = [link.get_attribute("href") for link in navigation.get_by_role("link", include_hidden=True).all()]
     for path in names:
         visit(page, str(path))
         expect(page.locator("main .problem")).to_have_count(0)

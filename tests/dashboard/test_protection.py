@@ -47,7 +47,7 @@ def test_a_stack_shows_that_its_durable_responses_are_not_in_effect(open_page, c
     web = {"image": "busybox", "deploy": {"replicas": 0}, "x-hivemind": {"routes": [route]}}
     with cluster.client(1) as client:
         client.put("/api/stacks/durable", json={"compose": {"services": {"web": web}}}).raise_for_status()
-        page = open_page("stacks/durable")
+        page = open_page("stacks/durable/data")
         expect(page.get_by_text("Not in effect: no volume has a replica on another node.")).to_be_visible()
         expect(page.get_by_text("Each write waits for replication")).to_be_visible()
         client.delete("/api/stacks/durable").raise_for_status()

@@ -38,6 +38,6 @@ def test_a_reboot_under_way_shows_what_it_waits_for(open_page: Any) -> None:
         socket.on_message(receive)
 
     page = open_page("nodes", prepare=lambda page: page.route_web_socket(re.compile("/api/requests"), serve))
-    panel = page.locator(".panel", has_text="1 of 2 machines rebooted")
+    panel = page.locator(".panel", has_text="1 of 2 nodes rebooted")
     expect(panel).to_contain_text(MARKUP)
     expect(panel.get_by_role("button", name="End reboot")).to_be_visible()

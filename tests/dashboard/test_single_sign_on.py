@@ -91,7 +91,7 @@ def test_login_changed_group_and_logout_with_gitea(cluster: Cluster, gitea: Gite
     expect(page.get_by_text("bob@git", exact=True)).to_be_visible()
     assert page.url == f"{first}/apps?kept=a%26b"
     assert call(cluster, "GET", "/users/bob@git")["groups"] == ["guests", "ops"]
-    expect(page.get_by_role("navigation").get_by_role("link", name="Deploy")).to_be_visible()
+    expect(page.get_by_role("main").get_by_role("link", name="Deploy", exact=True)).to_be_visible()
 
     # A login in a terminal brings the changed group, which ends the dashboard's session.
     gitea.remove_member(ops, "bob")
@@ -104,8 +104,8 @@ def test_login_changed_group_and_logout_with_gitea(cluster: Cluster, gitea: Gite
     expect(page.get_by_role("dialog")).to_contain_text("Log in again")
     page.get_by_role("link", name="Log in with git").click()
     expect(page.get_by_role("dialog")).to_have_count(0)
-    expect(page.get_by_role("navigation").get_by_role("link", name="Apps")).to_be_visible()
-    expect(page.get_by_role("navigation").get_by_role("link", name="Deploy")).to_have_count(0)
+    expect(page.get_by_role("heading", name="Services")).to_be_visible()
+    expect(page.get_by_role("main").get_by_role("link", name="Deploy", exact=True)).to_have_count(0)
 
     with begin_in_terminal(cluster, tmp_path, "--provider", "git", "--no-browser") as (login, url):
         tab.goto(url)

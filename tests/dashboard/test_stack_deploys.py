@@ -11,7 +11,7 @@ from playwright.sync_api import expect
 
 from consensus.outcomes import refuse_level
 from tests.dashboard.conftest import MARKUP
-from tests.support.browser import faults, load
+from tests.support.browser import faults, load, open_tab
 
 pytestmark = pytest.mark.browser
 
@@ -39,10 +39,6 @@ def deploy(page, **services):
     page.get_by_role("button", name="Deploy", exact=True).click()
 
 
-def open_tab(page, name):
-    page.get_by_role("navigation", name="Parts of this page").get_by_role("link", name=name).click()
-
-
 @pytest.fixture
 def stack(cluster):
     yield "store"
@@ -57,14 +53,14 @@ def test_a_stack_survives_a_broken_rename_and_a_cancel_and_returns_to_any_deploy
     deploy(page, api=service(1), web=service(1))
     expect(result).to_contain_text("Deploy succeeded")
 
-    open_tab(page, "Compose file")
+    open_tab(page, "Settings")
     deploy(page, api=service(2), front=BROKEN)
     for text in ("Deploy failed and was rolled back", "exited with code 3", MARKUP):
         expect(result).to_contain_text(text)
     assert read_versions(cluster, stack) == {"api": "1", "web": "1"}
     assert not faults(page)
 
-    open_tab(page, "Compose file")
+    open_tab(page, "Settings")
     expect(page.get_by_role("note")).to_contain_text("This file is not what is running")
     expect(page.get_by_label("File", exact=True)).to_have_value(re.compile("front"))
     never_ready = {"test": ["CMD", "false"], "interval": "1s", "start_period": "1h"}
@@ -77,13 +73,13 @@ def test_a_stack_survives_a_broken_rename_and_a_cancel_and_returns_to_any_deploy
     expect(result).to_contain_text("Deploy rolled back")
     assert read_versions(cluster, stack) == {"api": "1", "web": "1"}
 
-    open_tab(page, "Compose file")
+    open_tab(page, "Settings")
     deploy(page, api=service(4))
     expect(result).to_contain_text("Deploy succeeded")
     assert read_versions(cluster, stack) == {"api": "4"}
 
-    open_tab(page, "History")
-    rows = page.get_by_role("table", name="history").locator("tbody tr")
+    open_tab(page, "Deploys")
+    rows = page.get_by_role("table", name="deploys").locator("tbody tr")
     results = ["#4.*succeeded.*current.*admin.*delete web", "#3.*rolled back", "#2.*rolled back", "#1.*create api"]
     expect(rows).to_have_text([re.compile(each) for each in results])
     assert not faults(page)
@@ -92,11 +88,11 @@ def test_a_stack_survives_a_broken_rename_and_a_cancel_and_returns_to_any_deploy
     expect(result).to_contain_text(MARKUP)
     expect(page.locator(".plan").first).to_contain_text("front")
 
-    open_tab(page, "History")
+    open_tab(page, "Deploys")
     page.get_by_role("button", name="Roll back to this deploy").click()
     page.get_by_role("dialog").get_by_role("button", name="Roll back").click()
     page.wait_for_url(f"**/stacks/{stack}")
-    open_tab(page, "History")
+    open_tab(page, "Deploys")
     expect(rows.first).to_have_text(re.compile("#5.*succeeded.*rollback: to deploy 1"))
     assert read_versions(cluster, stack) == {"api": "1", "web": "1"}
 

@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
+import re
 from typing import Any
 
 import pytest
 from playwright.sync_api import expect
 
 from tests.dashboard.conftest import MARKUP
-from tests.support.browser import load
+from tests.dashboard.test_pages import visit
+from tests.support.browser import faults, load, open_tab
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.browser
 FILE = "services:\n  web: {image: busybox, command: [sleep, '600'], environment: {GREETING: '${GREETING:-hello}'}}\n"
+PASTED = f'# mail\r\nexport GREETING="{MARKUP}"\r\n\r\nSTRIPE_KEY=sk_live_1234 # billing\nLICENSE=gold-5678\n'
+NAMES = ("GREETING", "STRIPE_KEY", "LICENSE")
+TABS = ["Overview", "Deploys", "Variables", "Domains", "Data", "Logs", "Settings"]
 
 
 def test_the_forms_write_settings_that_survive_a_deploy(open_page: Any, cluster: Any) -> None:
@@ -39,50 +44,75 @@ def test_the_forms_write_settings_that_survive_a_deploy(open_page: Any, cluster:
 
         deploy(FILE)
         wait_for_deploy(1)
-        page = open_page("stacks/kiosk/settings")
+        page = open_page("stacks/kiosk/variables")
         dialog, home = page.get_by_role("dialog"), page.url
-        page.get_by_role("button", name="Set a variable").click()
-        dialog.get_by_label("Name", exact=True).fill("GREETING")
-        dialog.get_by_label("Value").fill(MARKUP)
+        variables = page.get_by_role("list", name="stack variables").get_by_role("listitem")
+        page.get_by_role("button", name="Add variables").click()
+        dialog.get_by_label("Variables", exact=True).fill("GREETING=one\nnot a variable")
+        expect(dialog).to_contain_text("line 2")
+        dialog.get_by_label("Variables", exact=True).fill(PASTED)
+        switches = {name: dialog.get_by_role("listitem").filter(has_text=name).get_by_label("Secret") for name in NAMES}
+        expect(switches["STRIPE_KEY"]).to_be_checked()
+        expect(switches["GREETING"]).not_to_be_checked()
+        switches["LICENSE"].check()
         dialog.get_by_role("button", name="Save").click()
         wait_for_deploy(2)
-        expect(page.get_by_role("list", name="variables")).to_contain_text(f"GREETING={MARKUP}")
+        expect(variables).to_contain_text([f"GREETING={MARKUP}", "secret, set here", "secret, set here"])
+        expect(variables.filter(has_text="unused")).to_contain_text(["LICENSE", "STRIPE_KEY"])
+        assert not re.search("sk_live_1234|gold-5678", page.content())
+        assert not faults(page)
 
+        variables.filter(has_text="STRIPE_KEY").get_by_role("button", name="Edit").click()
+        dialog.get_by_label("Value", exact=True).fill("sk_live_4321")
+        dialog.get_by_label("For", exact=True).select_option("web")
+        dialog.get_by_role("button", name="Save").click()
+        wait_for_deploy(3)
+        expect(page.get_by_role("list", name="variables of web")).to_contain_text("STRIPE_KEY=•")
+        expect(variables).to_contain_text(["GREETING", "LICENSE"])
+        expect(variables).to_have_count(2)
+
+        for old, tab in {"history/1": "Deploys", "previews": "Deploys", "survival": "Data", "file": "Settings"}.items():
+            visit(page, f"stacks/kiosk/{old}")
+            expect(page.locator(".tabs [aria-current]")).to_have_text(tab)
+        expect(page.locator(".tabs a")).to_have_text(TABS)
         page.get_by_role("link", name="Add a service").click()
         page.get_by_label("Name", exact=True).fill("api")
         page.get_by_label("Image", exact=True).fill("hivemind/whoami")
         page.get_by_label("Ports").fill("8080")
         submit("Deploy")
-        wait_for_deploy(3)
-
-        load(page, home)
-        page.get_by_role("button", name="Add a domain").click()
-        dialog.get_by_label("Domain", exact=True).fill("kiosk.test")
-        dialog.get_by_label("App", exact=True).select_option("kiosk/api")
-        dialog.get_by_label("HTTPS").uncheck()
-        dialog.get_by_role("button", name="Add", exact=True).click()
         wait_for_deploy(4)
 
+        load(page, home)
+        open_tab(page, "Domains")
+        page.get_by_role("button", name="Add a domain").click()
+        dialog.get_by_label("Domain", exact=True).fill("kiosk.test")
+        expect(dialog.get_by_label("Service", exact=True)).to_have_value("kiosk/api")
+        dialog.get_by_label("HTTPS").uncheck()
+        dialog.get_by_role("button", name="Add", exact=True).click()
+        wait_for_deploy(5)
+
         load(page, f"{cluster.node(1).url}/deploy?app=web&namespace=kiosk")
-        page.get_by_label("Environment", exact=True).fill(f"GREETING={MARKUP}\nMODE=fast")
         page.get_by_label("Memory limit").fill("64M")
         submit("Update")
-        wait_for_deploy(5)
+        wait_for_deploy(6)
         page.get_by_role("button", name="Scale").click()
         dialog.get_by_label("Replicas").fill("2")
         dialog.get_by_role("button", name="Scale").click()
-        wait_for_deploy(6)
+        wait_for_deploy(7)
 
         deploy(FILE.replace("600", "601"))
-        wait_for_deploy(7)
+        wait_for_deploy(8)
         web, api = (get(f"/apps/{name}?namespace=kiosk") for name in ("web", "api"))
-        assert (web["env"], web["replicas"]) == ({"GREETING": MARKUP, "MODE": "fast"}, 2)
+        assert (web["env"], web["replicas"]) == ({"GREETING": MARKUP}, 2)
+        assert "STRIPE_KEY" in [each["env"] for each in web["secrets"]]
         assert (web["resources"]["memory_limit"], api["domains"]) == ("64M", ["kiosk.test"])
 
         load(page, home)
+        open_tab(page, "Settings")
         expect(page.get_by_role("list", name="services")).to_contain_text("replicas 2, memory limit 64M")
+        open_tab(page, "Domains")
         page.get_by_role("list", name="domains").get_by_role("button", name="Remove").click()
         dialog.get_by_role("button", name="Remove").click()
-        wait_for_deploy(8)
-        expect(page.get_by_role("list", name="domains")).to_have_text("No domains.")
+        wait_for_deploy(9)
+        expect(page.get_by_role("list", name="domains")).to_contain_text("No domains.")
         client.delete("/api/stacks/kiosk?volumes=true&secrets=true").raise_for_status()

@@ -70,6 +70,19 @@ def load(page: Page, url: str) -> None:
     wait_until(loaded, 30, f"the page {url}", errors=(PlaywrightError,))
 
 
+def open_tab(page: Page, name: str) -> None:
+    page.get_by_role("navigation", name="Parts of this page").get_by_role("link", name=name, exact=True).click()
+
+
+def open_from_menu(page: Page, name: str) -> None:
+    """Follows a link in the menu, after unfolding its section if necessary."""
+    link = page.get_by_role("navigation", name="Pages").get_by_role("link", name=name, exact=True, include_hidden=True)
+    link.wait_for(state="attached")
+    if not link.is_visible():
+        link.locator("xpath=../summary").click()
+    link.click()
+
+
 def watched(context: BrowserContext) -> list[str]:
     """The errors that pages of `context` report from now on, such as violations of the content security policy."""
     errors: list[str] = []

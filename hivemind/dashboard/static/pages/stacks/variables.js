@@ -106,7 +106,7 @@ function AddVariables({ stack, known }) {
   };
   const entries = Object.entries(variables);
   return html`<${Action} wide needs=${EDIT_SETTINGS} namespace=${stack.name} label="Add variables" confirm="Save" kind="primary" icon="deploy" opened=${open} run=${save} done="Variables saved"
-    command=${["env", "set", "--file", ".env", ...scopeFlags(stack.name, values.service)]}>
+    command=${["env", "import", ".env", ...scopeFlags(stack.name, values.service)]}>
     ${field("text", "Variables", { type: "area", required: true, hint: "Type NAME=value, or paste a .env file.", more: { autofocus: true } })}
     ${error && html`<p class="warning">${prose(error.message)}</p>`}
     ${warnings.map((text) => html`<p key=${text} class="warning">${prose(text)}</p>`)}

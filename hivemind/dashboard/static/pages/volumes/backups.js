@@ -37,11 +37,11 @@ function Coverage({ volume, backup }) {
   if (backup.status === "unprotected") return html`<p>The cluster has no backup policy, which would cover all stacks and their volumes.</p>`;
   if (backup.settings.exclude.includes(volume.name)) return html`<p>This volume is excluded from the backups of ${backup.name}.</p>`;
   const gap = backup.unprotected.find((/** @type {any} */ data) => data.name === volume.name);
-  if (gap) return html`<p class="caution" role="note">The backups of ${backup.name} do not have this volume: ${prose(gap.reason)}</p>`;
+  if (gap && !gap.pending) return html`<p class="caution" role="note">The backups of ${backup.name} do not have this volume: ${prose(gap.reason)}</p>`;
   return html`<${Facts} rows=${[
     ["Covered by", `the backups of ${backup.name}`],
     ["Status", html`<${RunStatus} of=${backup.status} />`],
-    ["Last good backup", html`<${LastTime} at=${backup.last_success_at} />`],
+    ["Last good backup", gap ? "none with this volume yet" : html`<${LastTime} at=${backup.last_success_at} />`],
     ["Note", backup.message && prose(backup.message)],
   ]} />`;
 }
