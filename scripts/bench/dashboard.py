@@ -22,7 +22,7 @@ from scripts.bench.requirements import require_programs
 from tests.support.browser import chromium, logged_in, why_no_browser
 from tests.support.cluster import Cluster
 
-PAGES = {"the overview": ("", "of {apps:,} running"), "the list of apps": ("apps", "{apps:,} apps")}
+PAGES = {"the overview": ("", "of {apps:,} running"), "the list of apps": ("apps", "{apps:,} services")}
 """The path of each page, and what it shows when it can be used."""
 _SPEC = {"image": "hivemind/whoami", "replicas": 2, "node_affinity": "nowhere=true"}
 _BATCH = 50

@@ -65,7 +65,7 @@ def test_backup_restore_and_undo(open_page, cluster, tmp_path):
     expect(page.locator("tr.opens", has_text="store")).to_have_count(0)
     click(page, "Find deleted stacks")
     main.get_by_role("link", name="store").click()
-    confirm(page, "Restore", "create app web")
+    confirm(page, "Restore", "create service web")
     expect(main).to_contain_text("succeeded restore 1")
     assert read_versions(cluster, "store") == {"web": "1"}
 

@@ -13,6 +13,7 @@ ROUNDS = 3
 MOST_GROWTH = 2
 """Of the longest step of the page's thread, in which it answers neither clicks nor scrolling."""
 _CATEGORIES = ["toplevel", "disabled-by-default-devtools.timeline"]
+from tests.support.browser import open_from_menu
 
 pytestmark = [pytest.mark.browser, pytest.mark.soak]
 

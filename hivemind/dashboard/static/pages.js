@@ -39,6 +39,7 @@ export const SECTIONS = [
     title: "",
     entries: [
       { path: "stacks", name: "Stacks", icon: "stacks", needs: "GET /stacks", page: Stacks },
+      { path: "new", name: "New stack", icon: "", needs: "POST /deploy", page: Deploy, under: "stacks" },
       { path: "deploy", name: "Deploy", icon: "", needs: "POST /deploy", page: Deploy, under: "stacks" },
       { path: "nodes", name: "Nodes", icon: "nodes", needs: "GET /nodes", page: Nodes },
       { path: "backups", name: "Backups", icon: "backups", needs: "GET /backup-schedules", page: Backups },

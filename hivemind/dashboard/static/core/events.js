@@ -1,6 +1,6 @@
 // Events as sentences, with the page about them.
 
-import { words } from "./format.js";
+import { kindName } from "./format.js";
 import { to } from "./router.js";
 
 /** Events that change what runs; the others are steps of them. */
@@ -50,6 +50,6 @@ export function described({ type, data }) {
   const listed = alert || page === "machines" || page === "network/addresses" || page === "kept-copies" || page === "certificates" || gone || !about;
   const href = !page ? "" : listed ? page : page === "network" ? to(page, "services", about, namespace || "default") : to(page, about, "", namespace || "default");
   // "node healthy" rather than "node health changed". A container without a check has the health "none" once it is ready.
-  const what = words(data.new_status ? type.replace("health_changed", data.new_status === "none" ? "ready" : data.new_status) : type);
+  const what = kindName(data.new_status ? type.replace("health_changed", data.new_status === "none" ? "ready" : data.new_status) : type);
   return { what, about, namespace, detail: String(detail), tone, href };
 }

@@ -70,5 +70,11 @@ export const timeOfDay = (time) => TIME.format(new Date(time));
 /** A status as words: "rolled_back" → "rolled back". An app without replicas is "stopped". @param {string} status */
 export const words = (status) => (status === "scaled_down" ? "stopped" : status.replaceAll("_", " "));
 
+/** The dashboard's names for two resource types of the API. @type {Record<string, string>} */
+const KINDS = { app: "service", service: "load balancer" };
+
+/** Words that begin with a resource type of the API: "app_created" → "service created". @param {string} kind */
+export const kindName = (kind) => words(kind).replace(/^(app|service)\b/, (word) => KINDS[word]);
+
 /** @param {number} count @param {string} one @param {string} [more] */
 export const plural = (count, one, more = `${one}s`) => `${count.toLocaleString()} ${count === 1 ? one : more}`;

@@ -13,12 +13,12 @@ export function Deploy({ path }) {
   const app = query.get("app");
   const compose = path[0] === "compose";
   const tabs = [
-    { name: "App", href: "deploy", here: !compose },
+    { name: "Service", href: "deploy", here: !compose },
     { name: "Compose file", href: "deploy/compose", here: compose },
   ];
   if (app) {
     const namespace = query.get("namespace") ?? "default";
-    return html`<${Page} title=${`Edit ${app}`} up=${[["Apps", "apps"]]}><${AppForm} key=${`${namespace}/${app}`} app=${app} namespace=${namespace} /><//>`;
+    return html`<${Page} title=${`Edit ${app}`} up=${[["Services", "apps"]]}><${AppForm} key=${`${namespace}/${app}`} app=${app} namespace=${namespace} /><//>`;
   }
   return html`<${Page} title="Deploy" tabs=${tabs}>${compose ? html`<${ComposeForm} stack="" />` : html`<${AppForm} namespace=${query.get("namespace") ?? ""} />`}<//>`;
 }

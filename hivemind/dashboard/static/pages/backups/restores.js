@@ -1,7 +1,7 @@
 // The actions that start a restore, and a stack's restores.
 
 import { part, post } from "../../core/api.js";
-import { exactly } from "../../core/format.js";
+import { exactly, kindName } from "../../core/format.js";
 import { html } from "../../core/html.js";
 import { useResponse, useRows } from "../../core/live.js";
 import { goAfter, to } from "../../core/router.js";
@@ -34,7 +34,7 @@ function Plan({ path, point }) {
   return html`<p>${REPLACES}</p>
     <ul>
       ${plan.volumes.map((/** @type {any} */ volume) => html`<li>Volume <b>${volume.name}</b>: ${volume.source === "empty" ? "empty" : `data from ${exactly(volume.data_at)}`}${volume.latest_commits && ", with all archived commits"}</li>`)}
-      ${changes.map((/** @type {any} */ one) => html`<li>${one.change} ${one.kind} <b>${one.name}</b></li>`)}
+      ${changes.map((/** @type {any} */ one) => html`<li>${one.change} ${kindName(one.kind)} <b>${one.name}</b></li>`)}
     </ul>
     <${Warnings} of=${plan.warnings} />`;
 }

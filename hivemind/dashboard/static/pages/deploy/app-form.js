@@ -73,6 +73,7 @@ export function AppForm({ app = "", namespace = "" }) {
   };
   const deploy = () => attempt(() => goAfter(send(plan), to("apps", plan.spec.name, "", plan.spec.namespace)), { noted: true });
   const rows = (/** @type {number} */ count) => ({ type: "area", more: { rows: count } });
+  const stack = findStack(before);
   const fields = html`
     <${Panel} title="General">
       <div class="pair">
@@ -85,12 +86,12 @@ export function AppForm({ app = "", namespace = "" }) {
     <${Panel} title="Network">
       <div class="pair">
         ${field("ports", "Ports", { ...rows(3), hint: "One per line. 8080:80 publishes container port 80 as port 8080 on every node; 80 keeps it inside the cluster." })}
-        ${field("domains", "Domains", { ...rows(3), hint: "One per line. shop.example.com=80 routes the domain to container port 80, with automatic HTTPS." })}
+        ${!stack && field("domains", "Domains", { ...rows(3), hint: "One per line. shop.example.com=80 routes the domain to container port 80, with automatic HTTPS." })}
       </div>
     <//>
     <${Panel} title="Environment, storage and resources">
       <div class="pair">
-        ${field("env", "Environment", { ...rows(5), hint: "One KEY=VALUE per line. Use secrets for passwords." })}
+        ${!stack && field("env", "Environment", { ...rows(5), hint: "One KEY=VALUE per line. Use secrets for passwords." })}
         ${field("volumes", "Volumes", { ...rows(5), hint: "One per line, such as data:/var/lib/data. A volume is created if it does not exist." })}
         ${field("secrets", "Secrets", { ...rows(2), hint: "One per line. KEY=name sets a variable; name mounts the file /run/secrets/name." })}
         ${field("configs", "Config files", { ...rows(2), hint: "One per line, such as name:/etc/app.conf." })}
@@ -102,7 +103,9 @@ export function AppForm({ app = "", namespace = "" }) {
       </div>
     <//>`;
   return html`<form class="deploy" onSubmit=${review}>
-    ${findStack(before) && html`<p class="faint">Changes of the environment, domains, limits and replicas are saved in the settings of stack ${findStack(before)}, so every deploy keeps them.</p>`}
+    ${stack &&
+    html`<p class="caution">Limits and replicas are saved in the settings of stack ${stack}, so every deploy keeps them.
+      The stack also has the <a href=${to("stacks", stack, "variables")}>variables</a> and <a href=${to("stacks", stack, "domains")}>domains</a>.</p>`}
     ${form(fields)}
     <${Problem} error=${error} />
     ${plan && html`<${Plan} plan=${plan} before=${before} isNew=${!app} />`}

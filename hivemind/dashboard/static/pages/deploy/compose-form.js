@@ -1,7 +1,7 @@
 // A compose file, pasted or that of the last deploy, with its plan.
 
 import { ApiError, get, part, post, put } from "../../core/api.js";
-import { words } from "../../core/format.js";
+import { kindName } from "../../core/format.js";
 import { html, useEffect, useRef, useState } from "../../core/html.js";
 import { goAfter, to } from "../../core/router.js";
 import { Command } from "../../parts/command.js";
@@ -121,7 +121,7 @@ export function Plan({ objects, warnings, children }) {
   return html`<${Panel} title="Plan" kind="plan">
     ${children}
     <ul class="rows">
-      ${changes.map((one) => html`<li key=${`${one.kind}/${one.name}`}><${Status} of=${one.change} tone=${TONES[one.change] ?? "busy"} /><span class="grow">${one.name} <span class="faint">${words(one.kind)}</span></span>
+      ${changes.map((one) => html`<li key=${`${one.kind}/${one.name}`}><${Status} of=${one.change} tone=${TONES[one.change] ?? "busy"} /><span class="grow">${one.name} <span class="faint">${kindName(one.kind)}</span></span>
         ${one.fields?.length > 0 && html`<${Changes} rows=${one.fields.map((/** @type {any} */ { field, old: before, new: after }) => ({ field, before, after }))} />`}</li>`)}
     </ul>
     ${same > 0 && html`<p class="faint">${changes.length ? `${same} unchanged.` : "No changes."}</p>`}

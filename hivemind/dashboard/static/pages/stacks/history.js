@@ -1,7 +1,7 @@
 // The history of a stack: its deploys, failed builds, rollbacks and restores, each with one number and one log.
 
 import { part, post } from "../../core/api.js";
-import { words } from "../../core/format.js";
+import { kindName } from "../../core/format.js";
 import { html } from "../../core/html.js";
 import { useLive, useRows } from "../../core/live.js";
 import { goAfter, to } from "../../core/router.js";
@@ -23,7 +23,7 @@ const listChanged = (changes) => changes.filter((one) => one.change !== "none");
 
 /** @param {any[]} changes */
 function summarize(changes) {
-  const texts = listChanged(changes).map(({ kind, name, change }) => `${change} ${kind === "app" ? "" : `${words(kind)} `}${name}`);
+  const texts = listChanged(changes).map(({ kind, name, change }) => `${change} ${kind === "app" ? "" : `${kindName(kind)} `}${name}`);
   return [...texts.slice(0, NAMED), ...(texts.length > NAMED ? [`${texts.length - NAMED} more`] : [])].join(", ") || "no changes";
 }
 
@@ -80,7 +80,7 @@ const Changes = ({ title, changes }) => html`<${Panel} title=${title} kind="plan
   <ul class="rows">
     ${listChanged(changes).map(({ kind, name, change, image, fields }) => html`<li key=${`${kind}/${name}`}>
       <${Status} of=${change} tone=${change === "create" ? "good" : change === "delete" ? "bad" : "busy"} />
-      <span class="grow">${name} <span class="faint">${words(kind)}${fields.length > 0 && `: ${fields.join(", ")}`}</span></span>${image && html`<code>${image}</code>`}
+      <span class="grow">${name} <span class="faint">${kindName(kind)}${fields.length > 0 && `: ${fields.join(", ")}`}</span></span>${image && html`<code>${image}</code>`}
     </li>`)}
   </ul>
   ${!listChanged(changes).length && html`<p class="faint">No changes.</p>`}

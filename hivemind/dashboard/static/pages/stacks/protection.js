@@ -1,5 +1,6 @@
 // What protects the data of a stack, and what stops if a machine dies.
 
+import { kindName } from "../../core/format.js";
 import { html } from "../../core/html.js";
 import { useLive } from "../../core/live.js";
 import { to } from "../../core/router.js";
@@ -50,7 +51,7 @@ function Fate({ fate, namesNode }) {
       ${remedy && html`<p class="faint">Next: ${prose(withoutCommands(remedy) || remedy)}</p>`}
     </div>
     <div class="actions">
-      ${needsNode ? kind === "cluster" && html`<${AddMachine} kind="" />` : remedy && name && html`<a class="button" href=${to(`${kind}s`, name, "", namespace)}>Open ${kind}</a>`}
+      ${needsNode ? kind === "cluster" && html`<${AddMachine} kind="" />` : remedy && name && html`<a class="button" href=${to(`${kind}s`, name, "", namespace)}>Open ${kindName(kind)}</a>`}
     </div>
   </li>`;
 }

@@ -1,6 +1,7 @@
 // The git repository that a stack follows: its commit, drift and settings.
 
 import { del, part, post, put } from "../../core/api.js";
+import { kindName } from "../../core/format.js";
 import { html } from "../../core/html.js";
 import { useLive } from "../../core/live.js";
 import { goAfter, to } from "../../core/router.js";
@@ -71,7 +72,7 @@ export function SourceAction({ pipeline, ...action }) {
 
 /** @type {import("../../parts/table.js").Column[]} */
 const DRIFT = [
-  { title: "Object", value: (one) => `${one.kind} ${one.name}` },
+  { title: "Object", value: (one) => `${kindName(one.kind)} ${one.name}` },
   { title: "Drift", value: (one) => one.change },
   { title: "Fields", wraps: true, value: (one) => one.fields.join(", ") },
 ];

@@ -1,0 +1,19 @@
+// Variables as the text of a .env file. Only the server parses that format.
+
+import { post } from "../core/api.js";
+
+/** @param {string} text @returns {Promise<{variables: Record<string, string>, warnings: string[]}>} */
+export const parseVariables = (text) => post("/variables/parse", { text });
+
+/** @type {Record<string, string>} */
+const ESCAPES = { "\n": "\\n", "\r": "\\r" };
+
+/** One line that has exactly this value. @param {[string, unknown]} variable */
+export function writeVariable([name, value]) {
+  const text = String(value);
+  if (!/^["'\s]|\s$|[\n\r$]| #/.test(text)) return `${name}=${text}`;
+  return /['\\\n\r]/.test(text) ? `${name}="${text.replace(/["\\$\n\r]/g, (one) => ESCAPES[one] ?? `\\${one}`)}"` : `${name}='${text}'`;
+}
+
+/** @param {Record<string, unknown> | undefined} variables */
+export const writeVariables = (variables) => Object.entries(variables ?? {}).map(writeVariable).join("\n");
