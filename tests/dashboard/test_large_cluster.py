@@ -8,12 +8,13 @@ from typing import Any
 import pytest
 from playwright.sync_api import Page, expect
 
+from tests.support.browser import open_from_menu
+
 FEW, MANY, REPLICAS = 100, 1000, 5
 ROUNDS = 3
 MOST_GROWTH = 2
 """Of the longest step of the page's thread, in which it answers neither clicks nor scrolling."""
 _CATEGORIES = ["toplevel", "disabled-by-default-devtools.timeline"]
-from tests.support.browser import open_from_menu
 
 pytestmark = [pytest.mark.browser, pytest.mark.soak]
 
