@@ -79,6 +79,15 @@ _BALANCE: Mapping[str, tuple[str, ...]] = {
 }
 _AWAIT_HALF_CLOSED = "no option abortonclose"
 """Clients may close their side after the request and still get the answer, where a short timeout ends the wait."""
+_KEEP_PROXY_CONNECTIONS = (
+    "timeout http-keep-alive 920s",
+    # Older versions also apply the client timeout between requests.
+    ".if version_before(2.8.5)",
+    "timeout client 920s",
+    ".endif",
+)
+"""Cloudflare reuses an idle connection for 900 s, and responds 520 if it is closed under a request. HAProxy cannot
+set this timeout by the client's address."""
 _COMPRESSED = (
     "text/html text/plain text/css text/javascript text/xml text/csv text/markdown application/javascript"
     " application/json application/xml application/rss+xml application/atom+xml application/manifest+json"
@@ -538,6 +547,8 @@ def _frontend(
     own = " ".join(sorted({"127.0.0.1", "::1", surroundings.own_address, *listening.addresses} - {"0.0.0.0", "::"}))
     yield f"http-request set-log-level silent if {{ src {own} }} {{ req.fhdr({QUIET_HEADER.lower()}) -m found }}"
     proxies = listening.trusted_proxies
+    if proxies:
+        yield from _KEEP_PROXY_CONNECTIONS
     yield from _ranges("from_proxy", proxies)
     yield from forwarded_rules(name, has_proxies=bool(proxies))
     yield "http-request set-var(txn.host) req.hdr(host),host_only,rtrim(.)"
