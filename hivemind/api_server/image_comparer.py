@@ -6,14 +6,15 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection
 from contextlib import AsyncExitStack, asynccontextmanager
 from weakref import WeakValueDictionary
 
-import httpx2
 import msgspec
 import structlog
 import trio
 
 from consensus.model.image import repository
 from hivemind.api_server.image_resolver import ANSWER_TIMEOUT_S
+from runtime.engine.base import Engine
 from runtime.engine.errors import EngineError
+from runtime.engine.registry_access import open_registry
 from runtime.engine.registry_client import Manifest, RegistryClient, RegistryError
 from runtime.engine.registry_login import RegistryLogins
 from runtime.registry.reading import BlobUnavailable
@@ -30,7 +31,10 @@ class ImageComparer:
     `read_held` returns a manifest that the cluster itself holds, by namespace and digest, or None.
     """
 
-    def __init__(self, logins: RegistryLogins, read_held: Callable[[str, str], Awaitable[bytes | None]]) -> None:
+    def __init__(
+        self, engine: Engine, logins: RegistryLogins, read_held: Callable[[str, str], Awaitable[bytes | None]]
+    ) -> None:
+        self._engine = engine
         self._logins = logins
         self._read_held = read_held
         # Docker Hub counts each read as a pull. The key has the namespace, whose login gave access.
@@ -46,9 +50,8 @@ class ImageComparer:
                     for architecture in architectures:
                         if not await _are_identical(read, old, new, architecture):
                             return False
-        except (RegistryError, BlobUnavailable, EngineError, trio.TooSlowError, httpx2.InvalidURL, ValueError) as error:
-            # The last two: the environment names a proxy that the HTTP client cannot use.
-            log.warning("images_not_compared", image=image, reason=str(error) or "the registry did not answer in time")
+        except (RegistryError, BlobUnavailable, EngineError, trio.TooSlowError, ValueError) as error:
+            log.warning("images_not_compared", image=image, reason=str(error) or "the registry did not respond in time")
             return False
         return bool(architectures)
 
@@ -64,9 +67,7 @@ class ImageComparer:
                 return msgspec.json.decode(held, type=Manifest)
             if client is None:
                 login = await self._logins.login_for(image, namespace)
-                given = (None, None) if login is None else (login.username, login.password)
-                http = await stack.enter_async_context(httpx2.AsyncClient(timeout=None))
-                client = RegistryClient(http, host, *given, patience_s=0.0)
+                client = await stack.enter_async_context(open_registry(host, login, self._engine))
             return await client.fetch_manifest(path, digest)
 
         async def read(digest: str) -> Manifest:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 
-import httpx2
 import structlog
 import trio
 
@@ -14,7 +13,8 @@ from hivemind.api_server.image_resolver import ANSWER_TIMEOUT_S, INSPECT_TIMEOUT
 from runtime.engine.base import Engine
 from runtime.engine.errors import EngineError
 from runtime.engine.image_facts import ImageFacts, fetch_facts, read_configuration
-from runtime.engine.registry_client import RegistryClient, RegistryError
+from runtime.engine.registry_access import open_registry
+from runtime.engine.registry_client import RegistryError
 from runtime.engine.registry_login import RegistryLogins
 from runtime.registry.content import Content
 from runtime.registry.reading import BlobUnavailable
@@ -67,10 +67,8 @@ class ImageInspector:
                 if content:
                     return read_configuration(content)
                 login = await self._logins.login_for(image, namespace)
-                given = (None, None) if login is None else (login.username, login.password)
-                async with httpx2.AsyncClient(timeout=None) as http:
-                    return await fetch_facts(RegistryClient(http, host, *given, patience_s=0.0), path, digest_in(image))
-        except (RegistryError, BlobUnavailable, EngineError, trio.TooSlowError, httpx2.InvalidURL, ValueError) as error:
-            # The last two: the environment names a proxy that the HTTP client cannot use.
-            log.warning("image_not_inspected", image=image, reason=str(error) or "the registry did not answer in time")
+                async with open_registry(host, login, self._engine) as registry:
+                    return await fetch_facts(registry, path, digest_in(image))
+        except (RegistryError, BlobUnavailable, EngineError, trio.TooSlowError, ValueError) as error:
+            log.warning("image_not_inspected", image=image, reason=str(error) or "the registry did not respond in time")
             return None

@@ -92,7 +92,7 @@ def make_api_deps(
         foresee_restore=foresee_restore,
         plan_deploy=Planner(core.fsm, membership),
         resolve_image=ImageResolver(core.engine, keys.logins, lambda: core.fsm.state, now_s=trio.current_time),
-        compare_images=ImageComparer(keys.logins, images.content.manifest),
+        compare_images=ImageComparer(core.engine, keys.logins, images.content.manifest),
         inspect_image=ImageInspector(core.engine, keys.logins, images.pulls.name_on_engine, images.content),
         image_volumes=partial(image_volumes, core.engine, images.pulls),
         logins=keys.logins,

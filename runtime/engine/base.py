@@ -346,6 +346,8 @@ class EngineInfo(Struct, frozen=True, kw_only=True):
         limits_memory: False if it ignores limits of memory, as without the kernel's memory controller.
         runtime: the name of the program that runs its containers, such as runc; "" if unknown.
         cdi_folders: where it looks for the files of devices; empty if it has no CDI, or that is turned off.
+        secure_by_registry: for the registries that its configuration names, False if they are insecure registries.
+        insecure_networks: the CIDR ranges in which all other registries are insecure.
     """
 
     name: str
@@ -360,6 +362,8 @@ class EngineInfo(Struct, frozen=True, kw_only=True):
     limits_memory: bool = True
     cdi_folders: tuple[str, ...] = ()
     runtime: str = ""
+    secure_by_registry: Mapping[str, bool] = {}
+    insecure_networks: tuple[str, ...] = ()
 
 
 class VolumeState(Struct, frozen=True, kw_only=True):

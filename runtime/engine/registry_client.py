@@ -122,6 +122,7 @@ class RegistryClient:
         host: with the port, as in the names of images.
         username: "" if `password` is an identity token (OAuth 2); None: no login.
         patience_s: how long a request may pause in all while the registry is busy or limits the rate.
+        is_plain: whether to use plain HTTP; None: only on this machine, as engines do by default.
     """
 
     def __init__(
@@ -132,13 +133,14 @@ class RegistryClient:
         password: str | None = None,
         *,
         patience_s: float = 30.0,
+        is_plain: bool | None = None,
     ) -> None:
         try:
             url = httpx2.URL(f"https://{api_host(host)}/v2/")
         except (httpx2.InvalidURL, UnicodeError):
             raise RegistryError(f"has no valid host: {host!r}") from None
-        # Plain HTTP only on this machine, as engines do by default.
-        self._url = httpx2.URL(f"http://{host}/v2/") if _is_loopback(url) else url
+        self._is_plain = is_plain
+        self._url = httpx2.URL(f"http://{host}/v2/") if is_plain or (is_plain is None and _is_loopback(url)) else url
         self._http = http
         self._login = (username or "", password or "") if username or password else None
         self._patience_s = patience_s
@@ -261,7 +263,8 @@ class RegistryClient:
             assert login is not None
             return _Grant(basic_authorization(*login), math.inf)
         realm = _join(url, challenge.realm)
-        if realm.scheme != "https" and not (_is_loopback(realm) and _is_loopback(url)):
+        is_local = _is_loopback(realm) and _is_loopback(url)
+        if realm.scheme != "https" and not is_local and not (self._is_plain and realm.host == self._url.host):
             raise RegistryError(f"is not safe: its login would go to {_server(realm)} in plain text")
         service: Mapping[str, str] = {"service": challenge.service} if challenge.service else {}
         query = realm.copy_merge_params({**service, "scope": list(challenge.scopes)})

@@ -7,10 +7,10 @@ does not count HEAD requests. The engine's own look-up (GET /distribution/{name}
 from __future__ import annotations
 
 import anyio
-import httpx2
 
 from consensus.model.image import digest_in, repository
-from runtime.engine.registry_client import RegistryClient, RegistryError
+from runtime.engine.registry_access import open_registry
+from runtime.engine.registry_client import RegistryError
 from runtime.engine.registry_login import RegistryLogin
 
 _TIMEOUT_S = 2.0
@@ -24,12 +24,10 @@ async def digest_of(image: str, login: RegistryLogin | None = None) -> str | Non
     """
     host, _, path = repository(image).partition("/")
     tag = image.rpartition("/")[2].partition(":")[2] or "latest"
-    given = (None, None) if login is None else (login.username, login.password)
     try:
         with anyio.move_on_after(_TIMEOUT_S):
-            async with httpx2.AsyncClient(timeout=None) as http:
-                return await RegistryClient(http, host, *given, patience_s=0.0).resolve(path, digest_in(image) or tag)
-    except (RegistryError, httpx2.InvalidURL, ValueError):
-        # The last two: the environment names a proxy that the HTTP client cannot use.
+            async with open_registry(host, login) as registry:
+                return await registry.resolve(path, digest_in(image) or tag)
+    except RegistryError:
         return None
     return None

@@ -42,6 +42,7 @@ from runtime.engine.docker_api.answers import (
     MemoryStats,
     MountPoint,
     NetworkCreation,
+    RegistryConfig,
     Stats,
     Volume,
     decoded,
@@ -258,6 +259,7 @@ def _tmpfs(mount: Mount, *, podman: bool) -> dict[str, Any]:
 def engine_info(document: Mapping[str, Any], *, podman: bool) -> EngineInfo:
     """From GET /info."""
     info = decoded(Info, document)
+    registries = info.registry_config or RegistryConfig()
     return EngineInfo(
         name="podman" if podman else "docker",
         version=info.server_version,
@@ -272,6 +274,8 @@ def engine_info(document: Mapping[str, Any], *, podman: bool) -> EngineInfo:
         limits_memory=podman or info.memory_limit,
         cdi_folders=tuple(info.cdi_spec_dirs or ()),
         runtime=info.default_runtime or "",
+        secure_by_registry={host: each.secure for host, each in (registries.index_configs or {}).items()},
+        insecure_networks=tuple(registries.insecure_cidrs or ()),
     )
 
 

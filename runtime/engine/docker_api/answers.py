@@ -40,6 +40,19 @@ class Containerd(Struct, rename="pascal"):
     address: str = ""
 
 
+class IndexConfig(Struct, rename="pascal"):
+    """A registry that the engine's configuration names."""
+
+    secure: bool = True
+
+
+class RegistryConfig(Struct, rename="pascal"):
+    """The engine's setting `insecure-registries`, split into names and ranges."""
+
+    index_configs: dict[str, IndexConfig] | None = None
+    insecure_cidrs: list[str] | None = field(name="InsecureRegistryCIDRs", default=None)
+
+
 class Info(Struct, rename="pascal"):
     """GET /info"""
 
@@ -54,6 +67,7 @@ class Info(Struct, rename="pascal"):
     containerd: Containerd | None = None
     memory_limit: bool = True
     default_runtime: str | None = None
+    registry_config: RegistryConfig | None = None
 
     @property
     def has_containerd_store(self) -> bool:

@@ -9,13 +9,14 @@ import trio
 
 from hivemind.api_server.image_comparer import ImageComparer
 from runtime.engine.registry_login import NoLogins
+from tests.runtime.fake_engine import FakeEngine
 from tests.support.registry import Registry
 
 
 class Repository:
     def __init__(self, registry, held):
         self.registry, self._held = registry, held
-        self.comparer = ImageComparer(NoLogins(), self._read_held)
+        self.comparer = ImageComparer(FakeEngine(), NoLogins(), self._read_held)
 
     async def _read_held(self, namespace, digest):
         return None if self._held is None else self._held.get(digest)

@@ -10,10 +10,11 @@ from hivemind.api_server.image_inspector import ImageInspector
 from runtime.engine.errors import ImageNotFound
 from runtime.engine.image_facts import ImageFacts, parse_facts
 from runtime.engine.registry_login import NoLogins
+from tests.runtime.fake_engine import FakeEngine
 from tests.support.registry import Registry
 
 
-class EmptyEngine:
+class EmptyEngine(FakeEngine):
     async def ensure_image(self, image: str, *, policy: str) -> Any:
         assert policy == "never"
         raise ImageNotFound(image)

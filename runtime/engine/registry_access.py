@@ -1,0 +1,81 @@
+"""Connects to a registry for an image lookup, with the trust that the container engine has for pulls from it."""
+
+from __future__ import annotations
+
+import ipaddress
+import ssl
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
+
+import anyio
+import anyio.to_thread
+import httpx2
+
+from runtime.engine.base import Engine, EngineInfo
+from runtime.engine.errors import EngineError
+from runtime.engine.registry_client import RegistryClient, RegistryError
+from runtime.engine.registry_login import RegistryLogin
+from runtime.outgoing_tls import make_client_context
+from runtime.request_errors import REQUEST_ERRORS
+
+CERTIFICATE_FOLDERS = (Path("/etc/docker/certs.d"), Path("/etc/containers/certs.d"))
+"""Docker and Podman trust the files ``HOST/*.crt`` in them."""
+_ENGINE_TIMEOUT_S = 2.0
+
+
+@asynccontextmanager
+async def open_registry(
+    host: str, login: RegistryLogin | None, engine: Engine | None = None
+) -> AsyncIterator[RegistryClient]:
+    """Yield a client that does not wait for a busy registry. Raises RegistryError.
+
+    If `engine` lists the registry as insecure, any certificate is accepted, and plain HTTP is the fallback.
+    """
+    is_insecure = engine is not None and await _is_insecure(host, engine)
+    context = await anyio.to_thread.run_sync(_make_context, host, is_insecure)
+    username, password = (None, None) if login is None else (login.username, login.password)
+    try:
+        http = httpx2.AsyncClient(timeout=None, verify=context)
+    except (httpx2.InvalidURL, ValueError) as error:
+        raise RegistryError(f"cannot be reached through the proxy in the daemon's environment: {error}") from None
+    async with http:
+        is_plain = not await _has_tls(http, host) if is_insecure else None
+        yield RegistryClient(http, host, username, password, patience_s=0.0, is_plain=is_plain)
+
+
+def _make_context(host: str, is_insecure: bool) -> ssl.SSLContext:
+    context = make_client_context()
+    if is_insecure:
+        context.check_hostname = False
+        context.verify_mode = ssl.CERT_NONE
+    for folder in CERTIFICATE_FOLDERS:
+        # The daemon may lack the permission to read them. The request then fails, and names `tls.trusted_ca`.
+        with suppress(OSError):
+            for file in (folder / host).glob("*.crt"):
+                context.load_verify_locations(file)
+    return context
+
+
+async def _is_insecure(host: str, engine: Engine) -> bool:
+    """Return False also if the engine or DNS does not respond, so that the certificate is verified."""
+    with anyio.move_on_after(_ENGINE_TIMEOUT_S), suppress(EngineError, OSError, ValueError, httpx2.InvalidURL):
+        return await _is_listed(host, await engine.info())
+    return False
+
+
+async def _is_listed(host: str, info: EngineInfo) -> bool:
+    if host in info.secure_by_registry:
+        return not info.secure_by_registry[host]
+    if not (networks := [ipaddress.ip_network(each, strict=False) for each in info.insecure_networks]):
+        return False
+    found = await anyio.getaddrinfo(httpx2.URL(f"//{host}").host, None)
+    return any(ipaddress.ip_address(each[4][0]) in network for each in found for network in networks)
+
+
+async def _has_tls(http: httpx2.AsyncClient, host: str) -> bool:
+    try:
+        await http.head(f"https://{host}/v2/")
+    except REQUEST_ERRORS:
+        return False
+    return True
