@@ -4,6 +4,7 @@ __main__.py          ``python -m hivemind`` and the command ``hivemind``
 own_packages.py      imports this project's packages where others have the same names
 deferred_imports.py  imports libraries without the modules that this program does not need
 config.py            the daemon's settings from flags, environment, file and defaults; settings.py: their table
+secret_files.py      reads passwords, passphrases and keys from files
 own_address.py       finds this machine's advertised address, even during boot
 exception_groups.py  the first error of a group
 interruptible.py     runs asynchronous work so that Ctrl-C ends it

@@ -18,10 +18,12 @@ import msgspec
 import yaml
 from msgspec import Struct
 
+from api.formats.text_files import decode_file
 from consensus.encoding import bounded_yaml
 from consensus.model.network import Encryption, OverlayMode, range_problem
 from consensus.model.node import normalize_host_name
 from hivemind.own_address import own_address
+from hivemind.secret_files import BadSecretFile, read_secret_file
 from hivemind.settings import DEFAULT_PEER_PORT, FIRST_START, MIN_SECRET_LENGTH, SETTINGS, RateLimits, Setting
 from runtime.user_urls import Network
 
@@ -229,7 +231,7 @@ class _Loader(yaml.SafeLoader):
 def read_file(path: Path) -> dict[str, Any]:
     """Return the parsed settings of a config file by name. Raises ConfigError."""
     try:
-        text = path.read_text()
+        text = decode_file(path.read_bytes())
         content = bounded_yaml.load(text, _Loader)
         bounded_yaml.check_spaces(text)
     except OSError as error:
@@ -246,8 +248,33 @@ def read_file(path: Path) -> dict[str, Any]:
         setting = _BY_NAME.get(name)
         if setting is None:
             raise ConfigError(f"config file {path}: unknown setting {key!r}; expected one of {', '.join(_BY_NAME)}")
-        values[name] = _parse(setting, _file_text(value), f"config file {path}, setting {key}")
+        values[name] = _parse_yaml(setting, value, f"config file {path}, setting {key}")
     return values
+
+
+def _parse_yaml(setting: Setting, value: Any, origin: str) -> Any:
+    """The entries of a mapping or list are parsed one by one, so their values may contain commas."""
+    if setting.parse_pair is None or not isinstance(value, dict | list):
+        return _parse(setting, _file_text(value), origin)
+    if isinstance(value, list):
+        # An item with several pairs has always been split.
+        items = [part for item in map(str, value) for part in (item.split(",") if _is_joined(item) else [item])]
+        entries = [item.partition("=") for item in items if item]
+    else:
+        entries = [(str(key), "=", item or "") for key, item in value.items()]
+    parsed = {}
+    for key, equals, text in entries:
+        try:
+            if not (equals and isinstance(text, str)):
+                raise ValueError
+            parsed.update([setting.parse_pair(key, text)])
+        except ValueError as error:
+            raise ConfigError(f"{origin}: expected {setting.expected}, got {f'{key}{equals}{text}'!r}") from error
+    return parsed
+
+
+def _is_joined(item: str) -> bool:
+    return all("=" in part for part in item.split(",") if part)
 
 
 def _file_text(value: Any) -> str:
@@ -276,10 +303,10 @@ def _build(values: dict[str, Any]) -> DaemonConfig:
         path = values.pop(f"{secret}_file", None)
         if path is not None and secret not in values:
             try:
-                values[secret] = _read_secret(path, f"{secret}_file")
-            except ConfigError:
+                values[secret] = read_secret_file(path)
+            except BadSecretFile as error:
                 if not is_member:
-                    raise
+                    raise ConfigError(f"{secret}_file {error}") from error
     if "advertise" not in values:
         values["advertise"] = own_address(values.get("bind", "0.0.0.0"))
     fields = {_BY_NAME[name].field: value for name, value in values.items()}
@@ -288,18 +315,6 @@ def _build(values: dict[str, Any]) -> DaemonConfig:
     if not is_member:
         config.validate_first_start()
     return config
-
-
-def _read_secret(path: Path, setting: str) -> str:
-    try:
-        secret = path.read_text().strip()
-    except OSError as error:
-        raise ConfigError(f"{setting} {path}: expected a readable file ({error.strerror})") from error
-    except UnicodeDecodeError as error:
-        raise ConfigError(f"{setting} {path}: expected text") from error
-    if not secret:
-        raise ConfigError(f"{setting} {path}: expected a secret, and it is empty")
-    return secret
 
 
 def has_identity(data_dir: Path) -> bool:

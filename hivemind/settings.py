@@ -129,24 +129,26 @@ def _seeds(value: str) -> tuple[tuple[str, int], ...]:
     return tuple(_seed(part.strip()) for part in value.split(",") if part.strip())
 
 
-def _labels(value: str) -> dict[str, str]:
-    labels = {}
-    for part in filter(None, value.split(",")):
-        key, equals, text = part.partition("=")
-        if not equals or not LABEL_KEY.fullmatch(key.strip()) or len(text) > 256:
-            raise ValueError
-        labels[key.strip()] = text
-    return labels
+def _label(key: str, text: str) -> tuple[str, str]:
+    if not LABEL_KEY.fullmatch(key.strip()) or len(text) > 256:
+        raise ValueError
+    return key.strip(), text
 
 
-def _helpers(value: str) -> dict[str, str]:
-    helpers = {}
-    for part in filter(None, value.split(",")):
-        place, equals, name = part.strip().partition("=")
-        if not equals or not place or not HELPER_NAME.fullmatch(name):
+def _helper(place: str, name: str) -> tuple[str, str]:
+    if not place.strip() or not HELPER_NAME.fullmatch(name.rstrip()):
+        raise ValueError
+    return place_of(place.strip()), name.rstrip()
+
+
+def _pairs(parse_pair: Callable[[str, str], tuple[str, str]]) -> Callable[[str], dict[str, str]]:
+    def parse(value: str) -> dict[str, str]:
+        parts = [part.partition("=") for part in value.split(",") if part]
+        if not all(equals for _, equals, _ in parts):
             raise ValueError
-        helpers[place_of(place)] = name
-    return helpers
+        return dict(parse_pair(key, text) for key, _, text in parts)
+
+    return parse
 
 
 def _rate_limit(value: str) -> RateLimits | None:
@@ -196,7 +198,7 @@ def _docker_host(value: str) -> str:
 class Setting(Struct, frozen=True):
     """One row. The values of a `repeatable` setting are joined by commas before they are parsed.
 
-    The flag of a `switch` needs no value.
+    The flag of a `switch` needs no value. `parse_pair` parses one entry of a setting that is a mapping.
     """
 
     name: str
@@ -206,6 +208,7 @@ class Setting(Struct, frozen=True):
     env: str = ""
     repeatable: bool = False
     switch: bool = False
+    parse_pair: Callable[[str, str], tuple[str, str]] | None = None
 
     @property
     def flag(self) -> str:
@@ -279,12 +282,15 @@ SETTINGS: tuple[Setting, ...] = (
         "auto, off, or a number",
         "Processes and threads reserved for the daemon, the engine and the system.",
     ),
-    Setting("label", _labels, "key=value", "Node label.", env="HIVEMIND_LABELS", repeatable=True),
+    Setting(
+        "label", _pairs(_label), "key=value", "Node label.", env="HIVEMIND_LABELS", repeatable=True, parse_pair=_label
+    ),
     Setting(
         "credential_helper",
-        _helpers,
+        _pairs(_helper),
         "HOST=NAME, for the program docker-credential-NAME",
         "Credential helper for an image registry, such as 1234.dkr.ecr.eu-west-1.amazonaws.com=ecr-login.",
+        parse_pair=_helper,
         repeatable=True,
     ),
     Setting("trivy", _text, "a program, or off", "Trivy executable for image scans (default: `trivy` in PATH)."),

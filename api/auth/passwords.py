@@ -15,12 +15,20 @@ MAX_WAITING = 100
 
 
 def hash_password(password: str) -> str:
-    """Takes about 30 ms, so call it in a worker thread."""
+    """Takes 30 to 60 ms, so call it in a worker thread."""
     return nacl.pwhash.argon2id.str(password.encode(), opslimit=_PASSES, memlimit=_MEMORY_BYTES).decode()
 
 
 def verify_password(password_hash: str, password: str) -> bool:
-    """Takes about 30 ms, so call it in a worker thread. False also if `password_hash` is malformed."""
+    """Takes about 30 ms, so call it in a worker thread. False also if `password_hash` is malformed.
+
+    A byte-order mark does not count: releases up to 0.6.0 kept that of a password file.
+    """
+    other = password[1:] if password.startswith("\ufeff") else f"\ufeff{password}"
+    return _matches(password_hash, password) or _matches(password_hash, other)
+
+
+def _matches(password_hash: str, password: str) -> bool:
     try:
         return nacl.pwhash.argon2id.verify(password_hash.encode(), password.encode())
     except (nacl.exceptions.InvalidkeyError, nacl.exceptions.ValueError):

@@ -16,6 +16,7 @@ IGNORING_KEYS = frozenset(
         "POST /images/build",
         "POST /images/check-login",
         "POST /stacks/{stack_name}/compose",
+        "POST /variables/parse",
     }
 )
 """Queries that are sent by POST, and the build, whose response is a stream."""

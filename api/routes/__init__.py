@@ -10,6 +10,7 @@ top_level_domains.py  detects namespace names that would shadow public or local 
 apps.py              apps; deployments.py: their changes and history; app_requests.py: their access logs
 stacks.py            compose projects; git_stacks.py: their repositories; manifests.py: Kubernetes manifests
 stack_deploys.py     a stack's deploys; stack_history.py: one list of them, its builds and its restores
+variables.py         parses the text of a .env file
 stack_settings.py    the variables, domains and other settings that a stack keeps across deploys
 clones.py            rollbacks with data, clones of stacks, and restore tests
 long_operations.py   the long operations in progress, and what they wait for

@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 from msgspec import Struct
 from msgspec.structs import replace
+from nacl.exceptions import CryptoError
 
 from api.admission.host_access.dumps import approve_dump, authorise_commands
 from api.dispatch.call import Call, refuse_problems
@@ -119,10 +120,18 @@ def _is_guarded(call: Call, given: S3Body, known: BackupSpec | None) -> bool:
     return before.guarded or (moves and not call.author.may_change_nodes)
 
 
+def _lacks_only_mark(call: Call, passphrase: str, sealed: bytes | None) -> bool:
+    """Releases up to 0.6.0 sent the byte-order mark of a passphrase file. The schedule's WAL archive still needs it."""
+    try:
+        return bool(passphrase and sealed and call.deps.unseal(sealed) == f"\ufeff{passphrase}".encode())
+    except CryptoError:
+        return False
+
+
 def _spec(call: Call, body: ScheduleBody, known: BackupSpec | None = None) -> BackupSpec:
     """Raises InvalidRequest, PermissionDenied."""
     passphrase = None if known is None else known.passphrase_sealed
-    if body.passphrase is not None:
+    if body.passphrase is not None and not _lacks_only_mark(call, body.passphrase, passphrase):
         passphrase = _seal(call)(body.passphrase.encode()) if body.passphrase else None
     spec = BackupSpec(
         **same_fields(BackupTiming, body),

@@ -19,6 +19,7 @@ from msgspec import Struct, field
 
 from consensus.model.secret_references import SHORTEST_NUMBER
 from hivemind.deploying.errors import InvalidInput
+from hivemind.secret_files import BadSecretFile, read_secret_file
 
 KEY_VARIABLE = "SOPS_AGE_KEY"
 _FILE_VARIABLE = "SOPS_AGE_KEY_FILE"
@@ -56,7 +57,7 @@ class Keyring(Struct, frozen=True):
 
         def read_keys() -> str:
             file = environment.get(_FILE_VARIABLE)
-            in_file = Path(file).read_text("utf-8", errors="replace") if file else ""
+            in_file = read_secret_file(Path(file), may_be_empty=True) if file else ""
             return f"{environment.get(KEY_VARIABLE, '')}\n{in_file}"
 
         return cls(read_keys, f"set {_FILE_VARIABLE} or {KEY_VARIABLE}")
@@ -69,8 +70,8 @@ class Keyring(Struct, frozen=True):
             return self._decrypt(path, data)
         except Undecryptable as error:
             raise InvalidInput(f"{path} is encrypted by SOPS, and {error}") from None
-        except OSError as error:
-            raise InvalidInput(f"{_FILE_VARIABLE}: {error.filename}: {error.strerror}") from None
+        except BadSecretFile as error:
+            raise InvalidInput(f"{_FILE_VARIABLE}: {error}") from None
         except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
             raise InvalidInput(f"{path} is encrypted by SOPS, and damaged: try `sops decrypt` on it") from None
 

@@ -39,7 +39,7 @@ from hivemind.peer.channel import PeerChannel
 from hivemind.peer.identity import Identity
 from hivemind.peer.join import request_vouch
 from hivemind.peer.token import JoinToken
-from hivemind.peer.vouch import UNFOUNDED, Vouch, vouching
+from hivemind.peer.vouch import UNFOUNDED, Vouch, join_secret_of, vouching
 from runtime.peers.errors import PeerError, PeerRefusal, PeerUnreachable
 
 log = structlog.get_logger()
@@ -89,6 +89,7 @@ class _Unfounded:
         self._config = config
         self._node_id = node_id
         self._join_secret = join_secret
+        self._marked_secret = ""
         self._vouch = Vouch(member=False, instance=secrets.token_hex(16), seeds=_seeds_text(config.join))
         identity, self._token = _throwaway(node_id, join_secret)
         self._own: Address | None = next((seed for seed in config.join if self._is_own(seed)), None)
@@ -132,6 +133,8 @@ class _Unfounded:
         """None where this machine itself has answered."""
         try:
             vouch, token = await request_vouch(seed, self._join_secret, node_id=self._node_id)
+            if token is None and vouch.member:
+                vouch, token = await request_vouch(seed, await self._derive_marked_secret(), node_id=self._node_id)
         except PeerUnreachable as error:
             return NoAnswer(error.reason.removeprefix(f"cannot connect to {seed[0]}:{seed[1]}: "))
         except PeerRefusal as error:
@@ -148,6 +151,12 @@ class _Unfounded:
             self._own = min(self._own or seed, seed)
             return None
         return IsUnfounded() if vouch.seeds == self._vouch.seeds else Differs("join")
+
+    async def _derive_marked_secret(self) -> str:
+        """A cluster that 0.6.0 or earlier founded has kept the byte-order mark of its `cluster_secret_file`."""
+        if not self._marked_secret:
+            self._marked_secret = await trio.to_thread.run_sync(join_secret_of, f"\ufeff{self._config.cluster_secret}")
+        return self._marked_secret
 
     def _is_own(self, seed: Address) -> bool:
         return seed[1] == self._config.peer_port and seed[0] in (self._config.advertise, self._config.bind)

@@ -7,7 +7,9 @@ as final, so that truncated archives are rejected.
 
 from __future__ import annotations
 
+import codecs
 from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import IO
 
 from msgspec import Struct
@@ -27,6 +29,8 @@ _MOST_BYTES = PIECE_BYTES + stream.crypto_secretstream_xchacha20poly1305_ABYTES
 SALT_BYTES = pwhash.argon2id.SALTBYTES
 _HEADER_BYTES = stream.crypto_secretstream_xchacha20poly1305_HEADERBYTES
 _FINAL = stream.crypto_secretstream_xchacha20poly1305_TAG_FINAL
+_State = stream.crypto_secretstream_xchacha20poly1305_state
+_NO_END = "the archive is truncated: its end is missing"
 
 
 class SealBroken(Exception):
@@ -92,25 +96,61 @@ def opened(sealed: IO[bytes], passphrase: bytes | Key) -> Iterator[bytes]:
 
     Raises SealBroken, and with a passphrase KeyUnavailable.
     """
+    with _translate_errors():
+        _, state, (piece, tag) = _open_start(sealed, passphrase)
+        while True:
+            if piece:
+                yield piece
+            if (chunk := _read_chunk(sealed)) is None:
+                break
+            piece, tag = stream.crypto_secretstream_xchacha20poly1305_pull(state, chunk)
+    if tag != _FINAL:
+        raise SealBroken(_NO_END)
+
+
+def find_key(sealed: IO[bytes], passphrase: bytes) -> Key:
+    """Return the key that opens the start of an archive. Arguments and errors are those of `opened`."""
+    with _translate_errors():
+        return _open_start(sealed, passphrase)[0]
+
+
+def _open_start(sealed: IO[bytes], passphrase: bytes | Key) -> tuple[Key, _State, tuple[bytes, int]]:
+    """Return the key, the state of the stream, and the first piece with its tag."""
     salt, header = read_exactly(sealed, SALT_BYTES), read_exactly(sealed, _HEADER_BYTES)
     if len(header) < _HEADER_BYTES:
         raise SealBroken("the archive is truncated: its header is incomplete")
-    state = stream.crypto_secretstream_xchacha20poly1305_state()
-    tag = -1
-    try:
-        key = passphrase if isinstance(passphrase, Key) else derive_key(passphrase, salt)
+    if (chunk := _read_chunk(sealed)) is None:
+        raise SealBroken(_NO_END)
+
+    def pull(key: Key) -> tuple[Key, _State, tuple[bytes, int]]:
+        state = _State()
         stream.crypto_secretstream_xchacha20poly1305_init_pull(state, header, key.secret)
-        while length := read_exactly(sealed, _LENGTH_BYTES):
-            size = int.from_bytes(length, "big")
-            if size > _MOST_BYTES:
-                raise CryptoError(f"a piece of {size} bytes")
-            piece, tag = stream.crypto_secretstream_xchacha20poly1305_pull(state, read_exactly(sealed, size))
-            if piece:
-                yield piece
+        return key, state, stream.crypto_secretstream_xchacha20poly1305_pull(state, chunk)
+
+    if isinstance(passphrase, Key):
+        return pull(passphrase)
+    try:
+        return pull(derive_key(passphrase, salt))
+    except CryptoError:
+        # Releases up to 0.6.0 kept the byte-order mark of a passphrase file.
+        return pull(derive_key(codecs.BOM_UTF8 + passphrase, salt))
+
+
+def _read_chunk(sealed: IO[bytes]) -> bytes | None:
+    """Return the next encrypted piece; None at the end."""
+    if not (length := read_exactly(sealed, _LENGTH_BYTES)):
+        return None
+    if (size := int.from_bytes(length, "big")) > _MOST_BYTES:
+        raise CryptoError(f"a piece of {size} bytes")
+    return read_exactly(sealed, size)
+
+
+@contextmanager
+def _translate_errors() -> Iterator[None]:
+    try:
+        yield
     except (CryptoError, ValueError, TypeError) as error:
         raise SealBroken("the passphrase is wrong, or the archive is damaged") from error
-    if tag != _FINAL:
-        raise SealBroken("the archive is truncated: its end is missing")
 
 
 def read_exactly(source: IO[bytes], size: int) -> bytes:

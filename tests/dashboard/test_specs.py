@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from typing import Any
 
 import pytest
@@ -34,7 +35,8 @@ CASES: list[tuple[str, dict[str, Any], dict[str, Any], dict[str, Any], list[str]
     ("one field", APP, {"replicas": "3"}, {"replicas": 3}, ["--replicas", "3"]),
     ("an empty field", APP, {"memory": ""}, {"resources": {"cpu": 0.5}}, ["--file", "spec.json"]),
     ("an added line", APP, {"volumes": "data:/data:ro\nlogs:/logs"}, {"volumes": [*APP["volumes"], {"name": "logs", "mount_path": "/logs"}]}, ["--file", "spec.json"]),  # noqa: E501
-    ("a variable beside others", {"name": "a", "env": ENV}, {"env": "FORMAT=%d\\n\nPROMPT=> \nKEY=a\\r\\nb\nLEVEL=2"}, {"env": {**ENV, "LEVEL": "2"}}, ["--file", "spec.json"]),  # noqa: E501
+    ("a variable beside others", {"name": "a", "env": ENV}, {"env": "FORMAT=%d\\n\nPROMPT='> '\nKEY=\"a\\r\\nb\"\nLEVEL=2"}, {"env": {**ENV, "LEVEL": "2"}}, ["--file", "spec.json"]),  # noqa: E501
+    ("a pasted .env", {}, {"name": "a", "env": '# mail\nexport A="b c" # d'}, {"name": "a", "env": {"A": "b c"}}, ["--file", "spec.json"]),  # noqa: E501
     ("a new app", {}, {"name": "a", "image": "b", "secrets": "K=s\nt:/t"}, {"name": "a", "image": "b", "secrets": [{"name": "s", "env": "K"}, {"name": "t", "target": "/t"}]}, [*NEW, "--secret", "K=s", "--secret", "t:/t"]),  # noqa: E501
     ("arguments", {}, {"name": "a", "image": "b", "args": "-c 'd e'"}, {"name": "a", "image": "b", "args": ["-c", "d e"]}, [*NEW, "--", "-c", "d e"]),  # noqa: E501
 ]  # fmt: skip
@@ -61,10 +63,24 @@ def test_only_changed_fields_change_the_spec(open_page: Any) -> None:
       const { APP } = await import("/pages/deploy/spec.js");
       const { changedSpec, fieldsOf, flagsOf } = await import("/parts/settings.js");
       const fields = { ...fieldsOf(APP, spec), ...typed };
-      return [changedSpec(APP, spec, fields), flagsOf(APP, spec, fields)];
+      return [await changedSpec(APP, spec, fields), flagsOf(APP, spec, fields)];
     }"""
     for name, spec, typed, changes, flags in CASES:
         assert page.evaluate(change, [spec, typed]) == [{**spec, **changes}, flags], name
+
+
+def test_variables_are_read_as_they_were_written(open_page: Any) -> None:
+    page = open_page()
+    load_modules(page)
+    read = """async ([env, more]) => {
+      const { env: field } = (await import("/pages/deploy/spec.js")).APP;
+      return field.read(field.write(env) + more, env);
+    }"""
+    parts = ["", "a", " ", "#", "$", "$A", "'", '"', "\\", "\n", "\r", "=", "ü"]
+    env = {f"V{i}": "".join(each) for i, each in enumerate(itertools.product(parts, repeat=3))} | {"Log:Level": "1"}
+    assert page.evaluate(read, [env, ""]) == env
+    with pytest.raises(PlaywrightError, match="Environment: line 2: KEY refers to an unset variable"):
+        page.evaluate(read, [{}, "\nKEY=pa$word"])
 
 
 def test_ports_that_only_domains_name_are_added(open_page: Any) -> None:

@@ -213,7 +213,7 @@ def test_settings_for_the_first_start_do_not_block_later_starts(tmp_path: Path, 
     assert load({"data_dir": str(_member(tmp_path)), **given}, {}).first_start == tuple(given)
 
 
-@pytest.mark.parametrize(("content", "words"), [(b"", "empty"), (b" \n", "empty"), (b"\xff\xfe", "text")])
+@pytest.mark.parametrize(("content", "words"), [(b"", "empty"), (b" \n", "empty"), (b"\xff\xfd", "text")])
 def test_a_file_without_a_secret_is_refused(tmp_path: Path, content: bytes, words: str) -> None:
     (tmp_path / "password").write_bytes(content)
     with pytest.raises(ConfigError, match=rf"admin_password_file .*{words}"):

@@ -264,6 +264,7 @@ def _documents(scene: Scene) -> dict[str, Any]:
         ),
         "POST /stacks/{stack_name}/deploys/{number}/cancel": of_deploy(None),
         "POST /stacks/{stack_name}/deploys/{number}/redeploy": of_deploy({"timeout": 60}),
+        "POST /variables/parse": lambda name: Write({"text": "A=1"}),
         "POST /stacks/{stack_name}/compose": compose_file,
         "PATCH /stacks/{stack_name}/settings": _after(
             scene,

@@ -7,6 +7,21 @@ import pytest
 from tests.tidy.sources import sources
 
 MECHANISMS = {
+    "a file with a secret is read by hivemind/secret_files.py, for flags through `secret_file_option`": (
+        r"(passphrase|password|secret|token|key_file).{0,60}\.read_(text|bytes)\("
+        r'|click\.option\(\s*"--[a-z0-9-]*(passphrase|password|secret|token|key)[a-z-]*-file"',
+        {
+            "api/auth/weak_passwords.py": "a list that is part of the program",
+            "hivemind/cli/connection/saved_contexts.py": "the token that `login` has written",
+        },
+    ),
+    "the syntax of .env is parsed by api/formats/compose/loader/env_file.py": (
+        r"export\\s|export\[\^|removeprefix\(.export |startswith\(.export |import dotenv|from dotenv",
+        {
+            "api/formats/compose/loader/env_file.py": "the mechanism",
+            "hivemind/deploying/decrypted_variables.py": "the names in the metadata of SOPS",
+        },
+    ),
     "a task for each wanted key is `Workers` of runtime/supervision/workers.py": (
         r"dict\[.*CancelScope",
         {

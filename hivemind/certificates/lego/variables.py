@@ -10,13 +10,14 @@ import re
 from collections.abc import Collection, Mapping
 from urllib.parse import quote, quote_plus
 
+from api.formats.compose.loader.env_file import split_assignments
+from api.formats.compose.loader.errors import ComposeError
 from hivemind.certificates.acme import AcmeError
 
 SETTING = "domains.dns_provider_secret"
 _DOCUMENTED = re.compile(r'^\s*- "([A-Z0-9_]+)":(.*)$', re.MULTILINE)
 _NAMES_FILE = re.compile(r".*_(FILE|PATH|DIR|PROFILE|LOAD_CONFIG)")
 _DESCRIBES_FILE = re.compile(r"\bpath\b|\bfile location\b", re.IGNORECASE)
-_ASSIGNMENT = re.compile(r"(?:export\s+)?(\w+)\s*=\s*([^\0]*)")
 _USUAL_NAME = re.compile(r"[A-Z][A-Z0-9]*(_[A-Z0-9]+)+|[A-Z]{1,8}")
 """Other text before an equals sign may be a token in base64."""
 _CONFIDENTIAL = re.compile(r"KEY|SECRET|PASS|TOKEN")
@@ -36,15 +37,18 @@ def parse_variables(text: str, allowed: Collection[str]) -> dict[str, str]:
         AcmeError: a line has another form, or its name is not in `allowed`. The message has no value.
     """
     variables: dict[str, str] = {}
-    for number, line in enumerate(map(str.strip, text.removeprefix("\ufeff").split("\n")), 1):
-        if not line or line.startswith("#"):
-            continue
-        found = _ASSIGNMENT.fullmatch(line)
-        if found is None or found[1] not in allowed:
-            got = f"; {found[1]} is not allowed" if found and _USUAL_NAME.fullmatch(found[1]) else ""
-            raise AcmeError(f"{SETTING}: line {number}: expected NAME=VALUE with one of {', '.join(allowed)}{got}")
-        value = found[2]
-        variables[found[1]] = value[1:-1] if len(value) > 1 and value[0] == value[-1] in "\"'" else value
+    choices = f"with one of {', '.join(allowed)}"
+    try:
+        assignments = list(split_assignments(text, raw=True))
+    except ComposeError as error:
+        raise AcmeError(f"{SETTING}: {error} {choices}") from None
+    for each in assignments:
+        if each.text is None or "\0" in each.text or each.name not in allowed:
+            is_named = each.text is not None and each.name not in allowed and _USUAL_NAME.fullmatch(each.name)
+            got = f"; {each.name} is not allowed" if is_named else ""
+            raise AcmeError(f"{SETTING}: line {each.line}: expected NAME=VALUE {choices}{got}")
+        value = each.text.strip()
+        variables[each.name] = value[1:-1] if len(value) > 1 and value[0] == value[-1] in "\"'" else value
     if not variables:
         raise AcmeError(f"{SETTING}: expected a secret with lines of NAME=VALUE, of {', '.join(allowed)}")
     return variables

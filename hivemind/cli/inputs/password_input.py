@@ -8,6 +8,8 @@ import warnings
 
 import click
 
+from hivemind.secret_files import BadSecretFile, decode_secret
+
 password_stdin_option = click.option("--password-stdin", is_flag=True, help="Read the password from standard input.")
 code_option = click.option("--code", help="Two-factor code or recovery code. Prompted for if needed.")
 
@@ -35,7 +37,7 @@ def ask_password(text: str, *, twice: bool = False) -> str:
                 raise getpass.GetPassWarning  # There, getpass would wait for keys even without a console.
             return str(click.prompt(text, hide_input=True, confirmation_prompt=twice, err=True))
         except getpass.GetPassWarning:
-            password = sys.stdin.readline().rstrip("\r\n")
+            password = sys.stdin.readline().removeprefix("\ufeff").rstrip("\r\n")
     if not password:
         raise click.UsageError("there is no terminal to ask for the password: use --password-stdin")
     if twice and sys.stdin.readline().rstrip("\r\n") not in ("", password):
@@ -45,7 +47,15 @@ def ask_password(text: str, *, twice: bool = False) -> str:
 
 def read_password() -> str:
     """Read a password from standard input, without the newline at its end. Raises click.UsageError if there is none."""
-    password = sys.stdin.read().rstrip("\r\n")
+    data = sys.stdin.buffer.read()
+    try:
+        password = decode_secret(data, "--password-stdin").rstrip("\r\n")
+    except BadSecretFile as error:
+        try:
+            # On Windows, pipes have the console's code page.
+            password = data.decode(sys.stdin.encoding).rstrip("\r\n")
+        except UnicodeDecodeError:
+            raise click.UsageError(str(error)) from None
     if not password:
         raise click.UsageError("--password-stdin: standard input has no password")
     return password

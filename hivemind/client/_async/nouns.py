@@ -44,6 +44,7 @@ from hivemind.client._async.stack_settings import AsyncStackSettingMethods
 from hivemind.client._async.stacks import AsyncStackMethods
 from hivemind.client._async.survival import AsyncSurvivalMethods
 from hivemind.client._async.tenants import AsyncTenantMethods
+from hivemind.client._async.variables import AsyncVariableMethods
 from hivemind.client._async.volume_files import AsyncVolumeFileMethods
 from hivemind.client._async.volumes import AsyncVolumeMethods
 
@@ -57,6 +58,7 @@ class AsyncNounMethods(
     AsyncStackDeployMethods,
     AsyncStackHistoryMethods,
     AsyncStackSettingMethods,
+    AsyncVariableMethods,
     AsyncManifestMethods,
     AsyncHelmMethods,
     AsyncClusterMethods,

@@ -44,6 +44,7 @@ from hivemind.client._sync.stack_settings import SyncStackSettingMethods
 from hivemind.client._sync.stacks import SyncStackMethods
 from hivemind.client._sync.survival import SyncSurvivalMethods
 from hivemind.client._sync.tenants import SyncTenantMethods
+from hivemind.client._sync.variables import SyncVariableMethods
 from hivemind.client._sync.volume_files import SyncVolumeFileMethods
 from hivemind.client._sync.volumes import SyncVolumeMethods
 
@@ -57,6 +58,7 @@ class SyncNounMethods(
     SyncStackDeployMethods,
     SyncStackHistoryMethods,
     SyncStackSettingMethods,
+    SyncVariableMethods,
     SyncManifestMethods,
     SyncHelmMethods,
     SyncClusterMethods,

@@ -43,6 +43,7 @@ stack_settings stack settings
 stacks         stacks
 survival       survival
 tenants        tenants
+variables      variables
 volume_files   volume files
 volumes        volumes
 """
@@ -386,6 +387,9 @@ from hivemind.client.models.tenants import (
     TenantNamespace,
     TenantUsage,
 )
+from hivemind.client.models.variables import (
+    ParsedVariables,
+)
 from hivemind.client.models.volume_files import (
     UploadedFile,
     VolumeDirectory,
@@ -547,6 +551,7 @@ __all__ = [
     "Owned",
     "Owner",
     "Page",
+    "ParsedVariables",
     "PendingFailover",
     "Permission",
     "Pipeline",

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 
 from api.formats.text_files import decode_file
@@ -19,17 +19,11 @@ from runtime.volumes.results import ArchiveRefused, VolumeError
 
 
 class Passphrase:
-    """The contents of a passphrase's file; None if the user gave none.
+    """The forms of a passphrase to try, from `list_passphrases`; none if the user gave no file."""
 
-    The command line strips white space from passphrases, but the API takes them as they are. So both forms are tried.
-    """
-
-    def __init__(self, text: bytes | None) -> None:
-        self._text, forms = text, []
-        if text is not None:
-            forms = [text.decode(errors="surrogateescape").strip().encode(errors="surrogateescape"), text.strip()]
-            forms += [text.removesuffix(b"\n"), text]
-        self._forms = list(dict.fromkeys(forms))
+    def __init__(self, forms: Sequence[bytes]) -> None:
+        self._forms = list(forms)
+        self._text = forms[0] if forms else None
 
     async def unlock(self, location: Location) -> Repository | None:
         """Return the backup repository at a location; None if it has none. Raises StoreError."""

@@ -55,14 +55,17 @@ async def read_stored(store: BackupStore, name: str, secret: Secret) -> AsyncIte
 
 async def read_key(store: BackupStore, name: str, passphrase: bytes) -> sealing.Key:
     """Derive the key of an encrypted backup, for all objects with its salt. Raises as `read_stored`."""
-    size, start = len(sealing.MAGIC) + sealing.SALT_BYTES, b""
+
+    def find(source: IO[bytes]) -> sealing.Key:
+        if sealing.read_exactly(source, len(sealing.MAGIC)) != sealing.MAGIC:
+            raise ArchiveRefused("not an encrypted archive")
+        try:
+            return sealing.find_key(source, passphrase)
+        except sealing.SealBroken as error:
+            raise ArchiveRefused(str(error)) from error
+
     async with read_stored(store, name, None) as pieces:
-        async for piece in pieces:
-            if len(start := start + piece) >= size:
-                break
-    if len(start) < size or not start.startswith(sealing.MAGIC):
-        raise ArchiveRefused("not an encrypted archive")
-    return await trio.to_thread.run_sync(sealing.derive_key, passphrase, start[len(sealing.MAGIC) : size])
+        return await trio.to_thread.run_sync(find, cast(IO[bytes], ThreadReader(pieces)))
 
 
 class _StoredPieces(AsyncIterator[bytes]):

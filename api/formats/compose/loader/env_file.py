@@ -35,7 +35,7 @@ _ESCAPES = dict(zip('abfnrtv"\\$', '\a\b\f\n\r\t\v"\\$', strict=True))
 _CURLY = "\u201c\u201d\u201e\u2018\u2019\u201a\u00ab\u00bb"
 
 
-class _Assignment(Struct, frozen=True):
+class Assignment(Struct, frozen=True):
     """A variable of a file.
 
     Attributes:
@@ -50,35 +50,53 @@ class _Assignment(Struct, frozen=True):
 
 
 def parse_env_variables(
-    text: str, variables: Mapping[str, str] = {}, *, raw: bool = False, allowance: Allowance | None = None
+    text: str,
+    variables: Mapping[str, str] = {},
+    *,
+    raw: bool = False,
+    allowance: Allowance | None = None,
+    warnings: list[str] | None = None,
 ) -> dict[str, str]:
     """Return the variables in `text`, in order. Values may use `variables`, which take precedence, and earlier ones.
 
     A name without a value has the one in `variables`, or is left out. With `raw`, quotes, dollar signs and comments
-    after a value are part of it.
+    after a value are part of it. Lines that lose some of their text are added to `warnings`.
     """
     found: dict[str, str] = {}
     known, allowance = ChainMap(cast("dict[str, str]", variables), found), allowance or get_allowance("variables")
-    for one in _split_assignments(text, raw=raw):
+    warnings = [] if warnings is None else warnings
+    for one in split_assignments(text, raw=raw):
         if one.text is None:
             if one.name in variables:
                 found[one.name] = variables[one.name]
+            else:
+                # The word may be a part of a key.
+                warnings.append(f"line {one.line} is ignored: expected NAME=VALUE")
         elif raw:
             found[one.name] = one.text
         elif one.quote == "'":
             found[one.name] = one.text.replace("\\'", "'")
         else:
-            value = one.text
+            value, unset = one.text, set[str]()
             if one.quote:
                 value = _ESCAPE.sub(lambda match: "$$" if match[1] == "$" else _unescape(match[1]), value)
             try:
-                found[one.name] = interpolate(value, known, allowance=allowance)
+                found[one.name] = interpolate(value, known, unset=unset, allowance=allowance)
             except MalformedVariable:
                 expected = "expected ${NAME} or ${NAME:-default}, and $$ for a dollar sign"
                 raise ComposeError(f"line {one.line}: {one.name}: {expected}") from None
             except ComposeError as error:
                 raise ComposeError(f"line {one.line}: {error}") from None
+            if unset:
+                advice = "use single quotes to keep a dollar sign"
+                warnings.append(f"line {one.line}: {one.name} refers to an unset variable, which is empty; {advice}")
     return found
+
+
+def parse_pasted_variables(text: str) -> tuple[dict[str, str], list[str]]:
+    """Return the variables of a ``.env`` that is not part of a project, and warnings."""
+    warnings: list[str] = []
+    return parse_env_variables(text, allowance=Allowance("variables"), warnings=warnings), warnings
 
 
 def parse_imported_variables(text: str, *, expand: bool | None = None) -> dict[str, str]:
@@ -89,7 +107,7 @@ def parse_imported_variables(text: str, *, expand: bool | None = None) -> dict[s
     """
     variables: dict[str, str] = {}
     allowance = Allowance("variables")
-    for one in _split_assignments(text):
+    for one in split_assignments(text):
         if one.text is None or not _IMPORTED_NAME.fullmatch(one.name):
             raise _make_syntax_error(one.line)
         if one.text[:1] and one.text[0] in _CURLY and not one.quote:
@@ -102,7 +120,7 @@ def parse_imported_variables(text: str, *, expand: bool | None = None) -> dict[s
     return variables
 
 
-def _split_assignments(text: str, *, raw: bool = False) -> Iterator[_Assignment]:
+def split_assignments(text: str, *, raw: bool = False) -> Iterator[Assignment]:
     text = text.removeprefix("\ufeff")
     if raw or "\n" not in text:
         text = text.replace("\r\n", "\n").replace("\r", "\n")
@@ -119,17 +137,17 @@ def _split_assignments(text: str, *, raw: bool = False) -> Iterator[_Assignment]
         end = text.find("\n", at)
         end = len(text) if end < 0 else end
         if not found["sign"]:
-            yield _Assignment(line, name, None)
+            yield Assignment(line, name, None)
         elif raw:
-            yield _Assignment(line, name, text[at:end])
+            yield Assignment(line, name, text[at:end])
         else:
             at += len(text[at:end]) - len(text[at:end].lstrip(_LEADING_SPACE))
             quote = text[at : at + 1]
             if quote in _QUOTED:
                 value, at = _read_quoted(text, at, line, name)
-                yield _Assignment(line, name, value, quote)
+                yield Assignment(line, name, value, quote)
                 continue
-            yield _Assignment(line, name, text[at:end].partition(" #")[0].rstrip())
+            yield Assignment(line, name, text[at:end].partition(" #")[0].rstrip())
         at = end + 1
 
 
@@ -157,7 +175,7 @@ def _make_syntax_error(line: int) -> ComposeError:
 
 
 def _expand_value(
-    one: _Assignment, text: str, variables: Mapping[str, str], expand: bool | None, allowance: Allowance
+    one: Assignment, text: str, variables: Mapping[str, str], expand: bool | None, allowance: Allowance
 ) -> str:
     """Return `text` with its escapes and references replaced."""
 

@@ -9,7 +9,9 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.commands.backups.options import S3_SCHEME, SECRET_FILE, location_options, parse_location, point_option
+from hivemind.cli.commands.backups.options import S3_SCHEME, location_options, parse_location, point_option
+from hivemind.cli.inputs.secret_options import secret_file_option
+from hivemind.secret_files import list_passphrases
 from hivemind.terminal.printing import show
 from hivemind.terminal.remarks import Exit, print_remark, warn
 from hivemind.terminal.terminal_text import ByteOutput
@@ -32,7 +34,7 @@ _COLUMNS = {"NAME": "name", "KIND": "kind", "TIME": "time", "BYTES": "bytes", "E
 @click.option("--list", "lists_files", is_flag=True, help="List the files in the recovery point.")
 @click.option("--verify", is_flag=True, help="Verify all recovery points, or only NAME and --point.")
 @click.option("--salvage", is_flag=True, help="With --to, extract a damaged backup, and list the damaged files.")
-@click.option("--passphrase-file", type=SECRET_FILE, help="File with the backup passphrase.")
+@secret_file_option("--passphrase-file", "passphrases", list_passphrases, help="File with the backup passphrase.")
 @location_options
 @click.option("--output", "-o", type=click.Choice(["table", "json", "yaml"]), default="table", show_default=True)
 def export(
@@ -44,7 +46,7 @@ def export(
     lists_files: bool,
     verify: bool,
     salvage: bool,
-    passphrase_file: Path | None,
+    passphrases: list[bytes] | None,
     output: str,
     **s3: Any,
 ) -> None:
@@ -83,7 +85,7 @@ def export(
             is_good = await _show_points(finding.select_points(points, point), output, verify=verify)
             return is_good and not (verify and problems)
         chosen = finding.choose_point(points, point)
-        if passphrase_file is not None and not chosen.summary.encrypted:
+        if passphrases is not None and not chosen.summary.encrypted:
             warn(f"{chosen.summary.point} is not encrypted, so anybody with access to {location} could have written it")
         chosen.salvages = salvage
         try:
@@ -96,9 +98,7 @@ def export(
 
     with report_problems():
         try:
-            if not run_interruptible(
-                work, Passphrase(None if passphrase_file is None else passphrase_file.read_bytes())
-            ):
+            if not run_interruptible(work, Passphrase(passphrases or ())):
                 sys.exit(Exit.GENERAL)
         except ExportError as error:
             raise click.ClickException(str(error)) from error

@@ -5,12 +5,13 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Mapping
 from datetime import UTC
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 import click
 
 from hivemind.cli.inputs.option_groups import combine_options
+from hivemind.cli.inputs.secret_options import secret_file_option
+from hivemind.secret_files import read_secret_file
 from hivemind.terminal.remarks import print_remark
 
 if TYPE_CHECKING:
@@ -19,9 +20,10 @@ if TYPE_CHECKING:
 
 F = TypeVar("F", bound=Callable[..., Any])
 S3_SCHEME = "s3://"
-SECRET_FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
-_MOST_SECRET_BYTES = 64 << 10
 
+S3_SECRET_OPTION: Callable[[Any], Any] = secret_file_option(
+    "--s3-secret-key-file", "s3_secret_key", read_secret_file, help="File with the secret access key."
+)
 S3_SERVICE_OPTIONS = (
     click.option("--s3-endpoint", help="S3 endpoint URL (default: AWS)."),
     click.option("--s3-region", help="S3 region."),
@@ -35,7 +37,7 @@ location_options = combine_options(
     (
         *S3_SERVICE_OPTIONS,
         click.option("--s3-access-key-id", help="Access key ID (default: from the machine's environment or role)."),
-        click.option("--s3-secret-key-file", type=SECRET_FILE, help="File with the secret access key."),
+        S3_SECRET_OPTION,
     )
 )
 
@@ -73,8 +75,8 @@ def parse_location(text: str, options: Mapping[str, Any]) -> GivenLocation:
             raise click.UsageError(f"LOCATION: expected {expected}, got {text!r}")
         # On Windows, a node's absolute path would get a drive letter.
         return GivenLocation(DirectoryTarget(path=text if text.startswith("/") else os.path.abspath(text)))
-    key_file = given.pop("secret_key_file", None)
-    if (key_file is None) != ("access_key_id" not in given):
+    secret_key = given.pop("secret_key", None)
+    if (secret_key is None) != ("access_key_id" not in given):
         raise click.UsageError("expected both --s3-access-key-id and --s3-secret-key-file, or neither")
     bucket, _, prefix = text.removeprefix(S3_SCHEME).partition("/")
     try:
@@ -83,37 +85,14 @@ def parse_location(text: str, options: Mapping[str, Any]) -> GivenLocation:
         raise click.UsageError(f"LOCATION or --s3-…: {error}") from error
     for field, problem in S3Place.problems(target):
         raise click.UsageError(f"{'--s3-endpoint' if field == 'endpoint' else 'LOCATION'}: {problem}")
-    return GivenLocation(target, None if key_file is None else read_secret(key_file, "--s3-secret-key-file"))
-
-
-def read_secret(path: Path, flag: str) -> str:
-    """Return a file's text without the white space around it. Raises click.UsageError."""
-    from api.formats.text_files import decode_file
-
-    try:
-        with path.open("rb") as file:
-            data = file.read(_MOST_SECRET_BYTES + 1)
-        if len(data) > _MOST_SECRET_BYTES:
-            raise click.UsageError(f"{flag}: expected at most {_MOST_SECRET_BYTES >> 10} KiB in {path}")
-        text = decode_file(data).strip()
-    except (OSError, ValueError) as error:
-        raise click.UsageError(f"{flag}: {error}") from error
-    if not text:
-        raise click.UsageError(f"{flag}: {path} is empty")
-    return text
+    return GivenLocation(target, secret_key)
 
 
 def passphrase_option(
     *, required: bool = False, help: str = "File with the passphrase of the backup repository."
 ) -> Callable[[F], F]:
     """Return ``--passphrase-file``, which passes the file's text as `passphrase`."""
-
-    def read(context: click.Context, parameter: click.Parameter, path: Path | None) -> str | None:
-        return None if path is None else read_secret(path, "--passphrase-file")
-
-    return click.option(
-        "--passphrase-file", "passphrase", type=SECRET_FILE, required=required, callback=read, help=help
-    )
+    return secret_file_option("--passphrase-file", "passphrase", read_secret_file, required=required, help=help)
 
 
 def _parse_point(context: click.Context, parameter: click.Parameter, text: str | None) -> str | None:

@@ -15,6 +15,7 @@ from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.templates.rows import Row, list_options
 from hivemind.deploying.compose_files import list_default_files, resolve_stack
+from hivemind.terminal.remarks import warn
 
 _COLUMNS = {"NAME": "name", "SERVICE": "service", "VALUE": "value", "SOURCE": "source", "NOTE": "note"}
 _TARGET = (
@@ -99,13 +100,13 @@ def set_variables(session: Session, assignments: Sequence[str], secret: bool | N
 
 
 def _read_secret_value() -> str:
-    from api.formats.text_files import decode_file
     from hivemind.cli.inputs.data_source import read_secret
+    from hivemind.secret_files import BadSecretFile, decode_secret
 
     try:
-        text = decode_file(read_secret(None, keep_newline=True))
-    except ValueError as error:
-        raise click.UsageError(f"standard input: {error}") from None
+        text = decode_secret(read_secret(None, keep_newline=True), "standard input")
+    except BadSecretFile as error:
+        raise click.UsageError(str(error)) from None
     line = text.removesuffix("\n").removesuffix("\r")
     return text if "\n" in line else line
 
@@ -126,16 +127,18 @@ def unset(session: Session, names: Sequence[str], **options: Any) -> None:
 @pass_session
 def import_variables(session: Session, file: Path, secret: bool | None, **options: Any) -> None:
     """Set the variables in FILE (default: .env), or in standard input with -. Other variables stay."""
-    from api.formats.compose.loader.env_file import parse_env_variables
+    from api.formats.compose.loader.env_file import parse_pasted_variables
     from api.formats.compose.loader.errors import ComposeError
     from api.formats.text_files import decode_file
     from consensus.model.expansion import TooLarge
     from hivemind.cli.inputs.data_source import read_file
 
     try:
-        values = parse_env_variables(decode_file(read_file(file)))
+        values, warnings = parse_pasted_variables(decode_file(read_file(file)))
     except (ComposeError, TooLarge, ValueError) as error:
         raise click.UsageError(f"{file}: {error}") from None
     if not values:
         raise click.UsageError(f"{file}: expected lines such as NAME=value, found none")
+    for text in warnings:
+        warn(f"{file}: {text}")
     _set(session, values, secret, options)

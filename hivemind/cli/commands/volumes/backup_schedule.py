@@ -2,22 +2,25 @@
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.commands.backups.options import S3_SERVICE_OPTIONS
+from hivemind.cli.commands.backups.options import S3_SECRET_OPTION, S3_SERVICE_OPTIONS
 from hivemind.cli.commands.volumes.losses import add_yes_option, announce_loss, may_ask
 from hivemind.cli.commands.volumes.requests import copy_data
 from hivemind.cli.connection.own_namespace import change_own
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
+from hivemind.cli.inputs.secret_options import secret_file_option
 from hivemind.cli.inputs.spec_file import BODY_FILE, read_body
 from hivemind.cli.specs.app_spec import merge, pick_given
 from hivemind.cli.templates.verbs import add_list, add_request
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
+from hivemind.secret_files import read_secret_file
 from hivemind.terminal.printing import print_warnings, show
 from hivemind.terminal.remarks import warn
 
@@ -45,15 +48,19 @@ def backup_schedule() -> None:
     """Manage scheduled volume backups."""
 
 
-_FILE = BODY_FILE
 _TARGET_OPTIONS = (
     *S3_SERVICE_OPTIONS,
     click.option("--s3-access-key-id", help="Access key ID (default: from the node's environment or role)."),
-    click.option("--s3-secret-key-file", type=_FILE, help="File with the secret access key."),
-    click.option("--passphrase-file", type=_FILE, help="Encrypt backups with the passphrase in this file."),
+    S3_SECRET_OPTION,
+    secret_file_option(
+        "--passphrase-file",
+        "passphrase",
+        partial(read_secret_file, may_be_empty=True),
+        help="Encrypt backups with the passphrase in this file.",
+    ),
 )
 _OPTIONS = (
-    click.option("--file", "-f", type=_FILE, help="YAML or JSON file with the body of POST /backup-schedules."),
+    click.option("--file", "-f", type=BODY_FILE, help="YAML or JSON file with the body of POST /backup-schedules."),
     click.option("--volume", help="Local volume to back up."),
     click.option("--schedule", help='Cron expression, such as "0 3 * * *" or @daily.'),
     click.option("--time-zone", help="Time zone of the schedule, such as Europe/Berlin (default: UTC)."),
@@ -97,8 +104,8 @@ def _apply_flags(body: dict[str, Any], options: dict[str, Any]) -> dict[str, Any
 def apply_target_flags(body: dict[str, Any], options: dict[str, Any]) -> dict[str, Any]:
     """Apply the flags for the target and the passphrase to `body`, and return it. Raises click.UsageError."""
     s3 = pick_given(options, _S3, prefix="s3_")
-    if options["s3_secret_key_file"] is not None:
-        s3["secret_access_key"] = options["s3_secret_key_file"].read_text("utf-8").strip()
+    if options["s3_secret_key"] is not None:
+        s3["secret_access_key"] = options["s3_secret_key"]
     if options["directory"] is not None and s3:
         raise click.UsageError("expected --directory or --s3-…, not both")
     if options["directory"] is not None:
@@ -106,8 +113,10 @@ def apply_target_flags(body: dict[str, Any], options: dict[str, Any]) -> dict[st
     elif s3:
         before = body.get("target", {})
         body["target"] = {**(before if before.get("type") == "s3" else {}), **s3, "type": "s3"}
-    if options["passphrase_file"] is not None:
-        body["passphrase"] = options["passphrase_file"].read_text("utf-8").strip()
+    if options["passphrase"] is not None:
+        body["passphrase"] = options["passphrase"]
+        if not body["passphrase"]:
+            warn("--passphrase-file is empty, so the backups are not encrypted")
     return body
 
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
-from contextlib import AbstractAsyncContextManager, aclosing
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Sequence
+from contextlib import AbstractAsyncContextManager, aclosing, suppress
 from pathlib import Path
 from typing import IO, Any, BinaryIO, cast
 
@@ -27,7 +27,7 @@ _TAIL_BYTES = 16 * 1024
 async def write_backup(
     archive: AbstractAsyncContextManager[AsyncIterator[bytes]],
     file: Path,
-    passphrase_file: Path | None,
+    passphrase: bytes | None,
     check: Callable[[IO[bytes]], object] | None = None,
 ) -> int:
     """Replace `file` by a backup whose checksum is right, or leaves it as it was. Returns the size in bytes.
@@ -37,7 +37,7 @@ async def write_backup(
     Raises ClientError, OSError, and click.ClickException for an answer that is no whole archive.
     """
     try:
-        sealer = None if passphrase_file is None else Sealer(_get_passphrase(passphrase_file))
+        sealer = None if passphrase is None else Sealer(passphrase)
     except KeyUnavailable as error:
         raise click.ClickException(f"{file} was not written: {error}") from error
     tail = b""
@@ -77,7 +77,9 @@ async def write_backup(
         return out.tell()
 
 
-async def restore_from(client: Client, name: str, file: Path, node: str | None, passphrase_file: Path | None) -> Any:
+async def restore_from(
+    client: Client, name: str, file: Path, node: str | None, passphrases: Sequence[bytes] | None
+) -> Any:
     """Restore a volume from a file.
 
     Raises ClientError, OSError, and click.ClickException for a damaged file or a wrong passphrase.
@@ -86,25 +88,31 @@ async def restore_from(client: Client, name: str, file: Path, node: str | None, 
         if source.read(len(MAGIC)) != MAGIC:
             source.seek(0)
             pieces = iter(lambda: source.read(PIECE_BYTES), b"")
-        elif passphrase_file is None:
+        elif not passphrases:
             raise click.ClickException(f"{file} is encrypted; --passphrase-file is required")
         else:
+            passphrase = _find_passphrase(source, passphrases, file)
             # Check the whole file first: a damaged one must not replace any data.
-            for _ in _unseal(source, passphrase_file, file):
+            for _ in _unseal(source, passphrase, file):
                 pass
-            source.seek(len(MAGIC))
-            pieces = _unseal(source, passphrase_file, file)
+            pieces = _unseal(source, passphrase, file)
         params = {} if node is None else {"node": node}
         answer = await client.upload(f"/volumes/{path_part(name)}/restore", in_turn(pieces), **params)
         return answer.data
 
 
-def _get_passphrase(file: Path) -> bytes:
-    return file.read_bytes().strip()
+def _find_passphrase(source: BinaryIO, passphrases: Sequence[bytes], file: Path) -> bytes:
+    """Return the first that opens the start of the archive, or else any, which then fails with the reason."""
+    for passphrase in passphrases:
+        with suppress(click.ClickException):
+            next(_unseal(source, passphrase, file), b"")
+            return passphrase
+    return passphrases[0]
 
 
-def _unseal(source: BinaryIO, passphrase_file: Path, file: Path) -> Iterator[bytes]:
+def _unseal(source: BinaryIO, passphrase: bytes, file: Path) -> Iterator[bytes]:
+    source.seek(len(MAGIC))
     try:
-        yield from opened(source, _get_passphrase(passphrase_file))
+        yield from opened(source, passphrase)
     except (SealBroken, KeyUnavailable) as error:
         raise click.ClickException(f"{file}: {error}") from error

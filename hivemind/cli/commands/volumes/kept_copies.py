@@ -56,12 +56,12 @@ add_request(kept, "delete", "DELETE", "/kept-copies/{id}", "Delete kept copies a
 @click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
 @add_backup_options
 @pass_session
-def backup(session: Session, id: str, file: Path, compression: str, passphrase_file: Path | None) -> None:
+def backup(session: Session, id: str, file: Path, compression: str, passphrase: bytes | None) -> None:
     """Back up a kept copy to FILE, a compressed tar archive."""
     from hivemind.cli.commands.volumes.files import write_backup
 
     size = session.run(
-        lambda client: write_backup(client.backup_kept_copy(id, compression=compression), file, passphrase_file)
+        lambda client: write_backup(client.backup_kept_copy(id, compression=compression), file, passphrase)
     )
     click.echo(f"{file}: {size} bytes")
 

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
+
+from hivemind.cli.inputs.secret_options import secret_file_option
+from hivemind.secret_files import read_passphrase
 
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
@@ -23,9 +25,10 @@ def add_backup_options(command: Any) -> Any:
         show_default=True,
         help="Compression of the backup.",
     )
-    passphrase = click.option(
+    passphrase = secret_file_option(
         "--passphrase-file",
-        type=click.Path(exists=True, path_type=Path),
+        "passphrase",
+        read_passphrase,
         help="Encrypt the backup with the passphrase in this file.",
     )
     return compression(passphrase(command))

@@ -20,6 +20,7 @@ from hivemind.cli.commands.volumes.move import move
 from hivemind.cli.commands.volumes.requests import add_backup_options, copy_data
 from hivemind.cli.connection.own_namespace import change_own
 from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.inputs.secret_options import secret_file_option
 from hivemind.cli.output.replication import add_copy_cells, format_volume, list_copy_notes
 from hivemind.cli.specs.short_forms import parse_pair
 from hivemind.cli.templates.rows import Row, list_options
@@ -28,6 +29,7 @@ from hivemind.cli.waits.waiting_operations import report_waits, run_in_turn
 from hivemind.client import ApiError
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
+from hivemind.secret_files import list_passphrases
 from hivemind.terminal.printing import print_warnings, show
 from hivemind.terminal.readable import format_size
 from hivemind.terminal.remarks import warn
@@ -231,12 +233,12 @@ add_request(volume, "usage", "GET", "/volumes/{name}/usage", "Show a volume's di
 @click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
 @add_backup_options
 @pass_session
-def backup(session: Session, name: str, file: Path, compression: str, passphrase_file: Path | None) -> None:
+def backup(session: Session, name: str, file: Path, compression: str, passphrase: bytes | None) -> None:
     """Back up a volume to FILE, a compressed tar archive."""
     from hivemind.cli.commands.volumes.files import write_backup
 
     size = session.run(
-        lambda client: write_backup(client.backup_volume(name, compression=compression), file, passphrase_file)
+        lambda client: write_backup(client.backup_volume(name, compression=compression), file, passphrase)
     )
     click.echo(f"{file}: {size} bytes")
 
@@ -245,12 +247,12 @@ def backup(session: Session, name: str, file: Path, compression: str, passphrase
 @click.argument("name")
 @click.argument("file", type=click.Path(exists=True, dir_okay=False, path_type=Path))
 @click.option("--node", help="Node for a volume without data, or whose node is gone.")
-@click.option(
-    "--passphrase-file", type=click.Path(exists=True, path_type=Path), help="File with the backup's passphrase."
-)
+@secret_file_option("--passphrase-file", "passphrases", list_passphrases, help="File with the backup's passphrase.")
 @add_yes_option
 @pass_session
-def restore(session: Session, name: str, file: Path, node: str | None, passphrase_file: Path | None, yes: bool) -> None:
+def restore(
+    session: Session, name: str, file: Path, node: str | None, passphrases: list[bytes] | None, yes: bool
+) -> None:
     """Replace a volume's contents with the backup FILE. `volume undo` reverts this.
 
     If the volume's node is down, the backup is restored on another node, and the old data becomes a kept copy.
@@ -261,7 +263,7 @@ def restore(session: Session, name: str, file: Path, node: str | None, passphras
 
     async def send(client: Client) -> Any:
         await announce_loss(client, name, "Restore it?", yes=yes, first=age, node=node)
-        return await restore_from(client, name, file, node, passphrase_file)
+        return await restore_from(client, name, file, node, passphrases)
 
     async def work(client: Client) -> Any:
         path = f"/volumes/{path_part(name)}"

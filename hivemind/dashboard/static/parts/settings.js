@@ -1,13 +1,17 @@
 // Settings of a spec as the text of fields, which reads like the flags of the command line.
 
+import { ApiError } from "../core/api.js";
+import { parseVariables, writeVariable, writeVariables } from "./variables.js";
+
 /**
  * @typedef {object} Setting
  * @property {string} path where it is in the spec: "resources.cpu_limit"
  * @property {string | ((value: string | boolean) => string[])} [flag] of the command line, or the flags for each value of a
  *   new spec; "--" stands before words at its end
  * @property {boolean} [many] whether each line has a flag of its own
+ * @property {(text: string) => boolean} [fitsFlags] whether the flag would read the text as the field does
  * @property {(value: any) => string | boolean} write
- * @property {(text: any, old: any) => any} read throws an Error for the user if the text has a mistake
+ * @property {(text: any, old: any) => any} read may return a promise; throws an Error for the user if the text has a mistake
  */
 
 /** @typedef {Record<string, Setting>} Settings by the names of their fields */
@@ -47,23 +51,42 @@ export const commas = (path, flag) => ({
       .filter(Boolean),
 });
 
-/** A variable as a line. Fields of a page turn \r into a new line. @param {[string, unknown]} variable */
-const variableText = ([name, value]) => `${name}=${String(value).replaceAll("\r", "\\r").replaceAll("\n", "\\n")}`;
-
 /**
- * Lines of KEY=VALUE. Those that stay keep their value, from which the line may differ: `\n` in it can mean a new line or
- * a backslash, and spaces at its end are left out.
+ * The text of a .env file. Lines that stay keep their variable, whose name that format may not allow.
  * @param {string} path @param {string} [flag] @param {string} [label] names the field in errors @returns {Setting}
  */
 export const variables = (path, flag, label = "Environment") => ({
   path,
   flag,
   many: true,
-  write: (values) => Object.entries(values ?? {}).map(variableText).join("\n"),
-  read: (/** @type {string} */ written, /** @type {Record<string, unknown> | undefined} */ old) => {
-    const known = new Map(Object.entries(old ?? {}).map((one) => [variableText(one).trim(), one]));
-    return Object.fromEntries(linesOf(written).map((line) => known.get(line) ?? variable(line, label)));
+  fitsFlags: (written) => linesOf(written).every((line) => /^[\w.-]+=(?!\s)[^"'#$]*$/.test(line)),
+  write: writeVariables,
+  read: async (/** @type {string} */ written, /** @type {Record<string, unknown> | undefined} */ old) => {
+    const known = new Map(Object.entries(old ?? {}).map((one) => [writeVariable(one), one]));
+    const odd = new Map([...known].filter(([, [name]]) => !/^[\w.-]+$/.test(name)));
+    const all = written.split("\n");
+    const parsed = await parseVariables(all.map((line) => (odd.has(line) ? "" : line)).join("\n")).catch((error) => {
+      throw error instanceof ApiError && error.status === 400 ? new Error(error.message.replace(/^text:/, `${label}:`)) : error;
+    });
+    if (parsed.warnings.length) throw new Error(`${label}: ${parsed.warnings[0]}`);
+    return { ...Object.fromEntries([...odd].filter(([line]) => all.includes(line)).map(([, one]) => one)), ...parsed.variables };
   },
+});
+
+/** A line for each label. @param {string} path @param {string} flag @param {string} label names the field in errors @returns {Setting} */
+export const labels = (path, flag, label) => ({
+  path,
+  flag,
+  many: true,
+  write: (values) => Object.entries(values ?? {}).map((one) => one.join("=")).join("\n"),
+  read: (/** @type {string} */ written) =>
+    Object.fromEntries(
+      linesOf(written).map((line) => {
+        const [, key, value] = line.match(/^([^=]+)=(.*)$/) ?? [];
+        if (!key) throw new Error(`${label}: expected KEY=VALUE, got "${line}"`);
+        return [key, value];
+      }),
+    ),
 });
 
 /** Arguments of a command. @param {string} path @returns {Setting} */
@@ -97,13 +120,6 @@ const linesOf = (written) =>
     .map((line) => line.trim())
     .filter(Boolean);
 
-/** @param {string} line @param {string} label */
-function variable(line, label) {
-  const at = line.indexOf("=");
-  if (at < 1) throw new Error(`${label}: expected KEY=VALUE, got "${line}"`);
-  return [line.slice(0, at).replace(/^export\s+/, ""), line.slice(at + 1).replaceAll("\\r\\n", "\r\n").replaceAll("\\n", "\n")];
-}
-
 /**
  * The words of a command line, with quotes as in a shell. Throws Error if a quote is open.
  * @param {string} line
@@ -136,13 +152,13 @@ export const fieldsOf = (settings, spec) => Object.fromEntries(Object.entries(se
  * `spec` with the changed fields; everything else stays as it is.
  * @param {Settings} settings @param {any} spec @param {Record<string, string | boolean>} fields
  */
-export function changedSpec(settings, spec, fields) {
+export async function changedSpec(settings, spec, fields) {
   let made = spec;
   for (const [name, setting] of Object.entries(settings)) {
     const [written, old] = [fields[name], valueIn(spec, setting)];
     if (written === setting.write(old)) continue;
     const given = typeof written === "string" ? written.trim() : written;
-    made = withValue(made, setting.path.split("."), given ? setting.read(written, old) : undefined);
+    made = withValue(made, setting.path.split("."), given ? await setting.read(written, old) : undefined);
   }
   return made;
 }
@@ -163,7 +179,7 @@ export function flagsOf(settings, spec, fields) {
   const exists = Boolean(spec.name);
   const all = Object.entries(settings);
   const changed = all.filter(([name, setting]) => fields[name] !== setting.write(valueIn(exists ? spec : {}, setting)));
-  const unsaid = changed.some(([name, { flag, many }]) => !flag || (exists && (many || !fields[name] || typeof flag === "function")));
+  const unsaid = changed.some(([name, { flag, many, fitsFlags }]) => !flag || fitsFlags?.(String(fields[name])) === false || (exists && (many || !fields[name] || typeof flag === "function")));
   if (unsaid || !all.some(([, { flag }]) => flag)) return FILE;
   return (exists ? changed : all.filter((one) => changed.includes(one) || typeof one[1].flag === "function"))
     .sort(([, one], [, other]) => Number(one.flag === "--") - Number(other.flag === "--"))

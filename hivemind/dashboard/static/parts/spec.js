@@ -18,7 +18,7 @@ function parsed(text) {
 }
 
 /**
- * The spec that a form edits. `open(spec)` begins, and `read()` returns the spec as it is now, or throws an Error for the
+ * The spec that a form edits. `open(spec)` begins, and `read()` resolves to the spec as it is now, or to an Error for the
  * user. `flags` do the same on the command line.
  * @param {import("./settings.js").Settings} settings those with fields; none: all is JSON
  */
@@ -40,11 +40,11 @@ export function useSpec(settings) {
     setError("");
     (hasFields ? showFields : showJson)(spec);
   };
-  const read = () => (json === null ? changedSpec(settings, before, values) : parsed(json));
-  const turn = () => {
+  const read = async () => (json === null ? changedSpec(settings, before, values) : parsed(json));
+  const turn = async () => {
     setError("");
     try {
-      (json === null ? showJson : showFields)(read());
+      (json === null ? showJson : showFields)(await read());
     } catch (problem) {
       setError(/** @type {Error} */ (problem).message);
     }
@@ -87,5 +87,5 @@ export async function replace(path, body, known, specOf = (answer) => answer) {
  */
 export function SpecAction({ spec, save, settings = {}, fields = () => null, command, ...action }) {
   const { values, field, form, open, read, flags, first } = useSpec(settings);
-  return html`<${Action} wide ...${action} opened=${() => open(spec)} run=${() => save(read(), first)} command=${[...command, ...flags]}>${form(fields(field, values))}<//>`;
+  return html`<${Action} wide ...${action} opened=${() => open(spec)} run=${async () => save(await read(), first)} command=${[...command, ...flags]}>${form(fields(field, values))}<//>`;
 }

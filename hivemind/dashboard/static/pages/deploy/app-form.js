@@ -55,7 +55,7 @@ export function AppForm({ app = "", namespace = "" }) {
     event.preventDefault();
     return attempt(() =>
       make(async () => {
-        const spec = withPorts(withImage(read(), before));
+        const spec = withPorts(withImage(await read(), before));
         const answer = await post("/deploy", spec, { dry_run: true, update: app ? true : undefined });
         return { spec, answer, ...(await planSettings(app ? before : null, spec)) };
       }),
@@ -91,7 +91,7 @@ export function AppForm({ app = "", namespace = "" }) {
     <//>
     <${Panel} title="Environment, storage and resources">
       <div class="pair">
-        ${!stack && field("env", "Environment", { ...rows(5), hint: "One KEY=VALUE per line. Use secrets for passwords." })}
+        ${!stack && field("env", "Environment", { ...rows(5), hint: "As in a .env file. Use secrets for passwords." })}
         ${field("volumes", "Volumes", { ...rows(5), hint: "One per line, such as data:/var/lib/data. A volume is created if it does not exist." })}
         ${field("secrets", "Secrets", { ...rows(2), hint: "One per line. KEY=name sets a variable; name mounts the file /run/secrets/name." })}
         ${field("configs", "Config files", { ...rows(2), hint: "One per line, such as name:/etc/app.conf." })}

@@ -61,7 +61,7 @@ export function ComposeForm({ stack, draft }) {
     setTried(source);
     return attempt(() =>
       make(async () => {
-        const { compose, warnings, source: kept } = await post(`${path}/compose`, { ...source, environment: SHELL.read(shell, source.environment) });
+        const { compose, warnings, source: kept } = await post(`${path}/compose`, { ...source, environment: await SHELL.read(shell, source.environment) });
         const answer = await planAtomically((fields) => put(path, { compose, prune, ...fields }));
         return { body: { compose, prune, source: kept, atomic: answer.atomic }, objects: answer.objects, warnings: [...warnings, ...answer.warnings] };
       }),

@@ -33,7 +33,7 @@ const usual = (field) => html`${field("image", "Image", { required: true, hint: 
 
 /** @param {any} field */
 const more = (field) => html`<div class="pair">
-    ${field("env", "Environment", { type: "area", hint: "One KEY=VALUE per line. Use secrets for passwords.", more: { rows: 3 } })}
+    ${field("env", "Environment", { type: "area", hint: "As in a .env file. Use secrets for passwords.", more: { rows: 3 } })}
     ${field("secrets", "Secrets", { type: "area", hint: "One per line. KEY=name sets a variable; name mounts the file /run/secrets/name.", more: { rows: 3 } })}
     ${field("volumes", "Volumes", { type: "area", hint: "One per line, such as dumps:/backup. A volume is created if it does not exist.", more: { rows: 2 } })}
     ${field("configs", "Config files", { type: "area", hint: "One per line, such as name:/etc/app.conf.", more: { rows: 2 } })}

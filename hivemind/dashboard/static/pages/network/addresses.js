@@ -8,7 +8,7 @@ import { may } from "../../core/session.js";
 import { NODE, actions } from "../../parts/columns.js";
 import { Delete, note } from "../../parts/dialog.js";
 import { Facts, Page, Panel, Waiting } from "../../parts/page.js";
-import { text, variables } from "../../parts/settings.js";
+import { labels, text } from "../../parts/settings.js";
 import { SpecAction } from "../../parts/spec.js";
 import { Empty, Problem, Status, prose } from "../../parts/state.js";
 import { Table } from "../../parts/table.js";
@@ -76,7 +76,7 @@ const SETTINGS = {
   address: { ...text("address"), flag: (address) => [String(address).trim() || "ADDRESS"] },
   provider: text("provider", "--provider"),
   interface: text("interface", "--interface"),
-  selector: variables("node_selector", "--node-label", "Node labels"),
+  selector: labels("node_selector", "--node-label", "Node labels"),
 };
 
 /** @param {any} spec */

@@ -42,8 +42,8 @@ const SERVERS = [["", "None"], ["github", "GitHub"], ["gitlab", "GitLab"], ["git
 export function SourceAction({ pipeline, ...action }) {
   const { values, field, form, open, read, flags } = useSpec(SOURCE);
   const namespace = String(values.name);
-  const save = () => {
-    const spec = read();
+  const save = async () => {
+    const spec = await read();
     const name = pipeline?.name ?? spec.name;
     if (!name) throw new Error("The stack needs a name.");
     // A secret or an API address is left over when commit statuses are turned off.

@@ -1,0 +1,53 @@
+"""Parses the text of a ``.env`` file, so that clients need no parser of their own."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import trio
+from msgspec import Meta, Struct
+
+from api.dispatch.call import Call
+from api.formats.compose.loader.env_file import parse_pasted_variables
+from api.formats.compose.loader.errors import ComposeError
+from api.http.errors import InvalidRequest
+from api.http.responses import Response
+from api.resources.route import Route
+from consensus.model.versions import MAX_BYTES
+from consensus.rights.access import Access
+
+
+class EnvFileBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """Variables in the syntax of Docker Compose's ``.env``."""
+
+    text: Annotated[str, Meta(max_length=MAX_BYTES)]
+
+
+class ParsedVariablesAnswer(Struct, frozen=True):
+    """The variables in their order. `warnings` name the lines that lose a part of their text."""
+
+    variables: dict[str, str]
+    warnings: list[str]
+
+
+async def parse_variables(call: Call) -> Response:
+    """Parse the text of a ``.env`` file. Nothing is stored."""
+    body = await call.decode_body(EnvFileBody)
+    try:
+        return Response(ParsedVariablesAnswer(*await trio.to_thread.run_sync(parse_pasted_variables, body.text)))
+    except ComposeError as error:
+        raise InvalidRequest(f"text: {error}") from None
+
+
+ROUTES = (
+    Route(
+        method="POST",
+        path="/variables/parse",
+        access=Access.SELF,
+        handler=parse_variables,
+        body=EnvFileBody,
+        answer=ParsedVariablesAnswer,
+        batchable=False,
+        replicated=False,
+    ),
+)

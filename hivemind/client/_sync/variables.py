@@ -1,0 +1,16 @@
+# Made from _async by scripts/sync_client.py; change it there.
+"""The operations of variables."""
+
+from __future__ import annotations
+
+from hivemind.client import models
+from hivemind.client._sync.operations import SyncOperations
+from hivemind.client.answers import typed
+
+
+class SyncVariableMethods(SyncOperations):
+    """The operations of variables."""
+
+    def parse_variables(self, text: str) -> models.ParsedVariables:
+        """Parse the text of a ``.env`` file. Nothing is stored."""
+        return typed(self.post("/variables/parse", {"text": text}), models.ParsedVariables)
