@@ -57,7 +57,7 @@ def _read(path: Path, limit: int | None = _MAX_BYTES) -> bytes:
         with path.open("rb") as file:
             data = file.read(-1 if limit is None else limit + 1)
     except OSError as error:
-        raise BadSecretFile(f"{path}: expected a readable file ({error.strerror})") from None
+        raise BadSecretFile(f"{path}: {error.strerror}") from None
     if limit is not None and len(data) > limit:
         raise BadSecretFile(f"expected at most {limit >> 10} KiB in {path}")
     return data
