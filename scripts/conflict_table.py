@@ -14,7 +14,7 @@ STEPS = {
     Step.STACK_BACKUP: "stack backup",
     Step.VOLUME_BACKUP: "volume backup",
     Step.DEPLOY: "stack deploy",
-    Step.ROLLOUT: "update of an app with volumes",
+    Step.ROLLOUT: "update or restart of an app with volumes",
     Step.MIGRATION: "migration or hook",
     Step.RESTORE: "start of a restore",
     Step.RESTORE_STOP: "a restore's `stopping`",

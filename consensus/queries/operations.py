@@ -18,7 +18,7 @@ from consensus.model.deployment import Deployment, DeploymentStatus
 from consensus.model.namespace import short
 from consensus.model.operation import Activity, Operation, Step
 from consensus.model.restore import Restore
-from consensus.model.task import Task
+from consensus.model.task import Task, TaskState
 from consensus.model.volume_group import VolumeGroup
 from consensus.queries import restores
 from consensus.queries.claims import (
@@ -32,8 +32,9 @@ from consensus.queries.claims import (
 )
 from consensus.queries.copy_records import find_live_copy, is_away
 from consensus.queries.reboots import find_running_reboot
-from consensus.queries.stack_deploys import is_migration
+from consensus.queries.stack_deploys import is_migration, list_replicas
 from consensus.queries.volume_groups import list_group_tasks, list_placed_users
+from consensus.queries.writers import awaits_end_of
 from consensus.store import lookups
 from consensus.store.state import State
 
@@ -211,6 +212,30 @@ def find_rollback_conflict(state: State, app: App) -> Claim | None:
         return None
     newer = [task for task in state.list_app_tasks(app.name) if task.wanted and task.revision != app.revision]
     return find_rollout_conflict(state, rollout) if newer and all(map(state.serves, newer)) else None
+
+
+def find_restart_conflict(state: State, app: App) -> Claim | None:
+    """Return what keeps a restart from replacing replicas. Those that fail or lose their node are replaced at once."""
+    migrates = is_migration(state, app)
+    if not app.generation or not (migrates or app.spec.all_volumes):
+        return None
+    old = [task for task in list_replicas(state, app) if task.generation != app.generation]
+    if not old or not all(_may_await_restart(state, task, migrates) for task in old):
+        return None
+    scope = Scope(volumes=list_app_volumes(state, app.name), apps=frozenset([app.name]))
+    claims = list_conflicts(state, Step.ROLLOUT, app.spec.namespace, scope)
+    # A migration that waits for the end of these replicas must not keep them.
+    return next((each for each in claims if not _awaits_end_of(state, each, old)), None)
+
+
+def _may_await_restart(state: State, task: Task, migrates: bool) -> bool:
+    if task.node_id is None or is_away(state, task.node_id) or state.nodes[task.node_id].evacuated:
+        return False
+    return task.status.state is TaskState.RUNNING if migrates else state.serves(task)
+
+
+def _awaits_end_of(state: State, claim: Claim, tasks: list[Task]) -> bool:
+    return any(awaits_end_of(own, task) for own in state.list_app_tasks(claim.id) for task in tasks)
 
 
 def explain_upgrade_refusal(state: State, app: str) -> str:

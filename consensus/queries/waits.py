@@ -107,6 +107,8 @@ def _list_claimants(state: State, stack: str, now_s: float) -> Iterator[tuple[st
         elif rollout.status is DeploymentStatus.ROLLING_BACK and rollout.app in state.apps:
             claim = operations.find_rollback_conflict(state, state.apps[rollout.app])
             yield f"the rollback of {short(rollout.app)}", claim
+    for key in state.find(lookups.APPS_BY_STACK, stack):
+        yield f"the restart of {short(key)}", operations.find_restart_conflict(state, state.apps[key])
     for row in list_operations(state, stack):
         if row.is_waiting and is_alive(state, row):
             yield row.title, operations.find_operation_conflict(state, row)

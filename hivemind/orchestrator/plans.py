@@ -115,6 +115,7 @@ class Plans:
         self._data = DataWatch()
         self._following = Followers()
         self._held_global_apps, self._held_replicas = HeldStops(), HeldStops()
+        self._waiting_restarts: list[str] = []
         self._agenda = Agenda()
         self.autoscaling = Autoscaling()
         self._balance = BalanceWatch()
@@ -350,7 +351,8 @@ class Plans:
         return _plan_each(REPLICAS, _size(state, apps), "app", apps, partial(replicas.plan, state))
 
     def _rolling(self, state: State, now_s: float, wall_s: float) -> Job | None:
-        apps = self._take_changed(ROLLING, state).union(rolling.list_dependent_rollouts(state))
+        apps = self._take_changed(ROLLING, state).union(rolling.list_dependent_rollouts(state), self._waiting_restarts)
+        self._waiting_restarts = rolling.list_waiting_restarts(state, apps)
         return _plan_each(ROLLING, _size(state, apps), "app", apps, partial(rolling.plan, state))
 
     # -- where they run

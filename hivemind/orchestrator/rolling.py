@@ -23,7 +23,7 @@ from consensus.model.wait import AwaitsApps, AwaitsWriter
 from consensus.queries.drain import awaits_migration, is_held, waits_for_handover
 from consensus.queries.endings import keeps_old_revision, list_awaited
 from consensus.queries.lost_replicas import is_stranded
-from consensus.queries.operations import find_rollback_conflict
+from consensus.queries.operations import find_restart_conflict, find_rollback_conflict
 from consensus.queries.pool_moves import rollout_awaits_move
 from consensus.queries.writers import awaits_end_of, blocks_other_app
 from consensus.store.state import State
@@ -39,7 +39,7 @@ def plan(state: State, apps: Iterable[str]) -> list[CreateTasks | RemoveTasks]:
     commands: list[CreateTasks | RemoveTasks] = []
     for name in sorted(apps):
         app = state.apps.get(name)
-        if app is not None and not rollout_awaits_move(state, app) and find_rollback_conflict(state, app) is None:
+        if app is not None and not _awaits_turn(state, app):
             limits = limits_of(state, app, state.find_deployment(app))
             if limits.unavailable and _awaits_apps(state, app):
                 # Old replicas would stop although the new ones cannot start yet, and perhaps never will.
@@ -50,6 +50,21 @@ def plan(state: State, apps: Iterable[str]) -> list[CreateTasks | RemoveTasks]:
                     continue
                 commands += _plan_set(state, app, replica_set, limits)
     return commands
+
+
+def _awaits_turn(state: State, app: App) -> bool:
+    if rollout_awaits_move(state, app):
+        return True
+    return (find_rollback_conflict(state, app) or find_restart_conflict(state, app)) is not None
+
+
+def list_waiting_restarts(state: State, apps: Iterable[str]) -> list[str]:
+    """List those of `apps` whose restart waits for another operation, whose end does not change them."""
+
+    def select(name: str) -> list[str]:
+        return [name] if name in state.apps and find_restart_conflict(state, state.apps[name]) else []
+
+    return collect("app", apps, select)
 
 
 def list_dependent_rollouts(state: State) -> list[str]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from tests.sim.cluster.histories.record import Container, Effect, Operation, Record
 from tests.sim.cluster.histories.versions import list_possible_versions
 
-_INTERRUPTS = Effect.STOPS | Effect.RESTORES | Effect.RESTARTS | Effect.LOSES_NODE
+_INTERRUPTS = Effect.STOPS | Effect.RESTORES | Effect.LOSES_NODE
 _COMMAND_DELAY_S = 5.0
 """Containers stop a little after the response to their command."""
 

@@ -33,6 +33,8 @@ REGRESSIONS = [
     "3 plain+; deploy db; until migrating; drain data",
     "3 copies+; deploy; until migrating; drain data",
     "3 copies; restore; wait 1; leave data",
+    "1 pooled+; deploy secret; until migrating; restart",
+    "1 plain+; restart",
 ]
 SEEDS = [pytest.param(9, marks=pytest.mark.soak), 12]
 
