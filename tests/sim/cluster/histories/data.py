@@ -56,6 +56,8 @@ class Ledger:
 
     def write(self, db: Container) -> None:
         """Append a row, and acknowledge it. Nothing is acknowledged if the volume was deleted."""
+        if _is_deleted(self._record, db):
+            return
         self.read(db)
         row = len(self._acknowledged_s)
         if not (folder := db.process.volumes["/data"]).is_dir():
@@ -110,10 +112,16 @@ def check_writers(record: Record, writers: list[Container]) -> None:
     """`writers`: the databases of all namespaces that run and are not fenced, oldest first."""
     for position, db in enumerate(writers):
         for other in writers[:position]:
-            is_same_volume = (db.namespace, db.volume) == (other.namespace, other.volume)
+            has_same_name = (db.namespace, db.volume) == (other.namespace, other.volume)
+            is_same_volume = has_same_name and not _is_deleted(record, other)
             if is_same_volume or db.process.volumes["/data"] == other.process.volumes["/data"]:
                 message = f"{other} and {db} both write to volume {db.volume}"
                 record.fail("one-writer", message, since_s=db.started_s, container=db)
+
+
+def _is_deleted(record: Record, db: Container) -> bool:
+    """Return whether a person has deleted the volume under the database. A later one of that name is another volume."""
+    return any(each.name == "volume-rm" for each in record.list_operations(Effect.STOPS, db.started_s))
 
 
 def _describe(rows: Rows) -> str:
