@@ -41,11 +41,12 @@ def find_value_problems(data: bytes, body: Any, kind: Any) -> Problems:
     Fields of any type, such as the values of a chart, are left out: they are checked in the objects made of them.
     """
     if _SUSPECT.search(data) or not data.isascii() or b"\\u" in data:
-        yield from _find_problems(body, _inspect_type(kind), "", _CONTROL)
+        yield from _find_problems(body, inspect_type(kind), "", _CONTROL)
 
 
 @cache
-def _inspect_type(kind: Any) -> inspect.Type:
+def inspect_type(kind: Any) -> inspect.Type:
+    """Resolving the annotations takes milliseconds, and a file may have hundreds of objects."""
     return inspect.type_info(kind)
 
 

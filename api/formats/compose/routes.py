@@ -17,6 +17,7 @@ from api.formats.compose.model import ComposeService
 from api.formats.compose.traefik_labels import read_declared
 from api.formats.compose.traefik_overlaps import Claim, Translated, close_overlaps
 from api.formats.compose.traefik_static import Static, read_static
+from api.http.body_values import inspect_type
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.http_route import HttpRoute, route_fields
 
@@ -133,7 +134,7 @@ def restore_types(value: Any, kind: inspect.Type | None = None) -> Any:
 
     The scalars of compose files are texts, as are the values of variables.
     """
-    kind = kind or inspect.type_info(_Extension)
+    kind = kind or inspect_type(_Extension)
     for each in kind.types if isinstance(kind, inspect.UnionType) else (kind,):
         match each, value:
             case inspect.StructType(fields=fields), dict():
