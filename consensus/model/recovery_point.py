@@ -118,6 +118,29 @@ class VolumeEntry(Struct, frozen=True, kw_only=True, omit_defaults=True):
     warning: str = ""
 
 
+class SavedImage(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """An image in a recovery point. Version 0.6.0 rejects a manifest that has one, and so prunes nothing.
+
+    Attributes:
+        name: as the stack's specs have it, with the digest if they pin one.
+        blobs: their digests. For an image from an engine: its configuration, and then its uncompressed layers.
+        sizes: those of `blobs` for an image from an engine; empty for one of the cluster's own registry.
+        image_id: its ID on that engine.
+        is_private: whether its registry required credentials.
+    """
+
+    name: str
+    blobs: Annotated[tuple[Annotated[str, Meta(pattern="^sha256:[0-9a-f]{64}$")], ...], Meta(min_length=1)]
+    sizes: tuple[_Count, ...] = ()
+    architecture: str = ""
+    image_id: str = ""
+    is_private: bool = False
+
+    def __post_init__(self) -> None:
+        if len(self.sizes) not in (0, len(self.blobs)):
+            raise ValueError("sizes: expected one for each blob")
+
+
 class RecoveryPoint(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The manifest of one backup of a stack.
 
@@ -127,8 +150,8 @@ class RecoveryPoint(Struct, frozen=True, kw_only=True, omit_defaults=True):
         tenant: the owner of the namespace at that time, or "".
         at_s: the Unix time of its data.
         number: the number of the backup run.
-        images: the digests of the stored image blobs that it needs.
-        uncovered: the data that it lacks, with the reasons.
+        images: the stored images that it needs. Below feature level 7, only the digests of their blobs.
+        uncovered: the data and images that the stack needs and the point lacks, with the reasons.
         complete: False if a volume is missing or unreliable. Such a point is restored only by its id.
         sequence: orders the points of a stack in one incarnation, even if a clock was wrong. The repository sets it.
         contents: the object with the specs and secrets. The repository sets it.
@@ -140,7 +163,7 @@ class RecoveryPoint(Struct, frozen=True, kw_only=True, omit_defaults=True):
     at_s: Annotated[float, Meta(ge=0, le=253_402_300_799)]
     number: int = 0
     volumes: tuple[VolumeEntry, ...] = ()
-    images: tuple[str, ...] = ()
+    images: tuple[str | SavedImage, ...] = ()
     uncovered: dict[str, str] = field(default_factory=dict)
     complete: bool = True
     cluster: str = ""
@@ -161,6 +184,15 @@ class RecoveryPoint(Struct, frozen=True, kw_only=True, omit_defaults=True):
         """The stored size of each object that it needs in its stack's data folder."""
         parts = [self.contents, *(part for each in self.volumes for part in (each.data, each.sync_base))]
         return {name: size for part in parts if part is not None for name, size in part.objects.items()}
+
+    @property
+    def image_blobs(self) -> set[str]:
+        return {digest for each in self.images for digest in ((each,) if isinstance(each, str) else each.blobs)}
+
+    @property
+    def engine_images(self) -> list[SavedImage]:
+        """The stored images that are not from the cluster's own registry."""
+        return [each for each in self.images if isinstance(each, SavedImage) and each.sizes]
 
     @property
     def snapshots(self) -> dict[str, StoredData]:

@@ -14,14 +14,14 @@ from consensus.model.backup_policy import PointReport, PointRun
 from consensus.model.cluster_image import ImageVersion
 from consensus.model.namespace import short
 from consensus.model.quantity import duration_s
-from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
+from consensus.model.recovery_point import RecoveryPoint, SavedImage, VolumeEntry
 from consensus.model.secret import SecretUnavailable
 from consensus.model.stack_contents import StackContents, encode_contents
 from consensus.queries import stack_backups
 from consensus.queries.architectures import find_architecture
 from consensus.queries.copy_records import find_live_copy
 from consensus.queries.deploy_points import list_fallback_points
-from consensus.queries.restores import may_prune
+from consensus.queries.restores import may_prune, name_by_digest
 from consensus.queries.stack_deploys import find_newest_deploy
 from consensus.queries.volume_groups import is_in_pool
 from consensus.replica.state_machine import StateMachine
@@ -115,7 +115,7 @@ class StackRun:
         except StoreError as error:
             # The data is worth keeping: an image can be built again.
             flaws.append(str(error))
-        images = tuple(sorted({digest for version in versions for digest in version.blobs}))
+        images = _list_own_images(contents, by_name=repository.writes_restic)
         point = replace(point, volumes=volumes, images=images, tenant=contents.tenant, complete=not flaws)
         point = await repository.write_point(point, await trio.to_thread.run_sync(encode_contents, contents))
         warnings = [*(text for each in volumes for text in (each.warning, each.data.warning)), await self.prune()]
@@ -169,6 +169,13 @@ class StackRun:
             at_s=at_s,
             uncovered=dict(stack_backups.list_uncovered(state, stack)) | excluded,
         )
+
+
+def _list_own_images(contents: StackContents, *, by_name: bool) -> tuple[str | SavedImage, ...]:
+    versions = {name_by_digest(image, each): each for image in contents.images for each in image.versions}
+    if by_name:
+        return tuple(SavedImage(name=name, blobs=tuple(each.blobs)) for name, each in versions.items() if each.blobs)
+    return tuple(sorted({digest for each in versions.values() for digest in each.blobs}))
 
 
 def _may_be_damaged(state: State, stack: str) -> bool:

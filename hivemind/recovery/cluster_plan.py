@@ -26,8 +26,8 @@ from consensus.store.tables import list_keys
 from hivemind.recovery import saved_states
 from hivemind.recovery.incarnations import choose_cluster, drop_empty, format_time, list_history
 from hivemind.recovery.saved_states import Incarnation, SavedState
-from runtime.backups.images import locate_blobs
 from runtime.backups.repository.errors import RepositoryDamaged
+from runtime.backups.repository.image_blobs import ImageBlobs
 from runtime.backups.repository.repository import Repository
 
 History = Sequence[tuple[Incarnation, float]]
@@ -83,7 +83,7 @@ async def read_plan(repository: Repository, *, point: str | None, cluster: str |
 
     warnings: list[str] = []
     saved_at_s, saved, image = await _read_newest_state(repository, *history[0], warnings)
-    state, blobs, stacks = image.state, frozenset(await locate_blobs(repository)), []
+    state, blobs, stacks = image.state, frozenset(await ImageBlobs(repository).list_digests()), []
 
     def is_later(made: RecoveryPoint) -> bool:
         own = history[0][0]

@@ -12,10 +12,13 @@ import trio
 from consensus import clock
 from consensus.commands import RecordStateUpload
 from consensus.model.alert import AlertKind, Severity
+from consensus.model.backup_policy import StackBackup
 from consensus.queries.alerts import Problem, match_alert
+from consensus.queries.stack_backups import compute_due_s, is_covered
 from consensus.replica.attempts import insist, try_commands
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
+from consensus.store.state import State
 from hivemind.credentials.sealing import MemberKeys
 from hivemind.recovery import declared, saved_states
 from hivemind.recovery.incarnations import SAVE_INTERVAL_S, describe_duplicate
@@ -35,6 +38,8 @@ WATCH_S = 300.0
 """How often the repository is checked for another copy of this cluster."""
 _STATE, _IMAGES = "cluster.state", "cluster.images"
 _PRUNING = "cluster.retention"
+_RESUMED_FAILURES = 7 * 24
+"""Failed backups are retried hourly, so their uploads are kept for a week."""
 
 
 class StateBackups:
@@ -135,15 +140,16 @@ class StateBackups:
         if listing.problems:
             raise StoreError(f"an unreadable recovery point may need them: {listing.problems[0]}")
         await saved_states.prune_states(repository, [point.at_s for point in listing.points])
-        needed = {digest for point in listing.points for digest in point.images}
+        needed = {digest for point in listing.points for digest in point.image_blobs}
         needed.update(digest for row in images.values() for each in row.versions for digest in each.blobs)
 
         def is_needed(digest: str) -> bool:
             state = self._fsm.state
             return digest in needed or state.stack_backups is not backups or state.cluster_images is not images
 
-        # The point of a running backup is not listed yet.
-        if not any(row.running for row in backups.values()):
+        # The point of a running backup is not listed yet, and the next attempt of a failed upload resumes it.
+        state = self._fsm.state
+        if not any(row.running or _is_retried(state, row) for row in backups.values()):
             await prune_images(repository, self._content, is_needed)
 
     async def _watch_others(self) -> None:
@@ -182,3 +188,8 @@ class StateBackups:
 
     async def _set_alert(self, kind: AlertKind, subject: str, problem: Problem | None) -> None:
         await try_commands(self._proposer, match_alert(self._fsm.state, kind, subject, problem, clock.now_s()))
+
+
+def _is_retried(state: State, row: StackBackup) -> bool:
+    has_failed = row.last is not None and not row.last.report.is_stored and row.failures < _RESUMED_FAILURES
+    return has_failed and is_covered(state, row.stack) and compute_due_s(state, row.stack, clock.now_s()) < math.inf

@@ -1,6 +1,7 @@
 """Backups of whole stacks.
 
-images.py     copies the cluster's own images to and from a repository
+images.py     copies the cluster's own images to and from a repository, and checks and prunes all images there
+image_archives.py   converts between an engine's image archives and a repository's blobs
 repository/   the encrypted repository of recovery points
 opening.py   opens repositories with the cluster's keys
 capture/     captures this node's volumes for a recovery point

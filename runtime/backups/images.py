@@ -2,21 +2,22 @@
 
 from __future__ import annotations
 
-import hashlib
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from contextlib import aclosing
 
 import structlog
 import trio
 
 from consensus.commands import Holders, ReportImageHolders
 from consensus.model.cluster_image import ImageVersion
+from consensus.model.recovery_point import RecoveryPoint
 from consensus.replica.attempts import insist
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.backups.repository.errors import RepositoryDamaged
-from runtime.backups.repository.names import IMAGES, name_blob
+from runtime.backups.repository.image_blobs import BlobFolder, ImageBlobs
 from runtime.backups.repository.repository import Repository
-from runtime.registry.blobs import DIGEST, BlobError, WrongDigest
+from runtime.registry.blobs import BlobError
 from runtime.registry.collection import is_orphaned
 from runtime.registry.content import Content
 from runtime.registry.reading import BlobUnavailable
@@ -25,75 +26,58 @@ from runtime.volumes.backups.store import StoreError
 log = structlog.get_logger()
 
 
-async def list_blobs(repository: Repository, incarnation: str | None = None) -> set[str]:
-    """Return the digests that an incarnation has stored, by default the repository's own. Raises StoreError."""
-    stored = await repository.open_folder(IMAGES, incarnation=incarnation).stored()
-    return set(filter(DIGEST.fullmatch, (each.name.replace("-", ":") for each in stored)))
-
-
-async def locate_blobs(repository: Repository) -> dict[str, list[str]]:
-    """Return the incarnations that have each blob. Raises StoreError."""
-    places: dict[str, list[str]] = {}
-    for incarnation in await repository.list_incarnations():
-        for digest in await list_blobs(repository, incarnation):
-            places.setdefault(digest, []).append(incarnation)
-    return places
-
-
 async def store_images(repository: Repository, content: Content, versions: Iterable[ImageVersion]) -> None:
-    """Upload the blobs that the repository lacks. An unreadable image does not stop the others. Raises StoreError."""
-    versions = list(versions)
-    # A backup and the upload after a deploy may want the same blob at the same time.
+    """Upload the blobs that are missing or damaged. An unreadable image does not stop the others. Raises StoreError."""
+    versions, problems = list(versions), []
+    # A backup and the upload after a deploy may want the same blob at the same time. The lock also waits for a prune.
     async with content.backup_lock:
-        stored, problems = await list_blobs(repository) if versions else set(), []
+        if not versions:
+            return
+        folder = await BlobFolder.open(repository)
         for version in versions:
             try:
-                for digest in [each for each in version.blobs if each not in stored]:
-                    async with content.open_from(digest, 0, version.holders) as blob:
-                        folder = repository.open_folder(IMAGES, expected_bytes=blob.size)
-                        await folder.write(name_blob(digest), _verify(blob.pieces, digest))
-                    stored.add(digest)
+                for digest in version.blobs:
+                    if await folder.measure(digest) is None:
+                        async with content.open_from(digest, 0, version.holders) as blob:
+                            await folder.write_known(blob.pieces, digest, blob.size)
             except (BlobError, BlobUnavailable, OSError) as error:
                 problems.append(f"image {version.digest[:19]} cannot be read: {error}")
     if problems:
         raise StoreError(problems[0])
 
 
-async def _verify(pieces: AsyncIterator[bytes], digest: str) -> AsyncIterator[bytes]:
-    """A blob is never uploaded again, so one that is damaged on its node must not be stored."""
-    checksum = hashlib.sha256()
-    async for piece in pieces:
-        await trio.to_thread.run_sync(checksum.update, piece)
-        yield piece
-    if f"sha256:{checksum.hexdigest()}" != digest:
-        raise BlobError(f"blob {digest} is damaged")
-
-
 async def load_images(repository: Repository, content: Content, versions: Iterable[ImageVersion]) -> None:
     """Download the blobs that this node lacks, from any incarnation, and verify their digests. Raises StoreError."""
     try:
-        digests = sorted({digest for version in versions for digest in version.blobs})
-        missing = [each for each in digests if await trio.to_thread.run_sync(content.blobs.keep, each) is None]
-        places = await locate_blobs(repository) if missing else {}
-        for digest in missing:
+        digests, blobs = sorted({digest for version in versions for digest in version.blobs}), ImageBlobs(repository)
+        for digest in [each for each in digests if await trio.to_thread.run_sync(content.blobs.keep, each) is None]:
             async with content.restore_lock:
                 if await trio.to_thread.run_sync(content.blobs.size, digest) is None:
-                    await _load_blob(repository, content, digest, places.get(digest, []))
+                    async with aclosing(blobs.read(digest)) as pieces:
+                        await content.receive(pieces, digest)
     except (BlobError, OSError) as error:
         raise StoreError(f"an image cannot be stored on this node: {error}") from error
 
 
-async def _load_blob(repository: Repository, content: Content, digest: str, incarnations: Iterable[str]) -> None:
-    problem = "it is missing"
-    for incarnation in incarnations:
+async def check_images(repository: Repository, point: RecoveryPoint, *, reads: bool = True) -> int:
+    """Read the images of a point from the repository alone, and return their stored size. Raises StoreError.
+
+    The next backup replaces what is found damaged. Without `reads`, only check that no object is missing or known to
+    be damaged.
+    """
+    blobs, size_bytes, problems = ImageBlobs(repository), 0, dict[str, RepositoryDamaged]()
+    for digest in sorted(point.image_blobs):
         try:
-            async with repository.open_folder(IMAGES, incarnation=incarnation).read(name_blob(digest)) as pieces:
-                await content.receive(pieces, digest)
-        except (RepositoryDamaged, WrongDigest) as error:
-            problem = str(error)
-        else:
-            return
-    raise RepositoryDamaged(f"image blob {digest} cannot be read from {repository.location}: {problem}")
+            if reads:
+                await blobs.check(digest)
+            size_bytes += await blobs.measure(digest)
+        except RepositoryDamaged as error:
+            problems[digest] = error
+    if problems:
+        names = (each.name for each in point.images if not isinstance(each, str) and problems.keys() & set(each.blobs))
+        what = ", ".join(f"image {name}" for name in dict.fromkeys(names)) or "an image"
+        raise RepositoryDamaged(f"{what}: {next(iter(problems.values()))}")
+    return size_bytes
 
 
 async def reload_images(
@@ -121,7 +105,5 @@ async def reload_images(
 
 async def prune_images(repository: Repository, content: Content, is_needed: Callable[[str], bool]) -> None:
     """Delete this incarnation's unneeded blobs, and the remains of interrupted uploads. Raises StoreError."""
-    folder = repository.open_folder(IMAGES)
     async with content.backup_lock:
-        await folder.remove_many([name_blob(each) for each in await list_blobs(repository) if not is_needed(each)])
-        await folder.clear((), lambda _name: True)
+        await (await BlobFolder.open(repository)).prune(is_needed)

@@ -18,7 +18,7 @@ from consensus.model.namespace import name_from, short
 from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
 from consensus.model.stack_contents import StackContents, decode_contents
 from hivemind.recovery.export.compose import VOLUMES, ComposeProject, ProjectFile
-from hivemind.recovery.export.images import StoredImages
+from hivemind.recovery.export.images import StoredImages, list_blobs
 from hivemind.recovery.export.location import reading
 from hivemind.recovery.export.outputs import create_directory, create_file
 from hivemind.recovery.export.point import ExportError, FileFacts, Point, Summary, Write
@@ -48,7 +48,7 @@ class _Plan(Struct):
     parts: dict[str, FilesPoint | DumpPoint]
     notes: list[str]
     files: dict[str, ProjectFile] = {}
-    images: dict[str, Manifest] = {}
+    images: dict[str, list[str]] = {}
     sub_paths: list[tuple[str, str]] = []
 
 
@@ -67,7 +67,7 @@ class StackPoint(Point):
     damaged_files: dict[str, None]
 
     def __init__(self, repository: Repository, point: RecoveryPoint) -> None:
-        self._repository, self._point, self._images = repository, point, StoredImages(repository, point)
+        self._repository, self._point, self._images = repository, point, StoredImages(repository)
         self.is_automatic, self.damaged_files = point.complete, {}
         self.summary = Summary(
             name=point.name,
@@ -100,7 +100,7 @@ class StackPoint(Point):
         for part in (await self._plan()).parts.values():
             await part.verify()
         with reading(self._point.id):
-            for digest in self._point.images:
+            for digest in sorted(self._point.image_blobs):
                 await self._images.copy(digest, lambda _: None)
             await self._repository.check_for_restic(self._point)
 
@@ -203,7 +203,7 @@ class StackPoint(Point):
         for image in sorted({image for spec in contents.workloads for image in images_of(spec)}):
             if (manifest := await find(image)) is not None:
                 tags[image] = f"{project}:{name_from(short(image.partition('@')[0]).partition(':')[0])}-{len(tags) + 1}"
-                plan.images[tags[image]] = manifest
+                plan.images[tags[image]] = list_blobs(manifest)
         for name, volume in contents.volumes.items():
             if volume.type == "folder" and (manifest := await find(volume.image)) is not None:
                 archive = partial(self._images.read, manifest.layers[0].digest)

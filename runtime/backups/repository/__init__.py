@@ -10,6 +10,7 @@ pins           the markers that pin and unpin recovery points
 restic/        volumes and dumps, in restic's format
 snapshots      the restic repositories of all stacks, and their key files
 files          the format of volumes below feature level 7
+image_blobs    the blobs of images, in parts of bounded size
 names          the names of image blobs and base backups
 errors         what can be wrong with a repository
 """

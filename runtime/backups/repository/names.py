@@ -9,8 +9,8 @@ from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
 from runtime.volumes.backups.names import BackupName
 from runtime.volumes.backups.store import StoreError
 
-IMAGES = "images"
-"""The folder of image blobs."""
+IMAGES, LAYERS = "images", "layers"
+"""The folders of image blobs; see `image_blobs`."""
 
 
 def name_blob(digest: str) -> str:

@@ -9,7 +9,7 @@ from consensus.model.recovery_point import RepositoryAccess
 from hivemind.credentials.sealing import MemberKeys
 from hivemind.recovery.lost_images import LostImages
 from hivemind.recovery.state_backups import StateBackups
-from runtime.backups.images import list_blobs
+from runtime.backups.repository.image_blobs import ImageBlobs
 from runtime.volumes.backups.store import StoreError
 from tests.runtime.registry.registries import Registries
 from tests.support.repositories import back_up, make_repository
@@ -34,10 +34,10 @@ async def test_images_are_kept_while_a_point_or_the_cluster_has_them_and_lost_on
     (damaged := manifest.with_name(f"blog.{point.id}")).write_bytes(b"damaged")
     with pytest.raises(StoreError, match="unreadable recovery point"):
         await backups._prune()
-    assert blobs["unused"] <= await list_blobs(repository)
+    assert blobs["unused"] <= await ImageBlobs(repository).list_digests()
     damaged.unlink()
     await backups._prune()
-    assert await list_blobs(repository) == blobs["current"] | blobs["in-point"]
+    assert await ImageBlobs(repository).list_digests() == blobs["current"] | blobs["in-point"]
 
     await world.join("n2")
     await propose(commands.RemoveNode("n1", force=True))

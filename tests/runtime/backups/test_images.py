@@ -2,7 +2,8 @@
 
 import pytest
 
-from runtime.backups.images import list_blobs, load_images, prune_images, store_images
+from runtime.backups.images import load_images, prune_images, store_images
+from runtime.backups.repository.image_blobs import ImageBlobs
 from runtime.registry.blobs import digest_of
 from runtime.volumes.backups.store import StoreError
 from tests.runtime.registry.registries import Registries
@@ -41,7 +42,7 @@ async def test_a_blob_that_is_damaged_on_its_node_is_not_stored_and_stops_no_oth
     source.content.blobs.path(digest_of(b"web")).write_bytes(b"wob")
     with pytest.raises(StoreError, match="damaged"):
         await store_images(repository, source.content, [web, api])
-    assert await list_blobs(repository) == {*web.blobs, *api.blobs} - {digest_of(b"web")}
+    assert await ImageBlobs(repository).list_digests() == {*web.blobs, *api.blobs} - {digest_of(b"web")}
 
 
 async def test_a_blob_that_is_damaged_in_the_repository_is_not_loaded(world, tmp_path):

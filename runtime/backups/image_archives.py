@@ -1,0 +1,148 @@
+"""Converts between the archives of `docker save` and `docker load`, and the blobs of a repository.
+
+Docker's image stores and versions name and compress the layers in an archive differently. So a layer is stored
+uncompressed, under the digest that the image's configuration has for it.
+
+Source: the Docker image specification, "Combined Image JSON + Filesystem Changeset Format".
+"""
+
+from __future__ import annotations
+
+import gzip
+import io
+import tarfile
+from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Iterator, Sequence
+from contextlib import aclosing
+from functools import partial
+from typing import IO, BinaryIO, cast
+
+import msgspec
+import trio
+import zstandard
+from msgspec import Struct
+
+from consensus.model.recovery_point import SavedImage
+from runtime.backups.repository.image_blobs import BlobFolder, ImageBlobs
+from runtime.backups.repository.names import name_blob
+from runtime.registry.manifests import MAX_BYTES
+from runtime.tar_headers import BoundedMember
+from runtime.volumes.archive import PIECE_BYTES, ArchiveError, Peekable, translate_archive_errors
+from runtime.volumes.thread_streams import ThreadReader, in_turn
+
+MANIFEST = "manifest.json"
+_GZIP, _ZSTD = b"\x1f\x8b\x08", b"\x28\xb5\x2f\xfd"
+_MAX_DOCUMENTS_BYTES = 64 << 20
+
+
+class _Entry(Struct, frozen=True, rename="pascal"):
+    config: str
+    repo_tags: list[str] | None = None
+    layers: list[str] | None = None
+
+
+class _RootFs(Struct, frozen=True):
+    diff_ids: list[str] | None = None
+
+
+class _Config(Struct, frozen=True):
+    rootfs: _RootFs
+
+
+class LayersMissing(ArchiveError):
+    """The containerd image store does not download, and so cannot export, a layer that it has unpacked before."""
+
+
+def encode_manifest(images: Iterable[tuple[str, Sequence[str]]]) -> bytes:
+    """`images` has the tag of each, or "", with the digests of its configuration and its layers."""
+    named = ((tag, [*map(name_blob, digests)]) for tag, digests in images)
+    return msgspec.json.encode([_Entry(config, [tag] if tag else None, layers) for tag, (config, *layers) in named])
+
+
+def list_layers(config: bytes) -> list[str]:
+    """Return the digests of an image's uncompressed layers. Raises ArchiveError."""
+    try:
+        return msgspec.json.decode(config, type=_Config).rootfs.diff_ids or []
+    except msgspec.MsgspecError as error:
+        raise ArchiveError(f"the image's configuration is invalid: {error}") from error
+
+
+async def store_archive(folder: BlobFolder, archive: AsyncIterator[bytes]) -> dict[str, bytes]:
+    """Store the layers in the archive of one image. Raises ArchiveError, StoreError and the errors of `archive`.
+
+    Returns its other files by name. They come in any order, so the layers are stored before their image is known.
+    """
+    documents, source = dict[str, bytes](), cast(IO[bytes], ThreadReader(archive, gathers=True))
+    members = _read_members(source)
+    with translate_archive_errors():
+        while (member := await trio.to_thread.run_sync(next, members, None)) is not None:
+            name, content = member
+            if isinstance(content, bytes):
+                documents[name] = content
+                if sum(map(len, documents.values())) > _MAX_DOCUMENTS_BYTES:
+                    raise ArchiveError("the image has too much metadata")
+            else:
+                await store_layer(folder, content)
+    return documents
+
+
+async def store_layer(folder: BlobFolder, layer: IO[bytes]) -> tuple[str, int]:
+    """Store a layer that may be compressed, and return its uncompressed digest and size. Raises as `store_archive`."""
+    with translate_archive_errors():
+        async with aclosing(in_turn(_decompress(layer))) as pieces:
+            return await folder.write(pieces)
+
+
+def find_config(documents: dict[str, bytes]) -> bytes:
+    """Return the image's configuration from the result of `store_archive`. Raises ArchiveError."""
+    try:
+        entries = msgspec.json.decode(documents.get(MANIFEST, b"null"), type=list[_Entry] | None)
+    except msgspec.MsgspecError as error:
+        raise ArchiveError(f"the image's {MANIFEST} is invalid: {error}") from error
+    if not entries or entries[0].config not in documents:
+        raise LayersMissing("the engine's export of it is incomplete")
+    return documents[entries[0].config]
+
+
+def _read_members(source: IO[bytes]) -> Iterator[tuple[str, bytes | IO[bytes]]]:
+    """Yield each file: a document as bytes, and a layer as a stream."""
+    with tarfile.open(fileobj=source, mode="r|", bufsize=PIECE_BYTES, tarinfo=BoundedMember) as tar:
+        for member in tar:
+            if not member.isfile() or (file := tar.extractfile(member)) is None:
+                continue
+            if member.size > MAX_BYTES:
+                yield member.name, file
+            else:
+                data = file.read()
+                # The headers of a tar have zeros, which text does not.
+                is_layer = data.startswith((_GZIP, _ZSTD)) or b"\0" in data or member.name.endswith("/layer.tar")
+                yield member.name, io.BytesIO(data) if is_layer else data
+
+
+def _decompress(layer: IO[bytes]) -> Iterator[bytes]:
+    ahead = Peekable(layer)
+    start, plain = ahead.peek(4), cast(BinaryIO, ahead)
+    if start.startswith(_GZIP):
+        plain = cast(BinaryIO, gzip.GzipFile(fileobj=plain, mode="rb"))
+    elif start.startswith(_ZSTD):
+        # The format zstd:chunked has a frame for each file.
+        plain = zstandard.ZstdDecompressor().stream_reader(plain, read_across_frames=True, closefd=False)
+    yield from iter(partial(plain.read, PIECE_BYTES), b"")
+
+
+async def build_archive(blobs: ImageBlobs, image: SavedImage) -> AsyncGenerator[bytes, None]:
+    """Yield an archive of the image without a tag. Its manifest is last, so no engine loads a part of it."""
+    for digest, size in dict(zip(image.blobs, image.sizes, strict=True)).items():
+        yield _encode_header(name_blob(digest), size)
+        async with aclosing(blobs.read(digest)) as pieces:
+            async for piece in pieces:
+                yield piece
+        yield bytes(-size % tarfile.BLOCKSIZE)
+    manifest = encode_manifest([("", image.blobs)])
+    yield _encode_header(MANIFEST, len(manifest)) + manifest
+    yield bytes(-len(manifest) % tarfile.BLOCKSIZE + 2 * tarfile.BLOCKSIZE)
+
+
+def _encode_header(name: str, size: int) -> bytes:
+    member = tarfile.TarInfo(name)
+    member.size = size
+    return member.tobuf()

@@ -1,0 +1,300 @@
+"""The blobs of images in a repository. Each is stored once per incarnation, in objects of bounded size.
+
+    layers/sha256-H              a blob of at most PART_BYTES, or a part of a larger one, compressed
+    layers/sha256-H.parts        the digests of a larger blob's parts; written after them
+    layers/NAME.damaged-N        NAME was found damaged for the Nth time
+    layers/NAME.replaced-N       NAME was written again after that
+    images/sha256-H              a whole blob, as version 0.6.0 stores it
+
+Parts are named by their content, so an interrupted upload resumes. Only pruning deletes objects. Version 0.6.0 never
+opens the folder `layers`.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable
+from contextlib import aclosing, suppress
+from functools import partial
+from typing import Self
+
+import structlog
+import trio
+import zstandard
+
+from runtime.backups.repository.errors import ObjectLost, RepositoryDamaged
+from runtime.backups.repository.names import IMAGES, LAYERS, name_blob
+from runtime.backups.repository.repository import Repository
+from runtime.registry.blobs import DIGEST, WrongDigest, digest_of
+from runtime.volumes.backups.store import StoreError
+from runtime.waiting import open_plain_nursery
+
+log = structlog.get_logger()
+
+PART_BYTES = 8 << 20
+_MAX_OBJECT_BYTES = 16 << 20
+_PARALLEL_UPLOADS = 3
+_PARTS = ".parts"
+_MARKER = re.compile(r"(?P<name>.+)\.(?P<kind>damaged|replaced)-(?P<number>[0-9]{1,9})")
+
+
+class BlobFolder:
+    """The blobs of one incarnation, as they were listed when it was opened. All methods raise StoreError."""
+
+    def __init__(self, repository: Repository, incarnation: str | None) -> None:
+        self._repository = repository
+        self._is_own = incarnation in (None, repository.incarnation)
+        self._layers = repository.open_folder(LAYERS, incarnation=incarnation)
+        self._whole = repository.open_folder(IMAGES, incarnation=incarnation)
+        self._sizes: dict[str, int] = {}
+        self._whole_sizes: dict[str, int] = {}
+        self._marks: dict[tuple[str, str], int] = {}
+        self._parts: dict[str, list[str]] = {}
+
+    @classmethod
+    async def open(cls, repository: Repository, incarnation: str | None = None) -> Self:
+        """By default, open the repository's own incarnation."""
+        folder = cls(repository, incarnation)
+        folder._sizes, folder._whole_sizes = await folder._layers.list_sizes(), await folder._whole.list_sizes()
+        for match in filter(None, map(_MARKER.fullmatch, folder._sizes)):
+            key = match["name"], match["kind"]
+            folder._marks[key] = max(int(match["number"]), folder._marks.get(key, 0))
+        return folder
+
+    def list_digests(self) -> set[str]:
+        """Return the digests of all blobs and parts, including damaged ones."""
+        names = (*self._whole_sizes, *(name.removesuffix(_PARTS) for name in self._sizes))
+        return set(filter(DIGEST.fullmatch, (name.replace("-", ":") for name in names)))
+
+    def _is_damaged(self, name: str) -> bool:
+        return self._marks.get((name, "damaged"), 0) > self._marks.get((name, "replaced"), 0)
+
+    def _is_intact(self, name: str) -> bool:
+        return name in self._sizes and not self._is_damaged(name)
+
+    async def measure(self, digest: str) -> int | None:
+        """Return the stored size of a blob; None if an object of it is missing or known to be damaged."""
+        with suppress(RepositoryDamaged):
+            names = [name_blob(each) for each in await self._list_parts(digest)]
+            if all(map(self._is_intact, names)) and not self._is_damaged(name_blob(digest) + _PARTS):
+                return sum(self._sizes[name] for name in names)
+        return None if self._is_damaged(_name_whole(digest)) else self._whole_sizes.get(name_blob(digest))
+
+    async def _list_parts(self, digest: str) -> list[str]:
+        if (name := name_blob(digest) + _PARTS) not in self._sizes:
+            return [digest]
+        if digest not in self._parts:
+            try:
+                self._parts[digest] = (await self._layers.get(name, _MAX_OBJECT_BYTES)).decode("latin-1").split()
+            except RepositoryDamaged:
+                await self._mark_damaged(name)
+                raise
+        return self._parts[digest]
+
+    async def _mark_damaged(self, name: str) -> None:
+        if self._is_own and not self._is_damaged(name):
+            number = self._marks[name, "damaged"] = self._marks.get((name, "replaced"), 0) + 1
+            try:
+                await self._layers.put(f"{name}.damaged-{number}", b"")
+            except StoreError as error:
+                # The reader reports the damage itself.
+                log.info("image_damage_not_marked", name=name, reason=str(error))
+
+    def list_readers(self, digest: str) -> list[Callable[[], AsyncGenerator[bytes, None]]]:
+        """Return a reader for each stored form of a blob. They mark damage, so that the next backup repairs it."""
+        name = name_blob(digest)
+        has_parts = name in self._sizes or name + _PARTS in self._sizes
+        readers = [self._read_parts] * has_parts + [self._read_whole] * (name in self._whole_sizes)
+        return [partial(each, digest) for each in readers]
+
+    async def _read_parts(self, digest: str) -> AsyncGenerator[bytes, None]:
+        for part in await self._list_parts(digest):
+            yield await self._read_part(part)
+
+    async def _read_part(self, digest: str) -> bytes:
+        name = name_blob(digest)
+        try:
+            data = await trio.to_thread.run_sync(_expand, await self._layers.get(name, _MAX_OBJECT_BYTES), digest)
+            if data is None:
+                raise RepositoryDamaged(f"{self._layers.describe(name)} does not match its digest")
+        except RepositoryDamaged:
+            await self._mark_damaged(name)
+            raise
+        return data
+
+    async def mark_all_damage(self, digest: str) -> None:
+        """A reader stops at the first damaged part, and one backup should replace them all."""
+        for part in self._parts.get(digest, ()) if self._is_own else ():
+            if self._is_intact(name_blob(part)):
+                with suppress(RepositoryDamaged):
+                    await self._read_part(part)
+
+    async def _read_whole(self, digest: str) -> AsyncGenerator[bytes, None]:
+        try:
+            async with self._whole.read(name_blob(digest)) as pieces, aclosing(_verify(pieces, digest)) as verified:
+                async for piece in verified:
+                    yield piece
+        except (RepositoryDamaged, WrongDigest) as error:
+            await self._mark_damaged(_name_whole(digest))
+            if isinstance(error, RepositoryDamaged):
+                raise
+            raise RepositoryDamaged(f"{self._whole.describe(name_blob(digest))} does not match its digest") from error
+
+    async def write(self, pieces: AsyncIterator[bytes]) -> tuple[str, int]:
+        """Upload the parts of a blob that are missing or damaged, and return its digest and size."""
+        checksum, size, parts, slots = hashlib.sha256(), 0, list[str](), trio.Semaphore(_PARALLEL_UPLOADS)
+
+        async def upload(name: str, data: bytes) -> None:
+            await self._put(name, await trio.to_thread.run_sync(_compress, data))
+            slots.release()
+
+        async with open_plain_nursery() as nursery, aclosing(_split(pieces)) as split:
+            async for data in split:
+                await trio.to_thread.run_sync(checksum.update, data)
+                part, size = await trio.to_thread.run_sync(digest_of, data), size + len(data)
+                if not self._is_intact(name_blob(part)) and part not in parts:
+                    await slots.acquire()
+                    nursery.start_soon(upload, name_blob(part), data)
+                parts.append(part)
+        digest = f"sha256:{checksum.hexdigest()}"
+        if len(parts) > 1 and not self._is_intact(name := name_blob(digest) + _PARTS):
+            await self._put(name, "\n".join(parts).encode())
+            self._parts[digest] = parts
+        return digest, size
+
+    async def write_known(self, pieces: AsyncIterator[bytes], digest: str, size: int) -> None:
+        """Upload a blob in a form that all nodes can read. Also raises WrongDigest, and then stores no blob."""
+        async with aclosing(_verify(pieces, digest)) as verified:
+            if self._repository.writes_restic:
+                await self.write(verified)
+            else:
+                store, name = self._repository.open_folder(IMAGES, expected_bytes=size), name_blob(digest)
+                self._whole_sizes[name] = await store.write(name, verified)
+                await self._mark_replaced(_name_whole(digest))
+
+    async def _put(self, name: str, data: bytes) -> None:
+        self._sizes[name] = await self._layers.put(name, data)
+        await self._mark_replaced(name)
+
+    async def _mark_replaced(self, name: str) -> None:
+        if self._is_damaged(name):
+            await self._layers.put(f"{name}.replaced-{self._marks[name, 'damaged']}", b"")
+            self._marks[name, "replaced"] = self._marks[name, "damaged"]
+
+    async def prune(self, is_needed: Callable[[str], bool]) -> None:
+        """Delete unneeded blobs, the parts that no other blob has, and the remains of interrupted uploads."""
+        used = set[str]()
+        for digest in filter(is_needed, self.list_digests()):
+            # Without their list, the parts cannot be restored anyway.
+            with suppress(RepositoryDamaged):
+                used.update(await self._list_parts(digest))
+
+        def select_unused(names: Iterable[str]) -> list[str]:
+            digests = {name: name.partition(".")[0].replace("-", ":") for name in names}
+            return [name for name, each in digests.items() if DIGEST.fullmatch(each) and not is_used(each)]
+
+        def is_used(digest: str) -> bool:
+            return digest in used or is_needed(digest)
+
+        # Markers go last, so that a damaged object never looks intact.
+        await self._whole.remove_many(select_unused(self._whole_sizes))
+        unused = select_unused(self._sizes)
+        await self._layers.remove_many([name for name in unused if not _MARKER.fullmatch(name)])
+        await self._layers.remove_many([name for name in unused if _MARKER.fullmatch(name)])
+        for store in (self._whole, self._layers):
+            await store.clear((), lambda name: not is_needed(name.partition(".")[0].replace("-", ":")))
+
+
+class ImageBlobs:
+    """Reads blobs from any incarnation, and never from a node. All methods raise StoreError."""
+
+    def __init__(self, repository: Repository) -> None:
+        self._repository = repository
+        self._folders: list[BlobFolder] | None = None
+
+    async def _list_folders(self) -> list[BlobFolder]:
+        if self._folders is None:
+            repository = self._repository
+            # Damage is repaired only in the own incarnation, so that is read first.
+            names = sorted(await repository.list_incarnations(), key=lambda each: each != repository.incarnation)
+            self._folders = [await BlobFolder.open(repository, each) for each in names]
+        return self._folders
+
+    async def list_digests(self) -> set[str]:
+        return {digest for folder in await self._list_folders() for digest in folder.list_digests()}
+
+    async def measure(self, digest: str) -> int:
+        """Return the stored size of a blob. Raises RepositoryDamaged if it is missing or known to be damaged."""
+        for folder in await self._list_folders():
+            if (size := await folder.measure(digest)) is not None:
+                return size
+        raise ObjectLost(f"image blob {digest} in {self._repository.location} is missing or damaged")
+
+    async def read(self, digest: str) -> AsyncGenerator[bytes, None]:
+        """Yield a blob, and verify it. After damage, continue from another copy. Raises RepositoryDamaged."""
+        problem, sent, checksum = "it is missing", 0, hashlib.sha256()
+        for reader in [each for folder in await self._list_folders() for each in folder.list_readers(digest)]:
+            try:
+                async with aclosing(reader()) as pieces:
+                    position = 0
+                    async for piece in pieces:
+                        if new := piece[sent - position :]:
+                            await trio.to_thread.run_sync(checksum.update, new)
+                            yield new
+                        position, sent = position + len(piece), sent + len(new)
+            except RepositoryDamaged as error:
+                problem = str(error)
+            else:
+                if f"sha256:{checksum.hexdigest()}" == digest:
+                    return
+                problem = "it does not match its digest"
+        raise RepositoryDamaged(f"image blob {digest} cannot be read from {self._repository.location}: {problem}")
+
+    async def check(self, digest: str) -> None:
+        """Read a blob. Raises RepositoryDamaged, after which the next backup replaces the damaged objects."""
+        try:
+            async with aclosing(self.read(digest)) as pieces:
+                async for _ in pieces:
+                    continue
+        except RepositoryDamaged:
+            for folder in await self._list_folders():
+                await folder.mark_all_damage(digest)
+            raise
+
+
+def _name_whole(digest: str) -> str:
+    return f"{name_blob(digest)}.whole"
+
+
+def _compress(data: bytes) -> bytes:
+    return zstandard.ZstdCompressor(level=3).compress(data)
+
+
+def _expand(packed: bytes, digest: str) -> bytes | None:
+    """Return None unless the result has the digest."""
+    try:
+        data = zstandard.ZstdDecompressor().stream_reader(packed).read(_MAX_OBJECT_BYTES)
+    except zstandard.ZstdError:
+        return None
+    return data if digest_of(data) == digest else None
+
+
+async def _split(pieces: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
+    """Yield at least one part. The last one follows only if `pieces` end without an error."""
+    ahead = bytearray()
+    async for piece in pieces:
+        ahead += piece
+        while len(ahead) > PART_BYTES:
+            yield bytes(memoryview(ahead)[:PART_BYTES])
+            del ahead[:PART_BYTES]
+    yield bytes(ahead)
+
+
+async def _verify(pieces: AsyncIterator[bytes], digest: str) -> AsyncGenerator[bytes, None]:
+    checksum = hashlib.sha256()
+    async for piece in pieces:
+        await trio.to_thread.run_sync(checksum.update, piece)
+        yield piece
+    if f"sha256:{checksum.hexdigest()}" != digest:
+        raise WrongDigest(f"blob {digest} is damaged")
