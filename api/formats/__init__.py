@@ -4,6 +4,7 @@ The command line imports the loaders, so this module and those of its packages i
 
 compose/       compose projects as stacks: apps, volumes, secrets and configs in their own namespace
 catalog/       Coolify and Dokploy templates as stacks
+detection/     what a folder holds, and generated files for one without a compose file
 helm/          Helm chart repositories and releases
 kubernetes/    Kubernetes manifests as apps, jobs, volumes, secrets, config files and network policies
 bounded_toml.py  reads TOML within the size limits; bounded_zstd.py: compressed records

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import codecs
 
+MANIFEST_ENDINGS = (".yaml", ".yml", ".json")
 _BOMS = ((codecs.BOM_UTF8, "utf-8-sig"), (codecs.BOM_UTF16_LE, "utf-16"), (codecs.BOM_UTF16_BE, "utf-16"))
 
 

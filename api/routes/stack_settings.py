@@ -8,19 +8,33 @@ from api.deploy_engine.settings_patch import StackSettingsChange
 from api.deploy_engine.settings_store import load_settings
 from api.dispatch.call import Call, refuse_problems
 from api.formats.compose.deploying import StackAnswer
+from api.formats.compose.loader.built_images import MARKER
 from api.formats.compose.settings_change import change_settings
 from api.formats.compose.settings_view import StackSettingsAnswer, describe_settings
+from api.formats.compose.stored_files import load_files
 from api.http.responses import Response
 from api.resources.route import Route
 from api.routes.stacks import parse_stack_name, require_visible_apps
+from api.views.stack import LABEL
+from consensus.model.build_settings import BuildSettings
+from consensus.model.namespace import short
+from consensus.model.setting import section_of
 from consensus.queries.stack_deploys import find_settings_version
 from consensus.rights.access import SEE_ENV, Access, Need
+from consensus.store.tables import list_labelled
 
 
 class StackVariablesAnswer(Struct, frozen=True):
-    """The values with which a client fills in a stack's files. Secret ones are references, which nodes expand."""
+    """The values with which a client fills in a stack's files. Secret ones are references, which nodes expand.
+
+    Attributes:
+        base_images: the settings `builds.*`, for generated Dockerfiles.
+        has_own_files: whether the stack has services from files that were not generated.
+    """
 
     variables: dict[str, str]
+    base_images: BuildSettings = BuildSettings()
+    has_own_files: bool = False
 
 
 async def get_stack_settings(call: Call) -> Response:
@@ -51,7 +65,13 @@ async def get_stack_variables(call: Call) -> Response:
     if not call.identity.reach(SEE_ENV).holds(name):
         require_visible_apps(call)
     call.identity.authorise_in(SEE_ENV, name)
-    return Response(StackVariablesAnswer(load_settings(call, name).file_variables))
+    settings, images = load_settings(call, name), section_of(call.state.settings, BuildSettings)
+    members = [app.spec.name for app in list_labelled(call.state, "apps", name, LABEL, name)]
+    members += [job.spec.name for job in list_labelled(call.state, "jobs", name, LABEL, name)]
+    has_own_files = any(settings.get_service(short(member)).spec is None for member in members)
+    if has_own_files and (files := await load_files(call, name)) is not None:
+        has_own_files = not files.file.startswith(MARKER)
+    return Response(StackVariablesAnswer(settings.file_variables, images, has_own_files))
 
 
 ROUTES = (

@@ -250,6 +250,7 @@ from consensus.model.origin import Once, Origin
 from consensus.model.ownership import Ownership
 from consensus.model.pipeline import Pipeline, PipelineBuild, PipelineSpec
 from consensus.model.pipeline_run import PipelineRun
+from consensus.model.pipeline_stack import PipelineStack
 from consensus.model.pipeline_trigger import PipelineTriggers
 from consensus.model.restore import Restore, RestoreSource
 from consensus.model.schedule import has_added_form
@@ -876,6 +877,7 @@ ALERT_KINDS_SINCE: Mapping[str, int] = {
 VALUES_SINCE: Mapping[tuple[type[Struct], str], Mapping[str, int]] = {
     (Dependency, "condition"): {"completed": 3},
     (Volume, "type"): {"folder": 5},
+    (PipelineStack, "format"): {"dockerfile": 7},
     (TaskFinding, "kind"): {"inferred_port": INFERRED_PORTS},
     (FoundCopy, "reason"): {"newer": COMPARED_AGES},
     (Alert, "kind"): ALERT_KINDS_SINCE,

@@ -119,6 +119,14 @@ class DomainSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
             },
         ),
     ] = ""
+    base: Annotated[
+        str,
+        Meta(
+            max_length=189,
+            description="the domain with a wildcard DNS record, below which each new stack is offered a name",
+            extra_json_schema={"expected": "a domain such as apps.example.com; an empty text means none"},
+        ),
+    ] = ""
 
     def __post_init__(self) -> None:
         """Raises ValueError."""
@@ -129,6 +137,10 @@ class DomainSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
             force_setattr(self, "api", valid_domain(ascii_domain(self.api)))
         if self.api.startswith(WILDCARD):
             raise ValueError("expected a domain without a wildcard")
+        if self.base:
+            # People copy the name of the DNS record.
+            name = valid_domain(ascii_domain(f"stack.{self.base.removeprefix(WILDCARD)}"))
+            force_setattr(self, "base", name.removeprefix("stack."))
 
     @property
     def trusted_networks(self) -> tuple[IPv4Network | IPv6Network, ...]:
@@ -144,7 +156,7 @@ class DomainSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
 
     def orders_like(self, other: DomainSettings) -> bool:
         """Return whether both differ only in settings on which no order of a certificate depends."""
-        return replace(self, trusted_proxies=other.trusted_proxies, api=other.api) == other
+        return replace(self, trusted_proxies=other.trusted_proxies, api=other.api, base=other.base) == other
 
 
 def _parse_resolver(text: str) -> tuple[str, int]:

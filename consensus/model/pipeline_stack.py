@@ -15,7 +15,7 @@ from consensus.model.pipeline_run import Commit
 from consensus.model.pipeline_step import inner_path_problems, variable_problems
 from consensus.model.preview import PreviewSettings
 
-StackFormat = Literal["auto", "compose", "kubernetes", "helm"]
+StackFormat = Literal["auto", "compose", "kubernetes", "helm", "dockerfile"]
 _File = Annotated[str, Meta(min_length=1, max_length=1024)]
 _Profile = Annotated[str, Meta(min_length=1, max_length=255)]
 
@@ -28,7 +28,7 @@ class PipelineStack(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             `trigger_config` has paths or tags.
         files: compose files, manifests or a chart's files of values, relative to `path`; by default the usual ones.
         profiles: of a compose project.
-        format: `auto` goes by the files in the folder.
+        format: `auto` goes by the files in the folder. `dockerfile` builds it with its own or a generated Dockerfile.
         variables: for the files. They win over those of `variables_secret`.
         variables_secret: the name of a secret with variables in the form of a ``.env`` file.
         secret_variables: variables with the values of secrets, each with the name of its secret.
@@ -57,6 +57,8 @@ class PipelineStack(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
                 yield f"profiles[{i}]", f"expected the name of a profile, got {profile!r}"
         if self.profiles and self.format not in ("auto", "compose"):
             yield "profiles", f"expected none with the format {self.format}: only compose files have profiles"
+        if self.files and self.format == "dockerfile":
+            yield "files", "expected none with the format dockerfile, which builds the folder"
         yield from env_problems("variables", self.variables)
         yield from variable_problems("secret_variables", self.secret_variables)
         for name in sorted(self.variables.keys() & self.secret_variables.keys()):

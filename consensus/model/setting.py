@@ -14,6 +14,7 @@ from typing import Any, TypeVar
 import msgspec
 from msgspec import Struct, inspect
 
+from consensus.model.build_settings import BuildSettings
 from consensus.model.domain_settings import API_DOMAIN, DomainSettings
 from consensus.model.image_settings import ImageSettings
 from consensus.model.network import OverlaySettings
@@ -31,6 +32,7 @@ SECTIONS: Mapping[str, type[Struct]] = types.MappingProxyType(
         "scheduler": SchedulerSettings,
         "overlay": OverlaySettings,
         "images": ImageSettings,
+        "builds": BuildSettings,
         "metrics": MetricsSettings,
         "tracing": TracingSettings,
         "logging": LoggingSettings,
@@ -43,6 +45,7 @@ SECTIONS: Mapping[str, type[Struct]] = types.MappingProxyType(
 _LEVELS = {
     "images": 3,
     "images.max_build_cache": 6,
+    "builds": 7,
     "metrics": 3,
     "tracing": 3,
     "logging": 3,
@@ -54,6 +57,7 @@ _LEVELS = {
     "tls": 5,
     "logging.tenant_id": 4,
     API_DOMAIN: 4,
+    "domains.base": 7,
     "domains.acme_profile": 4,
     "domains.dns_provider": 4,
     "domains.dns_provider_secret": 4,

@@ -78,7 +78,10 @@ class StackSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
     def file_variables(self) -> dict[str, str]:
         """The variables as the files get them: secret ones as references, unless they are too short to be hidden."""
         return {
-            name: f"$({PREFIX}{name})" if each.is_secret and len(each.value) >= SHORTEST else each.value
+            # A port must be a number, and the spec shows it anyway.
+            name: f"$({PREFIX}{name})"
+            if each.is_secret and len(each.value) >= SHORTEST and name != "PORT"
+            else each.value
             for name, each in self.variables.items()
             # The key for encrypted files is never a variable of these files.
             if name != "SOPS_AGE_KEY"

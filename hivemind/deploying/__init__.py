@@ -16,6 +16,7 @@ errors.py           the errors of this package
 events.py           the progress that a deploy reports
 folder_archives.py  describes these folders, and sends them
 folders.py          fills the volumes that stand for the project's folders, and copies later edits to them
+generated_project.py  gives a folder without a compose file a generated one
 image_build.py      builds one image on a node
 input_files.py      reads paths, standard input and URLs
 manifests.py        reads Kubernetes manifests
@@ -25,6 +26,7 @@ project.py          prepares and submits a compose project, or plans that
 project_files.py    reads a compose project with the local files that it mounts
 services.py         which services of a compose project are deployed, and with how many replicas
 stack_deploy.py     a stack deploy as the API reports it
+stack_inputs.py     the variables and base images that a client fetches before it reads the files
 submission.py       submits a deploy in one request
 watch.py            watches a deploy until it ends
 decrypted_variables.py  lists the variables of a compose project that came from encrypted files

@@ -17,6 +17,8 @@ from typing import Any, cast
 from msgspec import Struct
 
 from api.formats import text_files
+from api.formats.compose.loader.built_images import MARKER
+from api.formats.detection.recipe import IGNORED
 from consensus.model.path_patterns import PatternError
 from hivemind.deploying.errors import InvalidInput
 from runtime.builds.added_dockerfile import add_dockerfile
@@ -194,7 +196,7 @@ def read_context(folder: Path, dockerfile: str | None = None, *, inline: str | N
     if not folder.is_dir():
         raise InvalidInput(f"{folder}: expected the directory with the files of the image")
     if inline is not None:
-        ignored = _read_rules(folder / IGNORE_FILE)
+        ignored = _read_rules(folder / IGNORE_FILE, more=IGNORED if inline.startswith(MARKER) else "")
         return Context(folder=folder, dockerfile="Dockerfile.inline", added=inline.encode(), ignored=ignored)
     path = find_dockerfile(folder, dockerfile)
     if not path.is_file():
@@ -213,11 +215,11 @@ def read_context(folder: Path, dockerfile: str | None = None, *, inline: str | N
     return Context(folder=folder, dockerfile=name, added=data, ignored=ignored)
 
 
-def _read_rules(*paths: Path) -> IgnoreRules:
+def _read_rules(*paths: Path, more: str = "") -> IgnoreRules:
     """Return the rules in the first of the files that exists. Raises InvalidInput."""
     for path in filter(Path.is_file, paths):
         try:
-            return IgnoreRules(path.read_bytes(), separator=os.sep)
+            return IgnoreRules(path.read_bytes(), separator=os.sep, more=more)
         except PatternError as error:
             raise InvalidInput(f"{path}: {error}") from None
-    return IgnoreRules()
+    return IgnoreRules(more=more)

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from hivemind.deploying.errors import InvalidInput
+from hivemind.deploying.generated_project import is_application_folder
 from hivemind.deploying.input_files import read
 
 _OVERRIDES = (
@@ -17,18 +18,9 @@ _OVERRIDES = (
 )
 
 
-def find_default_files(environment: Mapping[str, str]) -> list[Path]:
-    """Find the files as docker compose does: COMPOSE_FILE, also in .env, or else compose.yaml with its override,
-    here or further up."""
-    from api.formats.compose.loader.loading import FILE_NAMES
-
-    if found := list_default_files(environment):
-        return found
-    raise InvalidInput(f"there is no {FILE_NAMES[0]} in this directory; name the file with --file")
-
-
 def list_default_files(environment: Mapping[str, str]) -> list[Path]:
-    """As `find_default_files`, but return nothing if there are none."""
+    """Find the files as docker compose does: COMPOSE_FILE, also in .env, or else compose.yaml with its override,
+    here or further up. Returns nothing if there are none."""
     from api.formats.compose.loader.loading import read_project_variables
 
     variables = {**read_project_variables(Path.cwd(), environment=environment), **environment}
@@ -49,7 +41,7 @@ def find_files_in(folder: Path) -> list[Path]:
 
 
 def resolve_stack(name: str) -> str:
-    """Return the name of the stack `name`: ``.`` is that of the compose file here, and ``shop.yaml`` that of this
+    """Return the name of the stack `name`: ``.`` is that of the project here, and ``shop.yaml`` that of this
     file."""
     if "." not in name:
         return name
@@ -57,7 +49,24 @@ def resolve_stack(name: str) -> str:
     from api.formats.compose.loader.loading import find_name
 
     try:
-        files = find_default_files(os.environ) if name == "." else [Path(name)]
-        return find_name(files, read=read, environment=os.environ)
+        if files := list_default_files(os.environ) if name == "." else [Path(name)]:
+            return find_name(files, read=read, environment=os.environ)
     except ComposeError as error:
         raise InvalidInput(str(error)) from None
+    if not is_application_folder(Path.cwd()):
+        raise InvalidInput("there is no compose.yaml in this directory, and no project to build; name the stack")
+    return name_folder(Path.cwd())
+
+
+def has_project() -> bool:
+    """Return whether ``.`` names a stack."""
+    return bool(list_default_files(os.environ)) or is_application_folder(Path.cwd())
+
+
+def name_folder(folder: Path) -> str:
+    """Return the name of the stack for a folder without a compose file. Raises InvalidInput."""
+    from api.formats.compose.loader.loading import derive_name
+
+    if not (name := derive_name(folder)):
+        raise InvalidInput(f"the name of the directory {folder} has no letter from a to z or digit; name the stack")
+    return name

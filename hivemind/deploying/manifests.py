@@ -7,11 +7,9 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from api.formats.text_files import decode_file
+from api.formats.text_files import MANIFEST_ENDINGS, decode_file
 from hivemind.deploying.errors import InvalidInput
 from hivemind.deploying.input_files import URLS, download, read
-
-MANIFEST_ENDINGS = (".yaml", ".yml", ".json")
 
 
 @contextmanager

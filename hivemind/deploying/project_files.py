@@ -3,24 +3,39 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from hivemind.client.address import path_part
-from hivemind.client.errors import ApiError
-from hivemind.deploying.compose_files import find_default_files
+from hivemind.deploying.compose_files import list_default_files, name_folder
 from hivemind.deploying.connection import Connection, fetch_all_rows
 from hivemind.deploying.errors import InvalidInput
-from hivemind.deploying.events import DeployWarning, Report
+from hivemind.deploying.events import DeployWarning, Notice, Report
+from hivemind.deploying.generated_project import generate, require_application
 from hivemind.deploying.input_files import read
 from hivemind.deploying.sops import Keyring
+from hivemind.deploying.stack_inputs import StackInputs, fetch_stack_variables
 
 if TYPE_CHECKING:
     from api.formats.compose.loader.loading import Project
     from hivemind.client._async.requests import AsyncRequests
+
+
+class Application(Struct, frozen=True, kw_only=True):
+    """How to read the working directory if no compose file describes it.
+
+    Attributes:
+        is_certain: whether to ignore compose files, as the caller has detected the format.
+        confirmation: what the user must do to replace a stack that has its own files; "" if that is allowed.
+    """
+
+    is_certain: bool = False
+    confirmation: str = ""
 
 
 def read_project(
@@ -36,17 +51,20 @@ def read_project(
     read_file: Callable[[Path], bytes] = read,
     keyring: Keyring | None = None,
     check: Callable[[Project, Path], Project] = lambda project, folder: project,
+    variables: Mapping[str, str] = {},
+    application: Application = Application(),  # noqa: B008
 ) -> tuple[Project, dict[str, Any]]:
     """Return the project with the contents of its local files, and its files as they are written.
 
     With `connection`, the files get the stack's variables, and mounted paths stay in the volumes that it has.
     `check` gets the project and its folder
     before the files that it mounts are read, and returns the project. `keyring` is by default that of `environment`.
-    `target` is a service whose profiles are chosen, too. Raises InvalidInput.
+    `target` is a service whose profiles are chosen, too. `variables` are those of `environment` that stand in for a
+    missing ``.env`` like the stack's. Raises InvalidInput.
     """
     from api.formats.compose.loader.build_secrets import drop_build_secrets, make_secret_readers
     from api.formats.compose.loader.errors import ComposeError
-    from api.formats.compose.loader.loading import find_name, load
+    from api.formats.compose.loader.loading import FILE_NAMES, find_name, load, read_project_variables
     from api.formats.compose.loader.local_files import embed_local_files
     from api.formats.compose.loader.mount_layout import list_local_mounts
     from api.formats.compose.loader.sources import collect_sources
@@ -63,11 +81,32 @@ def read_project(
         return contents[path]
 
     try:
-        chosen = list(files) or find_default_files(environment)
-        stack_variables = {}
-        if connection is not None:
+        chosen = [] if application.is_certain else list(files) or list_default_files(environment)
+        inputs = StackInputs()
+        if not chosen:
+            here, name = Path.cwd(), name or name_folder(Path.cwd())
+            if not application.is_certain:
+                require_application(here)
+                # No file asks for the shell's variables, so they do not count.
+                environment = variables = read_project_variables(here, env_files, remembered)
+            inputs = inputs if connection is None else fetch_stack_variables(connection, name)
+            chosen = [here / FILE_NAMES[0]]
+            generated = generate(here, remembered, inputs, variables)
+            if connection is not None and application.confirmation:
+                _refuse_replacement(connection, name, inputs, application.confirmation)
+            contents[chosen[0]] = generated.compose.encode()
+            port = "" if generated.port is None else f"; service web listens on port {generated.port}"
+            report(Notice(f"detected: {generated.recipe.summary}{port}"))
+            for warning in generated.warnings:
+                report(DeployWarning(warning))
+        elif connection is not None:
             stack = name or find_name(chosen, read=remembered, environment=environment, env_files=env_files or None)
-            stack_variables = fetch_stack_variables(connection, stack)
+            inputs = fetch_stack_variables(connection, stack)
+        dot_env = chosen[0].absolute().parent / ".env"
+        passed_on = [each for each in variables if each not in inputs.variables and re.fullmatch(r"[\w.-]+", each)]
+        if passed_on and not os.path.lexists(dot_env):
+            # A name without a value passes the variable on.
+            contents[dot_env] = "".join(f"{each}\n" for each in passed_on).encode()
         project = load(
             chosen,
             read=remembered,
@@ -76,7 +115,7 @@ def read_project(
             name=name,
             profiles=profiles,
             target=target,
-            stack_variables=stack_variables,
+            stack_variables=inputs.variables,
         )
         folder, volumes = Path(os.path.abspath(chosen[0])).parent, []
         project = check(add_decrypted(project, folder, contents, keyring), folder)
@@ -98,6 +137,16 @@ def read_project(
     return project, source
 
 
+def _refuse_replacement(connection: Connection, stack: str, inputs: StackInputs, confirmation: str) -> None:
+    """A lost compose file must not turn a stack into one service. Raises InvalidInput."""
+    is_unknown = inputs.has_own_files is None
+    if fetch_all_rows(connection.in_namespace(stack), "/apps", "apps") if is_unknown else inputs.has_own_files:
+        raise InvalidInput(
+            f"stack {stack} was deployed from files that this folder lacks, so building the folder would replace its"
+            f" services: bring the files back, or confirm with {confirmation}"
+        )
+
+
 def _mounts_node_paths(connection: Connection, stack: str, folder: Path) -> bool:
     """Return whether a deployed service mounts a path of its node that is below `folder`."""
     own = connection.in_namespace(stack)
@@ -108,17 +157,6 @@ def _mounts_node_paths(connection: Connection, stack: str, folder: Path) -> bool
 
     names = [app["name"] for app in fetch_all_rows(own, "/apps", "apps")]
     return any(Path(bind["host_path"]).is_relative_to(folder) for bind in own.ask(lambda c: fetch_binds(c, names)))
-
-
-def fetch_stack_variables(connection: Connection, stack: str) -> dict[str, str]:
-    """Return the variables in a stack's settings, secret ones as references. Raises ClientError."""
-    try:
-        return dict(connection.ask(lambda client: client.get(f"/stacks/{path_part(stack)}/variables"))["variables"])
-    except ApiError as error:
-        # Older nodes lack the route. The deploy itself reports an invalid name or a missing permission.
-        if error.status in (400, 403, 404):
-            return {}
-        raise
 
 
 def fetch_volumes(connection: Connection, stack: str) -> list[dict[str, Any]]:

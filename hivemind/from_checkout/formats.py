@@ -13,16 +13,19 @@ from msgspec.structs import replace
 
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.loading import FILE_NAMES, read_project_variables
+from api.formats.detection.folder import DetectionError, Folder
+from api.formats.detection.formats import detect_format, list_manifests
 from consensus.model.expansion import get_allowance
 from hivemind.deploying.compose_files import find_files_in
 from hivemind.deploying.conflict_choices import ConflictChoices, make_deploy_command
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.deploying.errors import DeployError, InvalidInput
-from hivemind.deploying.manifests import MANIFEST_ENDINGS, limit_files, read_documents
+from hivemind.deploying.manifests import limit_files, read_documents
 from hivemind.deploying.project import deploy_project
-from hivemind.deploying.project_files import fetch_stack_variables, read_project
+from hivemind.deploying.project_files import Application, read_project
 from hivemind.deploying.sops import KEY_VARIABLE, Keyring
 from hivemind.deploying.stack_deploy import make_deploys_path
+from hivemind.deploying.stack_inputs import fetch_stack_variables
 from hivemind.deploying.submission import DeployMode, Submission, submit
 from hivemind.from_checkout.paths import Checkout
 from hivemind.terminal.remarks import warn
@@ -37,7 +40,6 @@ _HOOK_START_S = 600.0
 _SCRIPT_KEYS = ("command", "args", "data", "stringData")
 """Where manifests and values have scripts, in which ``${BRANCH}`` may be a variable of the container."""
 _VARIABLE = re.compile(r"\$\{(\w+)\}")
-_SERVICES = re.compile(rb"""^["']?(services|include)["']?\s*:""", re.MULTILINE)
 
 
 def deploy_files(connection: OutputConnection, request: DeployRequest) -> None:
@@ -62,45 +64,34 @@ def _deploy_folder(connection: OutputConnection, request: DeployRequest, checkou
         checkout.require(f"files[{i}]", file)
         if not file.exists():
             raise InvalidInput(f"files[{i}]: the repository has no {config.locate(config.files[i])!r}")
-    kind = detect_format(checkout, folder, files) if config.format == "auto" else config.format
-    if config.format == "auto" and request.last_format not in (None, kind):
+    try:
+        kind = detect_format(Folder(folder, checkout.read), files) if config.format == "auto" else config.format
+    except DetectionError as error:
+        raise InvalidInput(str(error)) from None
+    # A folder to build has its own check, because it is deployed as a compose project.
+    if config.format == "auto" and kind != "dockerfile" and request.last_format not in (None, kind):
         raise InvalidInput(
             f"the stack was deployed as {request.last_format}, and its folder now looks like {kind}, which would delete"
             " its services: bring the files back, or confirm with"
             f" `hivemind stack deploy {request.stack} --type {kind}`"
         )
-    if kind != "compose":
-        request = replace(request, variables=request.variables | fetch_stack_variables(connection, request.stack))
+    if kind in ("helm", "kubernetes"):
+        inputs = fetch_stack_variables(connection, request.stack)
+        request = replace(request, variables=request.variables | inputs.variables)
     match kind:
+        case "dockerfile":
+            submission = _deploy_project(connection, request, checkout, [])
         case "compose":
             files = files or _find_compose_files(checkout, folder, request)
             submission = _deploy_project(connection, request, checkout, files)
         case "helm":
             submission = _deploy_chart(connection, request, folder, files)
         case _:
-            submission = _deploy_manifests(connection, request, checkout, files or _list_manifests(folder))
+            submission = _deploy_manifests(connection, request, checkout, files or list_manifests(folder))
     if submission.response["objects"]:
         show_changes(connection, submission.merge_deferred())
     click.echo(WAITS)
     wait_for_submission(connection, submission, None)
-
-
-def detect_format(checkout: Checkout, folder: Path, files: Sequence[Path]) -> str:
-    """Return the format of `files`, or else of the folder. Raises InvalidInput and OSError."""
-    if not files and (find_files_in(folder) or "COMPOSE_FILE" in _read_env(folder, checkout.read, {})):
-        return "compose"
-    if (folder / "Chart.yaml").exists():
-        return "helm"
-    if files:
-        return "compose" if files[0].is_file() and _SERVICES.search(checkout.read(files[0])) else "kubernetes"
-    if _list_manifests(folder):
-        return "kubernetes"
-    raise InvalidInput(f"{folder}: expected {FILE_NAMES[0]}, Chart.yaml or manifests in this folder")
-
-
-def _list_manifests(folder: Path) -> list[Path]:
-    """Hidden files are settings of other tools, such as .gitlab-ci.yml."""
-    return sorted(path for path in folder.iterdir() if path.suffix in MANIFEST_ENDINGS and path.name[0] != ".")
 
 
 def _read_env(folder: Path, read: Callable[[Path], bytes], variables: Mapping[str, str]) -> dict[str, str]:
@@ -132,10 +123,12 @@ def _make_keyring(request: DeployRequest) -> Keyring:
 def _deploy_project(
     connection: OutputConnection, request: DeployRequest, checkout: Checkout, files: Sequence[Path]
 ) -> Submission:
+    """Without `files`, this builds the working directory."""
     files = [Path(os.path.normpath(file)) for file in files]
+    folder = files[0].parent if files else Path.cwd()
     # Many projects have their own TAG in `.env`, which a variable of the environment would override.
     variables = {**request.commit_variables, **request.variables}
-    own = _read_env(files[0].parent, lambda path: _make_keyring(request).open(path, checkout.read(path)), variables)
+    own = _read_env(folder, lambda path: _make_keyring(request).open(path, checkout.read(path)), variables)
     of_commit = {name: value for name, value in request.commit_variables.items() if name not in own}
     project, source = read_project(
         request.stack,
@@ -149,6 +142,12 @@ def _deploy_project(
         read_file=checkout.read,
         keyring=_make_keyring(request),
         check=checkout.check_project,
+        variables=request.variables,
+        application=Application(
+            is_certain=not files,
+            confirmation=f"`hivemind stack deploy {request.stack} --type dockerfile`"
+            * (request.config.format == "auto"),
+        ),
     )
     if (number := _find_own_deploy(connection, request)) is not None:
         return _resume(request, number)

@@ -92,7 +92,7 @@ def list_open_arguments(dockerfile: str, args: Mapping[str, str | None], target:
     stages = _parse_stages(dockerfile, args)
     needed, number = _trace(stages, target)[0], -1
     used, with_default = set[str](), set[str]()
-    for instruction, rest in _instructions(dockerfile):
+    for instruction, rest in list_instructions(dockerfile):
         if instruction == "FROM":
             number += 1
             # The builder expands the FROM lines of all stages.
@@ -124,7 +124,7 @@ def replace_images(dockerfile: str, args: Mapping[str, str | None], images: Mapp
     known, by_name = _parse_globals(dockerfile, args), {tagged(name): image for name, image in images.items()}
 
     def replace(match: re.Match[str]) -> str:
-        return match["before"] + by_name.get(tagged(_expanded(match["name"], known)), match["name"])
+        return match["before"] + by_name.get(tagged(expand_variables(match["name"], known)), match["name"])
 
     return _FROM_FLAG.sub(replace, _FROM_LINE.sub(replace, dockerfile))
 
@@ -148,24 +148,24 @@ class _Stage(Struct, frozen=True):
 def _parse_globals(dockerfile: str, args: Mapping[str, str | None]) -> dict[str, str]:
     """Return the values of the ARGs before the first FROM."""
     known = {name: value for name, value in args.items() if value is not None and _PLATFORM_ARG.fullmatch(name)}
-    for instruction, rest in takewhile(lambda line: line[0] != "FROM", _instructions(dockerfile)):
+    for instruction, rest in takewhile(lambda line: line[0] != "FROM", list_instructions(dockerfile)):
         for name, equals, default in (word.partition("=") for word in rest.split() if instruction == "ARG"):
             value = args.get(name)
             if value is not None or equals:
-                known[name] = _expanded(default, known) if value is None else value
+                known[name] = expand_variables(default, known) if value is None else value
     return known
 
 
 def _parse_stages(dockerfile: str, args: Mapping[str, str | None]) -> list[_Stage]:
     known = _parse_globals(dockerfile, args)
     stages: list[_Stage] = []
-    for instruction, rest in _instructions(dockerfile):
+    for instruction, rest in list_instructions(dockerfile):
         if instruction == "FROM":
-            flags, words = _split_flags(_expanded(rest, known))
+            flags, words = _split_flags(expand_variables(rest, known))
             platform = next((flag.partition("=")[2] for flag in flags if flag.startswith("--platform=")), "")
             stages.append(_Stage(words[2].lower() if len(words) == 3 else "", words[:1], [], platform))
         elif instruction in ("COPY", "RUN") and stages:
-            stages[-1].sources.extend(_SOURCE.findall(_expanded(" ".join(_split_flags(rest)[0]), known)))
+            stages[-1].sources.extend(_SOURCE.findall(expand_variables(" ".join(_split_flags(rest)[0]), known)))
     return stages
 
 
@@ -183,7 +183,7 @@ def find_obstacle(dockerfile: str, args: Mapping[str, str | None]) -> str:
         if not is_usual_frontend(frontend):
             return f"syntax: expected docker/dockerfile, got {frontend[:200]!r}"
     # Builders without here-documents read their lines as instructions.
-    for instruction, rest in _instructions(dockerfile, has_heredocs=False):
+    for instruction, rest in list_instructions(dockerfile, has_heredocs=False):
         for source in _list_sources(rest) if instruction == "ADD" else ():
             if _REMOTE.search(source) or _MAY_BE_REMOTE.match(source):
                 return f"ADD {source[:200]}: {NO_URLS}"
@@ -200,7 +200,7 @@ def list_context_sources(dockerfile: str, context: str = "") -> list[str]:
         return "$" in name or tagged(name) == tagged(context) if name and context else name == context
 
     sources = []
-    for instruction, rest in _instructions(dockerfile):
+    for instruction, rest in list_instructions(dockerfile):
         flags, words = _split_flags(rest)
         origin = next((flag.removeprefix("--from=") for flag in flags if flag.startswith("--from=")), "")
         if instruction == "FROM" and words and is_meant(words[0]):
@@ -245,7 +245,7 @@ def _split_flags(rest: str) -> tuple[list[str], list[str]]:
     return words[:count], words[count:]
 
 
-def _instructions(dockerfile: str, *, has_heredocs: bool = True) -> Iterator[tuple[str, str]]:
+def list_instructions(dockerfile: str, *, has_heredocs: bool = True) -> Iterator[tuple[str, str]]:
     """Instructions in capitals, and the rest of their lines. ONBUILD stands for the instruction after it."""
     dockerfile = dockerfile.removeprefix("\ufeff")
     escape, whole = "`" if _ESCAPE.match(dockerfile) else "\\", ""
@@ -276,7 +276,7 @@ def _skip_heredocs(rest: str, lines: Iterator[str]) -> None:
                 break
 
 
-def _expanded(text: str, known: Mapping[str, str]) -> str:
+def expand_variables(text: str, known: Mapping[str, str]) -> str:
     """Return `text` with the values of its variables. Those that the builder sets stay, unless they are `known`."""
 
     def value(match: re.Match[str]) -> str:
@@ -285,7 +285,7 @@ def _expanded(text: str, known: Mapping[str, str]) -> str:
             return match[0]
         is_set = bool(known.get(name)) if match["colon"] else name in known
         if match["sign"] == ("+" if is_set else "-"):
-            return _expanded(match["word"], known)
+            return expand_variables(match["word"], known)
         return known.get(name, "")
 
     return _VARIABLE.sub(value, text.translate(_QUOTES))

@@ -32,9 +32,12 @@ class IgnoreRules:
     after ``**/.env``, the exception ``!config`` does not bring back config/.env, since config was not ignored.
     """
 
-    def __init__(self, data: bytes = b"", *, separator: str = "/") -> None:
-        """`separator`: another one that the patterns may use, as on Windows. Raises PatternError."""
-        lines = _decode(data).replace(separator, "/").split("\n")
+    def __init__(self, data: bytes = b"", *, separator: str = "/", more: str = "") -> None:
+        """Raises PatternError.
+
+        `separator`: another one that the patterns may use, as on Windows. `more`: patterns after those of the file.
+        """
+        lines = _decode(data).replace(separator, "/").split("\n") + more.split("\n")
         self._patterns = [pattern for line in lines if (pattern := parse_pattern(line)) is not None]
         exceptions = [each.text.removesuffix("/**").removesuffix("/*") for each in self._patterns if each.excludes]
         self._exceptions = [f"{each}/" for each in exceptions]

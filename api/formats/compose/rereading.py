@@ -13,7 +13,7 @@ import msgspec
 from msgspec import Struct
 
 from api.formats.compose.files import ComposeFiles
-from api.formats.compose.loader.built_images import name_image
+from api.formats.compose.loader.built_images import MARKER, PUBLIC_PREFIXES, name_image
 from api.formats.compose.reading import read_project
 from api.http.errors import InvalidRequest
 
@@ -48,7 +48,11 @@ def reread(
         for name, service in document["services"].items():
             if service.get("build"):
                 service["image"] = name_image(stack, name, service)
-                arguments[name] = service.pop("build").get("args")
+                build = service.pop("build")
+                arguments[name] = build.get("args")
+                if build.get("dockerfile_inline", "").startswith(MARKER):
+                    # The next deploy generates the Dockerfile with these as arguments.
+                    arguments[name] = (arguments[name] or {}) | _select_public(variables)
         return document, arguments
 
     try:
@@ -57,6 +61,10 @@ def reread(
         return None
     after, arguments = read(*new)
     return Reread(before, after, [name for name in arguments if arguments[name] != old_arguments.get(name)])
+
+
+def _select_public(variables: Mapping[str, str]) -> dict[str, str]:
+    return {name: text for name, text in variables.items() if name.startswith(PUBLIC_PREFIXES)}
 
 
 def apply_difference(target: Any, old: Any, new: Any) -> Any:

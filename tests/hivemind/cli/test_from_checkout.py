@@ -9,10 +9,12 @@ from pathlib import Path
 
 import pytest
 
+from api.formats.detection.folder import Folder
+from api.formats.detection.formats import detect_format
 from consensus.model.pipeline_stack import PipelineStack
 from hivemind.cli.connection.session import Session
 from hivemind.deploying.errors import DeployError
-from hivemind.from_checkout.formats import deploy_files, detect_format, fill_in
+from hivemind.from_checkout.formats import deploy_files, fill_in
 from hivemind.from_checkout.paths import LEADS_OUT, Checkout
 from runtime.pipelines.deploy_request import DeployRequest
 
@@ -167,12 +169,15 @@ def test_the_folders_of_an_included_neighbour_are_no_paths_of_nodes(tmp_path):
         ({"Chart.yaml": "", "live.yaml": "services: {}"}, ["live.yaml"], "helm"),
         ({"live.yaml": "# ours\nservices: {}"}, ["live.yaml"], "compose"),
         ({"compose.yaml": "", "live.yaml": "kind: Job\nspec:\n  services: 1"}, ["live.yaml"], "kubernetes"),
-        ({"app.json": "{}"}, [], "kubernetes"),
+        ({"app.json": '{"kind": "Job"}', "Dockerfile": "", "index.html": ""}, [], "kubernetes"),
+        ({"package.json": "{}", "Dockerfile": ""}, [], "dockerfile"),
+        ({"package.json": "{}", "job.yaml": "kind: Job"}, [], "dockerfile"),
+        ({"openapi.yaml": "openapi: 3.1.0", "main.py": ""}, [], "dockerfile"),
     ],
 )
 def test_the_format_follows_from_the_files(tmp_path, files, named, expected):
     folder = lay_out(tmp_path, {"shop": files}) / "shop"
-    assert detect_format(Checkout(folder), folder, [folder / name for name in named]) == expected
+    assert detect_format(Folder(folder), [folder / name for name in named]) == expected
 
 
 def test_the_commit_is_not_filled_into_scripts_and_yields_to_variables():

@@ -12,7 +12,7 @@ import pytest
 from msgspec import Struct
 
 from api.formats.compose.loader.loading import Folder, Project
-from hivemind.deploying.compose_files import find_default_files
+from hivemind.deploying.compose_files import list_default_files
 from hivemind.deploying.errors import DeployError
 from hivemind.deploying.folders import fill_volumes
 from hivemind.watching.events import print_event
@@ -106,7 +106,7 @@ def test_the_files_of_a_project_are_found_as_by_docker_compose(tmp_path: Path, m
     for name in ("compose.yaml", "compose.override.yaml"):
         (tmp_path / name).write_text("services: {}")
     monkeypatch.chdir(tmp_path / "sub")
-    assert find_default_files({}) == [tmp_path / "compose.yaml", tmp_path / "compose.override.yaml"]
+    assert list_default_files({}) == [tmp_path / "compose.yaml", tmp_path / "compose.override.yaml"]
     (tmp_path / "sub/.env").write_text("COMPOSE_FILE=a.yaml:b.yaml")
-    assert find_default_files({}) == [Path("a.yaml"), Path("b.yaml")]
-    assert find_default_files({"COMPOSE_FILE": "c.yaml"}) == [Path("c.yaml")]
+    assert list_default_files({}) == [Path("a.yaml"), Path("b.yaml")]
+    assert list_default_files({"COMPOSE_FILE": "c.yaml"}) == [Path("c.yaml")]

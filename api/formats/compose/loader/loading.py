@@ -152,7 +152,7 @@ def _load(
         if given.get(each, settings[each]) != settings[each]
     ]
     document = loader.files(files, _Scope(folder=folder, variables=variables))
-    project_name = name or variables.get("COMPOSE_PROJECT_NAME") or document.get("name") or _derive_name(folder)
+    project_name = name or variables.get("COMPOSE_PROJECT_NAME") or document.get("name") or derive_name(folder)
     _check_name(project_name)
     chosen = set(profiles) or set(filter(None, variables.get("COMPOSE_PROFILES", "").split(",")))
     chosen.update(document.get("services", {}).get(target, {}).get("profiles", ()))
@@ -197,7 +197,7 @@ def find_name(
             raise ComposeError(f"{file}: {error}") from None
         except OSError as error:
             raise ComposeError(f"{file}: {error.strerror}") from None
-    return _check_name(variables.get("COMPOSE_PROJECT_NAME") or name or _derive_name(folder))
+    return _check_name(variables.get("COMPOSE_PROJECT_NAME") or name or derive_name(folder))
 
 
 def _check_name(name: str) -> str:
@@ -241,7 +241,7 @@ def _parse_variables(
         raise ComposeError(f"{file}: {error}") from None
 
 
-def _derive_name(folder: Path) -> str:
+def derive_name(folder: Path) -> str:
     """Return the name of the folder with the characters that a project's name may have."""
     return re.sub(r"[^a-z0-9_-]", "", folder.name.lower()).lstrip("_-")
 
@@ -467,7 +467,8 @@ class _Loader:
                 data = self.read(path)
             except FileNotFoundError:
                 if file["required"] and not settings:
-                    raise ComposeError(f"{place}.env_file: {path}: no such file") from None
+                    advice = "; set stack variables in its place" * (os.path.normpath(path) == self._dot_env)
+                    raise ComposeError(f"{place}.env_file: {path}: no such file{advice}") from None
                 data = b""
             except OSError as error:
                 raise ComposeError(f"{place}.env_file: {path}: {error.strerror}") from None

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -14,7 +13,7 @@ from hivemind.cli.commands.stacks.settings import change_settings, fetch_setting
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.templates.rows import Row, list_options
-from hivemind.deploying.compose_files import list_default_files, resolve_stack
+from hivemind.deploying.compose_files import has_project, resolve_stack
 from hivemind.terminal.remarks import warn
 
 _COLUMNS = {"NAME": "name", "SERVICE": "service", "VALUE": "value", "SOURCE": "source", "NOTE": "note"}
@@ -46,7 +45,7 @@ def env() -> None:
 def _choose_stack(session: Session, stack: str | None) -> str:
     if stack is not None:
         return resolve_stack(stack)
-    if not session.namespace_by_flag and list_default_files(os.environ):
+    if not session.namespace_by_flag and has_project():
         return resolve_stack(".")
     if session.namespace is None:
         raise click.UsageError("this directory has no compose file; name the stack with --stack")

@@ -36,7 +36,7 @@ _OPTIONS = {
     "kind": click.option(
         "--type",
         "kind",
-        type=click.Choice(("auto", "compose", "kubernetes", "helm")),
+        type=click.Choice(("auto", "compose", "kubernetes", "helm", "dockerfile")),
         help="Format of the repository's files (default: auto).",
     ),
     "repository_secret": click.option(

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from hivemind.cli.commands.apps.job import print_stack_jobs
 from hivemind.cli.commands.backups.clones import clone
 from hivemind.cli.commands.stacks import deploys, git
+from hivemind.cli.commands.stacks.dockerfile import dockerfile
 from hivemind.cli.commands.stacks.previews import previews
 from hivemind.cli.commands.stacks.run import compose_run, run
 from hivemind.cli.connection.session import Session, details_options, pass_session
@@ -28,7 +29,7 @@ from hivemind.deploying.conflict_choices import ConflictChoices, make_deploy_com
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.deploying.older_nodes import send_with_flag
 from hivemind.deploying.project import deploy_project, plan_project
-from hivemind.deploying.project_files import read_project
+from hivemind.deploying.project_files import Application, read_project
 from hivemind.deploying.submission import DeployMode
 from hivemind.terminal.printing import show
 from hivemind.terminal.remarks import print_remark, warn
@@ -156,11 +157,13 @@ def deploy(
     timeout: float,
     **source_options: Any,
 ) -> None:
-    """Deploy or update a compose project. NAME defaults to the project's name.
+    """Deploy or update the project in this directory. NAME defaults to the project's name.
+
+    Without a compose file, this builds its Dockerfile, or a generated one for a static site, Node or Python.
 
     The cluster finishes the deploy or rolls it back, even if this command is interrupted.
 
-    With --repository, the cluster deploys the compose file, manifests or chart in a git repository, now and on each
+    With --repository, the cluster deploys such a project, manifests or a chart from a git repository, now and on each
     push. The flags listed after --repository change individual settings of a git stack and redeploy it.
     """
     if adopt and (only or git.is_from_repository(source_options)):
@@ -172,7 +175,10 @@ def deploy(
 
     if pull == "never":
         warn("--pull never is ignored: nodes pull the images that they lack, unless a service has `pull_policy: never`")
-    project, source = read_project(name, files, profiles, env_files, session, report=print_event)
+    application = Application(confirmation="" if prune else "--prune")
+    project, source = read_project(
+        name, files, profiles, env_files, session, report=print_event, application=application
+    )
     project = whole = stack_services.scale_services(project, scale)
     if only:
         project, prune = stack_services.select_services(project, only, with_needed=not no_deps), False
@@ -201,6 +207,7 @@ def deploy(
 for command in (
     run,
     compose_run,
+    dockerfile,
     previews,
     deploys.wait,
     deploys.cancel,

@@ -1,0 +1,14 @@
+"""Detects how to deploy a folder, and generates the files that it lacks. Git and folder deploys share this code.
+
+formats.py        compose project, chart, manifests, or an application to build
+generation.py     the compose file of an application
+folder.py         reads the application's files
+recipe.py         the result of a detector, and the parts that all Dockerfiles share
+procfile.py       the processes in a Procfile
+dockerfile.py     the port and the arguments of an existing Dockerfile
+static.py         static sites
+node.py           how a Node project is built and started
+node_install.py   its Node version, package manager and dependency layer
+python.py         how a Python project is started
+python_install.py its Python version, package manager and dependency layer
+"""

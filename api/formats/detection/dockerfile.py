@@ -1,0 +1,63 @@
+"""Finds the port and the build arguments of a project's own Dockerfile."""
+
+from __future__ import annotations
+
+import re
+
+from api.formats.detection.folder import Folder
+from api.formats.detection.procfile import WEB, has_only_workers
+from api.formats.detection.recipe import Inputs, Recipe, find_port_flag, parse_port
+from runtime.builds.base_images import expand_variables, list_instructions
+
+NAMES = ("Dockerfile", "dockerfile", "Containerfile")
+_DEFAULT_PORT = 8080
+_WEB_PORTS = (80, 8080, 8000, 3000, 5000)
+_SERVER_ON_80 = re.compile(r"(?:^|/)(?:nginx|httpd|caddy|wordpress)(?:[:@]|$)|(?:^|/)php:\S*apache")
+
+
+def describe_dockerfile(folder: Folder, name: str, inputs: Inputs) -> Recipe:
+    """Raises DetectionError."""
+    instructions = list(list_instructions(folder.read_source(name)))
+    base, final = _trace_last_stage(instructions)
+    declared = [word.partition("=") for key, rest in instructions if key == "ARG" for word in rest.split()]
+    known = {argument: default.strip("\"'") for argument, _, default in declared if default}
+    exposed: list[int] = []
+    for key, rest in final:
+        if key == "ENV":
+            pairs = re.findall(r"(\w+)=(\S+)", rest) if "=" in rest.partition(" ")[0] else [rest.partition(" ")[::2]]
+            known |= {variable: expand_variables(value, known)[:100] for variable, value in pairs}
+        elif key == "EXPOSE":
+            ports = (parse_port(word.removesuffix("/tcp")) for word in expand_variables(rest, known).split())
+            exposed += filter(None, ports)
+    command = " ".join(re.sub(r'[\[\]",]', "", rest) for key, rest in final if key in ("ENTRYPOINT", "CMD"))
+    # A Procfile that is left over from another platform must not replace the image's own command.
+    starts_web = bool(command) or not (WEB in inputs.processes or has_only_workers(inputs.processes))
+    own = parse_port(known.get("PORT", ""))
+    port = next((each for each in (own, *_WEB_PORTS, *exposed) if each in exposed), None) or own
+    port = port or find_port_flag(command or inputs.processes.get(WEB, ""))
+    port = port or (80 if _SERVER_ON_80.search(base) else None)
+    warning = f"{name} has no EXPOSE, so the service must listen on $PORT, which is {_DEFAULT_PORT} unless you set it"
+    return Recipe(
+        method="dockerfile",
+        summary=name,
+        port=port or _DEFAULT_PORT,
+        arguments=tuple(dict.fromkeys(argument for argument, _, _ in declared if argument.isidentifier())),
+        starts_web=starts_web,
+        warnings=() if port else (warning,),
+    )
+
+
+def _trace_last_stage(instructions: list[tuple[str, str]]) -> tuple[str, list[tuple[str, str]]]:
+    """Return the base image of the last stage, and its instructions after those of the stages that it extends."""
+    stages: list[tuple[str, str, list[tuple[str, str]]]] = []
+    for key, rest in instructions:
+        if key == "FROM":
+            words = [word for word in rest.lower().split() if not word.startswith("--")] or [""]
+            stages.append((words[2] if len(words) == 3 else "", words[0], []))
+        elif stages:
+            stages[-1][2].append((key, rest))
+    _, base, final = stages.pop() if stages else ("", "", [])
+    for name, parent, own in reversed(stages):
+        if name == base:
+            base, final = parent, own + final
+    return base, final

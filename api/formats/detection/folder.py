@@ -1,0 +1,93 @@
+"""Reads the files of an application. Anyone who can push controls them, so sizes and counts are limited."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterator
+from itertools import islice
+from pathlib import Path
+from typing import TypeVar
+
+import msgspec
+
+from api.formats import bounded_toml
+from api.formats.text_files import decode_file
+
+T = TypeVar("T")
+_MAX_FILE_BYTES = 32 * 1024**2
+_MAX_FOLDERS = 2000
+_MAX_SOURCE_CHARS = 200_000
+_SKIPPED = frozenset({"node_modules", "venv", "env", "__pycache__", "site-packages", "tests", "test"})
+
+
+class DetectionError(Exception):
+    """The folder cannot be deployed as it is. The message says what to change."""
+
+
+class Folder:
+    """The folder `path`. Names are relative to it, with slashes. Methods raise DetectionError and OSError."""
+
+    def __init__(self, path: Path, read: Callable[[Path], bytes] = Path.read_bytes) -> None:
+        self.path, self.read = path, read
+
+    def has(self, name: str) -> bool:
+        # Links are not followed here, so that the result says nothing about files outside of a checkout.
+        return os.path.lexists(self.path / name)
+
+    def find(self, *names: str) -> str:
+        """Return the first of `names` that exists, or ""."""
+        return next(filter(self.has, names), "")
+
+    def list_names(self) -> list[str]:
+        return sorted(os.listdir(self.path))
+
+    def walk(self, depth: int) -> Iterator[str]:
+        """Yield the files up to `depth` folders down, shallow ones first. Hidden folders and libraries are skipped."""
+
+        def visit() -> Iterator[list[str]]:
+            waiting = [""]
+            for prefix in waiting:
+                entries = sorted(os.scandir(self.path / prefix), key=lambda entry: entry.name)
+                folders = [each.name for each in entries if each.is_dir(follow_symlinks=False)]
+                yield [prefix + each.name for each in entries if each.is_file(follow_symlinks=False)]
+                if prefix.count("/") < depth:
+                    wanted = (name for name in folders if name[0] != "." and name not in _SKIPPED)
+                    waiting += [f"{prefix}{name}/" for name in wanted if os.access(self.path / prefix / name, os.R_OK)]
+
+        return (name for names in islice(visit(), _MAX_FOLDERS) for name in names)
+
+    def read_text(self, name: str) -> str:
+        """Return the text with Unix line endings; "" if the file is missing."""
+        try:
+            return decode_file(self._read_bytes(name)).replace("\r\n", "\n").replace("\r", "\n")
+        except ValueError as error:
+            raise DetectionError(f"{name}: {error}") from None
+
+    def read_source(self, name: str) -> str:
+        """Return the start of a file that is only searched, and may have any encoding; "" if it is missing."""
+        data = self._read_bytes(name)
+        try:
+            text = decode_file(data)
+        except ValueError:
+            text = data.decode(errors="replace")
+        return text[:_MAX_SOURCE_CHARS].replace("\r\n", "\n")
+
+    def read_json(self, name: str, kind: type[T]) -> T:
+        try:
+            return msgspec.json.decode(self.read_text(name) or "{}", type=kind)
+        except (msgspec.DecodeError, RecursionError) as error:
+            raise DetectionError(f"{name}: {error}") from None
+
+    def read_toml(self, name: str, kind: type[T]) -> T:
+        try:
+            return msgspec.convert(bounded_toml.load(self.read_text(name)), kind)
+        except (ValueError, msgspec.ValidationError, RecursionError) as error:
+            raise DetectionError(f"{name}: {error}") from None
+
+    def _read_bytes(self, name: str) -> bytes:
+        path = self.path / name
+        if not self.has(name) or (path.is_dir() and not path.is_symlink()):
+            return b""
+        if path.is_file() and path.stat().st_size > _MAX_FILE_BYTES:
+            raise DetectionError(f"{name}: expected at most {_MAX_FILE_BYTES >> 20} MiB")
+        return self.read(path)

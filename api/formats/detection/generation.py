@@ -1,0 +1,189 @@
+"""Generates the compose file of an application, so that it is deployed, stored and changed like any other stack."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Mapping
+from typing import Any
+
+import yaml
+from msgspec import Struct
+
+from api.formats.compose.loader.built_images import MARKER, PUBLIC_PREFIXES
+from api.formats.compose.loader.loading import FILE_NAMES
+from api.formats.detection import dockerfile, python_install, static
+from api.formats.detection.folder import DetectionError, Folder
+from api.formats.detection.node import describe_node
+from api.formats.detection.procfile import RELEASE, WEB, read_procfile
+from api.formats.detection.python import describe_python
+from api.formats.detection.recipe import Inputs, Recipe, make_command, parse_port
+from consensus.model.build_settings import BuildSettings
+from consensus.model.secret_references import REFERENCE
+
+_PYTHON_FILES = (*python_install.MANIFESTS, "manage.py", "main.py", "app.py", "server.py")
+_OTHER_LANGUAGES = {
+    "go.mod": "Go",
+    "Cargo.toml": "Rust",
+    "Gemfile": "Ruby",
+    "_config.yml": "Jekyll",
+    "hugo.toml": "Hugo",
+    "composer.json": "PHP",
+    ".php": "PHP",
+    "pom.xml": "Java",
+    "build.gradle": "Java",
+    "build.gradle.kts": "Kotlin",
+    "mix.exs": "Elixir",
+    "deno.json": "Deno",
+    ".csproj": ".NET",
+}
+"""By the ends of file names. Serving such a folder as a static site would publish its source code."""
+_NOT_FOR_BUILDS = frozenset({"PORT", "PATH", "HOME", "USER", "NODE_ENV"})
+_ARGUMENT = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
+
+
+class Generated(Struct, frozen=True, kw_only=True):
+    """The compose file of an application. `port` is None if it has no web process."""
+
+    recipe: Recipe
+    compose: str
+    services: list[str]
+    port: int | None
+    warnings: list[str]
+
+
+def is_application(folder: Folder) -> bool:
+    """Return whether `generate_project` has a way to build the folder, if its files are complete."""
+    return bool(folder.find(*dockerfile.NAMES, "package.json", *_PYTHON_FILES) or static.find_root(folder))
+
+
+def generate_project(
+    folder: Folder,
+    images: BuildSettings,
+    stack_variables: Mapping[str, str] = {},
+    other_variables: Mapping[str, str] = {},
+    passed_on: Collection[str] = (),
+) -> Generated:
+    """Raises DetectionError and OSError.
+
+    Args:
+        stack_variables: those of the stack's settings, with secret ones as references.
+        other_variables: those of ``.env`` and of a git stack's secrets. Builds get only the public ones.
+        passed_on: the variables of the loader's environment that the services get.
+    """
+    variables = {**other_variables, **stack_variables}
+    secret = {name for name, text in stack_variables.items() if REFERENCE.search(text)}
+    public = {name for name in variables if name.startswith(PUBLIC_PREFIXES)}
+    usable = {name for name in {*stack_variables, *public} - secret if _ARGUMENT.fullmatch(name)}
+    inputs = Inputs(images=images, processes=read_procfile(folder), arguments=usable - _NOT_FOR_BUILDS)
+    recipe = _choose_recipe(folder, inputs)
+    port = parse_port(variables.get("PORT") or str(recipe.port))
+    if port is None:
+        raise DetectionError("the variable PORT: expected a number from 1 to 65535")
+    wanted = recipe.arguments if recipe.method == "dockerfile" else () if recipe.method == "python" else public
+    warnings = [f"{name} is secret, so the build does not get it" for name in sorted(secret.intersection(wanted))]
+
+    build: dict[str, Any] = {"context": "."}
+    if recipe.dockerfile:
+        build["dockerfile_inline"] = _escape(recipe.dockerfile)
+    elif recipe.summary == "Containerfile":
+        build["dockerfile"] = recipe.summary
+    if arguments := [name for name in recipe.arguments if name not in secret]:
+        build["args"] = arguments
+    own_port = f"${{PORT:-{recipe.port}}}"
+    shared: dict[str, Any] = {
+        "build": build,
+        "env_file": [{"path": ".env", "required": False}],
+        "environment": {**dict.fromkeys(sorted(passed_on)), "PORT": own_port},
+    }
+    # As process 1, a program ignores the signal to stop unless it handles it. Other images may have their own init.
+    shared |= {"init": True} if recipe.method in ("node", "python") else {}
+    commands = {name: list(map(_escape, make_command(text))) for name, text in inputs.processes.items()}
+    services: dict[str, dict[str, Any]] = {WEB: dict(shared)} if recipe.starts_web else {}
+    services |= {name: {**shared, "command": command} for name, command in commands.items() if name not in services}
+    for name, service in services.items():
+        service["restart"] = "no" if name == RELEASE else "unless-stopped"
+        if name != RELEASE and RELEASE in services:
+            service["depends_on"] = {RELEASE: {"condition": "service_completed_successfully"}}
+    if WEB in services:
+        services[WEB]["expose"] = [own_port]
+    text = yaml.dump({"services": services}, Dumper=_Dumper, sort_keys=False, allow_unicode=True, width=10_000)
+    return Generated(
+        recipe=recipe,
+        compose=f"{MARKER}: {recipe.summary}\n{text}",
+        services=list(services),
+        port=port if WEB in services else None,
+        warnings=[*recipe.warnings, *warnings],
+    )
+
+
+def _choose_recipe(folder: Folder, inputs: Inputs) -> Recipe:
+    if name := folder.find(*dockerfile.NAMES):
+        return dockerfile.describe_dockerfile(folder, name, inputs)
+    names = folder.list_names()
+    foreign = [(name, language) for end, language in _OTHER_LANGUAGES.items() for name in names if name.endswith(end)]
+    detectors = [describe_python] * bool(folder.find(*_PYTHON_FILES)) + [describe_node] * folder.has("package.json")
+    if re.match(r"(\w+=\S*\s+)*(node|npm|npx|yarn|pnpm|bun)\b", inputs.processes.get(WEB, "")):
+        detectors.reverse()
+    errors = []
+    for detector in detectors:
+        try:
+            recipe = detector(folder, inputs)
+        except DetectionError as error:
+            errors.append(error)
+            continue
+        # In a project of another language, package.json only builds the assets.
+        is_other_command = bool(foreign) and re.match(
+            r"bundle|bin/|vendor/|php|java|mix", inputs.processes.get(WEB, "")
+        )
+        if not (is_other_command or (recipe.method == "static" and (foreign or errors))):
+            return recipe
+    if foreign:
+        name, language = foreign[0]
+        raise DetectionError(
+            f"found {name} ({language}), but only static sites, Node and Python projects get a generated Dockerfile:"
+            f" add a Dockerfile or {FILE_NAMES[0]}"
+        )
+    if errors:
+        raise errors[0]
+    if root := static.find_root(folder):
+        return static.describe_site(root, inputs)
+    raise DetectionError(_describe_unknown(folder, names))
+
+
+def list_project_folders(folder: Folder) -> list[str]:
+    """Return the first subfolders that look like projects."""
+    known = {
+        *FILE_NAMES,
+        "Chart.yaml",
+        *dockerfile.NAMES,
+        "package.json",
+        *python_install.MANIFESTS,
+        "manage.py",
+        "index.html",
+    }
+    found = (name.rpartition("/") for name in folder.walk(2))
+    return list(dict.fromkeys(place for place, _, name in found if place and name in known))[:10]
+
+
+def _describe_unknown(folder: Folder, names: list[str]) -> str:
+    visible = [name for name in names if name[0] != "."]
+    found = ", ".join(visible[:8]) + ", …" * (len(visible) > 8) if visible else "no files"
+    text = (
+        f"found {found}, but expected {FILE_NAMES[0]}, Chart.yaml or manifests, a Dockerfile, package.json,"
+        " requirements.txt, pyproject.toml or index.html: add one of these"
+    )
+    below = list_project_folders(folder)
+    return f"{text}, or deploy one of the folders {', '.join(below)}" if below else text
+
+
+def _escape(text: str) -> str:
+    return text.replace("$", "$$")
+
+
+class _Dumper(yaml.SafeDumper):
+    """Writes the Dockerfile as a block, so that it is readable."""
+
+
+_Dumper.add_representer(
+    str, lambda dumper, text: dumper.represent_scalar("tag:yaml.org,2002:str", text, "|" if "\n" in text else None)
+)

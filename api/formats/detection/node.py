@@ -1,0 +1,173 @@
+"""The Dockerfile of a Node project: a server, or a static site with a build step."""
+
+from __future__ import annotations
+
+import re
+import shlex
+
+from api.formats.detection import static
+from api.formats.detection.folder import DetectionError, Folder
+from api.formats.detection.node_install import Installation, Package, plan_installation
+from api.formats.detection.procfile import WEB, has_only_workers
+from api.formats.detection.recipe import (
+    Inputs,
+    Recipe,
+    find_port_flag,
+    finish,
+    is_plain_path,
+    make_command,
+    parse_port,
+)
+
+_PORT = 3000
+_DEVELOPMENT_SERVER = re.compile(
+    r"(?:^|[\s;&/])(?:vite(?:\s+(?:dev|serve|preview|--\S+)|\s*$)|(?:react-scripts|craco|react-app-rewired|docusaurus)"
+    r" start|(?:ng|vue-cli-service|webpack) serve|(?:astro|next|nuxt|nuxi|vitepress) dev|gatsby develop"
+    r"|webpack-dev-server|parcel(?! build)|eleventy\s.*--serve|live-server)"
+)
+_SITE_BUILDERS = {
+    "next": ("out", False),
+    "@sveltejs/adapter-static": ("build", False),
+    "astro": ("dist", False),
+    "gatsby": ("public", False),
+    "@docusaurus/core": ("build", False),
+    "@11ty/eleventy": ("_site", False),
+    "vitepress": (".vitepress/dist docs/.vitepress/dist", False),
+    "react-scripts": ("build", True),
+    "@angular/core": ("dist/*/browser dist/*", True),
+    "vite": ("dist", True),
+}
+"""By library: its output folders, and whether it builds a single-page application. The first match counts."""
+_OUTPUTS = "dist build out _site public"
+_SERVERS = {
+    "nuxt": "node .output/server/index.mjs",
+    "@sveltejs/adapter-node": "node build",
+    "@astrojs/node": "node dist/server/entry.mjs",
+}
+_ENTRY_FILES = tuple(
+    f"{place}{name}.{ending}"
+    for place in ("", "src/")
+    for name in ("server", "index", "app", "main")
+    for ending in ("js", "mjs", "cjs")
+)
+_LISTENS = re.compile(r"\.listen\(|createServer\(|\bserve\(")
+_FIXED_PORT = re.compile(r"(?:\.listen\(\s*|\bport\s*[=:]\s*)(\d{2,5})\b", re.IGNORECASE)
+
+
+def describe_node(folder: Folder, inputs: Inputs) -> Recipe:
+    """Raises DetectionError."""
+    package = folder.read_json("package.json", Package)
+    start = inputs.processes.get(WEB) or _find_start(folder, package)
+    if start or has_only_workers(inputs.processes):
+        return _describe_server(folder, package, inputs, "" if has_only_workers(inputs.processes) else start)
+    if package.get_script("build"):
+        return _describe_built_site(folder, package, inputs)
+    if "vite" not in package.libraries and (root := static.find_root(folder)):
+        return static.describe_site(root, inputs)
+    raise DetectionError(
+        "found package.json, but nothing to start or build: add a `start` script for a server, a `build` script for a"
+        " static site, or a Procfile with `web: COMMAND`"
+    )
+
+
+def _find_start(folder: Folder, package: Package) -> str:
+    """Return the command of the production server; "" if the project has none."""
+    libraries, script = package.libraries, package.get_script("start")
+    if "next" in libraries:
+        if re.search(r"^[^/*\n]*\boutput\W+export\b", _read_configuration(folder, "next"), re.MULTILINE):
+            return ""
+        script = script if script and not _DEVELOPMENT_SERVER.search(script) else "next start"
+    if "@nestjs/core" in libraries and package.get_script("start:prod"):
+        return package.get_script("start:prod")
+    if script and not _DEVELOPMENT_SERVER.search(script):
+        # Without npm in between, the server gets the signal to stop.
+        return "npm start" if package.get_script("prestart") or "npm_" in script else script
+    if "nuxt generate" not in package.get_script("build"):
+        for library in filter(libraries.__contains__, _SERVERS):
+            return _SERVERS[library]
+    if "@sveltejs/kit" in libraries and "@sveltejs/adapter-static" not in libraries:
+        raise DetectionError("found SvelteKit: add @sveltejs/adapter-node or @sveltejs/adapter-static to the project")
+    if not libraries.keys().isdisjoint(_SITE_BUILDERS):
+        return ""
+    main = [package.main] if isinstance(package.main, str) and is_plain_path(package.main) else []
+    is_site = bool(folder.find("index.html", "src/index.html", "public/index.html"))
+    for name in filter(folder.has, (*main, *_ENTRY_FILES)):
+        # Beside a page, it may be a script for browsers.
+        if not is_site or _LISTENS.search(folder.read_source(name)):
+            return f"node {shlex.quote(name)}"
+    return f"node {shlex.quote(main[0])}" if main and package.get_script("build") and not is_site else ""
+
+
+def _read_configuration(folder: Folder, tool: str) -> str:
+    name = folder.find(*(f"{tool}.config.{ending}" for ending in ("js", "mjs", "cjs", "ts", "mts")))
+    return folder.read_source(name) if name else ""
+
+
+def _list_build_steps(package: Package, installation: Installation, inputs: Inputs) -> tuple[list[str], list[str]]:
+    """Return the instructions up to the finished build, and the variables that they declare."""
+    script = next(filter(package.get_script, ("heroku-postbuild", "build")), "")
+    commands = [*installation.hooks, *([f"{installation.manager} run {script}"] if script else [])]
+    # After the installation, so that a new value reinstalls nothing.
+    arguments = sorted(inputs.arguments) if commands else []
+    lines = [*installation.lines, "ENV NODE_ENV=production NEXT_TELEMETRY_DISABLED=1"]
+    return [*lines, *(f"ARG {name}" for name in arguments), *(f"RUN {each}" for each in commands)], arguments
+
+
+def _describe_server(folder: Folder, package: Package, inputs: Inputs, start: str) -> Recipe:
+    installation = plan_installation(folder, package, inputs.images.node_image)
+    steps, arguments = _list_build_steps(package, installation, inputs)
+    summary = f"Node {installation.version} with {installation.manager}"
+    script = package.get_script("start") if re.fullmatch(r"\w+( run)? start", start) else start
+    port = find_port_flag(script) or _find_fixed_port(folder, script) or _PORT
+    # Node exits if the file of --env-file is missing. The container has the variables already.
+    steps += ["RUN touch .env"] * ("--env-file" in script)
+    lines = [f"FROM {installation.image}", *steps, "ENV HOST=0.0.0.0"]
+    return Recipe(
+        method="node",
+        summary=summary,
+        dockerfile=finish(summary, lines, port, make_command(start) if start else None),
+        port=port,
+        arguments=tuple(arguments),
+        starts_web=bool(start),
+        warnings=tuple(installation.warnings),
+    )
+
+
+def _find_fixed_port(folder: Folder, command: str) -> int | None:
+    """Return the port of a server whose code ignores PORT."""
+    for name in (word for word in command.split()[1:] if is_plain_path(word)):
+        source = folder.read_source(name)
+        if "env.PORT" not in source and (found := _FIXED_PORT.search(source)):
+            return parse_port(found[1])
+    return None
+
+
+def _describe_built_site(folder: Folder, package: Package, inputs: Inputs) -> Recipe:
+    installation = plan_installation(folder, package, inputs.images.node_image)
+    steps, arguments = _list_build_steps(package, installation, inputs)
+    builder = next(filter(package.libraries.__contains__, _SITE_BUILDERS), "")
+    outputs, is_single_page = _SITE_BUILDERS.get(builder, (f".output/public {_OUTPUTS}", True))
+    configuration = _read_configuration(folder, builder) if builder in ("vite", "astro") else ""
+    for key, pattern in (("outDir", "{}"), ("root", "{}/dist")):
+        if (found := re.search(rf"\b{key}\s*:\s*[\"'`]([\w./-]+)[\"'`]", configuration)) is not None:
+            outputs = f"{pattern.format(found[1].replace('../', ''))} {outputs}"
+    if not builder and folder.has("index.html"):
+        # The build may only write a style sheet beside the page.
+        outputs, is_single_page = f"{outputs} .", False
+    problem = f"the build has left no index.html in {outputs}; for a server, add a start script"
+    collect = (
+        f'RUN for site in {outputs} ""; do [ -f "$site/index.html" ] && break; done; \\\n'
+        f'  [ -n "$site" ] || {{ echo "{problem}" >&2; exit 1; }}; \\\n'
+        '  mkdir ~/site && tar -C "$site" --exclude=./node_modules -cf - . | tar -C ~/site -xf -'
+    )
+    summary = f"static site, built by Node {installation.version} with {installation.manager}"
+    server = static.make_server_stage(inputs, "--from=build /home/app/site /srv/site", is_single_page=is_single_page)
+    lines = [f"FROM {installation.image} AS build", *steps, collect, "", *server]
+    return Recipe(
+        method="static",
+        summary=summary,
+        dockerfile=finish(summary, lines, static.PORT, static.COMMAND),
+        port=static.PORT,
+        arguments=tuple(arguments),
+        warnings=tuple(installation.warnings),
+    )

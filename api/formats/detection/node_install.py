@@ -1,0 +1,164 @@
+"""The Node version, the package manager and the dependency layer of a Node project."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import Any
+
+import semantic_version
+from msgspec import Struct
+
+from api.formats.detection.folder import DetectionError, Folder
+from api.formats.detection.recipe import (
+    COPY_ALL,
+    choose_image,
+    copy_files,
+    is_plain_path,
+    read_version_file,
+    switch_user,
+)
+
+_MAJORS = (24, 22, 20, 18, 16, 26, 25, 23, 21, 19, 17, 14)
+"""In the order of preference: the default, then releases with long-term support."""
+_CODENAMES = {"fermium": 14, "gallium": 16, "hydrogen": 18, "iron": 20, "jod": 22, "krypton": 24}
+_LOCK_FILES = {
+    "pnpm-lock.yaml": "pnpm",
+    "yarn.lock": "yarn",
+    "bun.lock": "bun",
+    "bun.lockb": "bun",
+    "npm-shrinkwrap.json": "npm",
+    "package-lock.json": "npm",
+}
+_CONFIGURATION = (".yarnrc", ".yarnrc.yml", "pnpm-workspace.yaml", ".pnpmfile.cjs", "bunfig.toml")
+_INSTALL_FOLDERS = ("patches", ".yarn/releases", ".yarn/plugins", ".yarn/patches")
+_LIFECYCLE = ("preinstall", "install", "postinstall", "prepare")
+_GIT_HOOKS = re.compile(r"husky|lefthook|git-hooks|hooksPath|only-allow")
+_NEED_TOOLS = frozenset({"prisma", "@prisma/client", "node-gyp", "better-sqlite3", "sqlite3", "bcrypt", "canvas"})
+
+
+class Package(Struct, frozen=True, rename="camel"):
+    """A ``package.json``."""
+
+    main: Any = None
+    scripts: dict[str, Any] = {}
+    dependencies: dict[str, Any] = {}
+    dev_dependencies: dict[str, Any] = {}
+    engines: Any = None
+    volta: dict[str, Any] = {}
+    package_manager: str = ""
+    workspaces: Any = None
+
+    @property
+    def libraries(self) -> dict[str, str]:
+        return {name: str(version) for name, version in (self.dev_dependencies | self.dependencies).items()}
+
+    def get_script(self, name: str) -> str:
+        return script.strip() if isinstance(script := self.scripts.get(name), str) else ""
+
+
+class Installation(Struct, frozen=True, kw_only=True):
+    """`lines` end with all files and dependencies in /app. `hooks` are the project's own install scripts."""
+
+    version: str
+    manager: str
+    image: str
+    lines: list[str]
+    hooks: list[str]
+    warnings: list[str]
+
+
+def plan_installation(folder: Folder, package: Package, template: str) -> Installation:
+    """Raises DetectionError."""
+    version = _choose_version(folder, package)
+    manager, lock, tool = _choose_manager(folder, package)
+    has_workspaces = bool(package.workspaces) or "packages:" in folder.read_text("pnpm-workspace.yaml")
+    members = [name for name in folder.walk(4) if name.endswith("/package.json")] if has_workspaces else []
+    others = [folder.read_json(name, Package) for name in members]
+    libraries = [each for one in (package, *others) for each in one.libraries.items()]
+    for name, source in package.libraries.items():
+        if (source.startswith("workspace:") and not has_workspaces) or re.match(r"(file:|link:)?\.\./", source):
+            raise DetectionError(
+                f"package.json: {name} is outside of this folder; deploy the workspace's root, with a Procfile that"
+                " starts this package"
+            )
+    needs_sources = (
+        any(re.match(r"file:|link:|portal:|\./", source) for _, source in libraries)
+        or any(other.get_script(name) for other in others for name in _LIFECYCLE)
+        or not all(map(is_plain_path, members))
+    )
+    scripts = [name for name in _LIFECYCLE if package.get_script(name)]
+    install = _make_install_command(manager, tool, is_locked=bool(lock))
+    if scripts:
+        # They may need the sources, so they run later. The full copy restores package.json.
+        install = f"npm pkg delete {' '.join(f'scripts.{name}' for name in scripts)} && {install}"
+    files = ["package.json", *filter(None, [lock]), *filter(folder.has, _CONFIGURATION), *members]
+    files += [".npmrc*"] * folder.has(".npmrc")
+    copies = [COPY_ALL] if needs_sources else copy_files(files, filter(folder.has, _INSTALL_FOLDERS))
+    needs_tools = any(name in _NEED_TOOLS or re.match(r"git[+:]|github:", source) for name, source in libraries)
+    lines = [f"RUN npm install --global --force {tool}"] if tool else []
+    lines += switch_user()
+    # Plug'n'Play would hide the libraries from commands that Yarn does not start.
+    lines += ["ENV YARN_NODE_LINKER=node-modules"] if tool.startswith("@yarnpkg") else []
+    lines += ["ENV PATH=/app/node_modules/.bin:$PATH", *copies, f"RUN {install}", COPY_ALL]
+    hooks = [f"npm run --ignore-scripts {name}" for name in scripts if not _GIT_HOOKS.search(package.get_script(name))]
+    if "prisma" in package.libraries and folder.has("prisma/schema.prisma"):
+        hooks += [] if any("prisma generate" in package.get_script(name) for name in scripts) else ["prisma generate"]
+    warnings = [] if lock or not libraries else ["there is no lock file, so builds may get other library versions"]
+    warnings += ["local packages need their sources, so each edit reinstalls the dependencies"] * needs_sources
+    image = choose_image(template, version, needs_tools=needs_tools)
+    return Installation(version=version, manager=manager, image=image, lines=lines, hooks=hooks, warnings=warnings)
+
+
+def _choose_manager(folder: Folder, package: Package) -> tuple[str, str, str]:
+    """Return the package manager, its lock file or "", and the npm package that installs it or ""."""
+    named = re.fullmatch(r"(npm|pnpm|yarn|bun)@(\d+(?:\.\d+){0,2}(?:-[\w.]+)?)(?:\+.*)?", package.package_manager)
+    if package.package_manager and named is None:
+        raise DetectionError("package.json: packageManager: expected npm, pnpm, yarn or bun, such as pnpm@10.4.1")
+    lock = folder.find(*(name for name, owner in _LOCK_FILES.items() if named is None or owner == named[1]))
+    manager, version = (named[1], named[2]) if named else (_LOCK_FILES.get(lock, "npm"), "")
+    if manager == "pnpm" and not version:
+        found = re.search(r"^lockfileVersion:\W*(\d+)", folder.read_source(lock), re.MULTILINE)
+        version = {"5": "7", "6": "8"}.get(found[1] if found else "", "10")
+    elif manager == "yarn" and not version:
+        found = re.search(r"^__metadata:\s+version: (\d+)", folder.read_source(lock), re.MULTILINE)
+        version = "1" if found is None else "3" if len(found[1]) == 1 and int(found[1]) < 8 else "4"
+    name = "@yarnpkg/cli-dist" if manager == "yarn" and version.partition(".")[0] != "1" else manager
+    # Node comes with npm.
+    return manager, lock, "" if manager == "npm" else f"{name}@{version or '1'}"
+
+
+def _make_install_command(manager: str, tool: str, *, is_locked: bool) -> str:
+    if manager == "npm":
+        return f"npm {'ci' if is_locked else 'install'} --include=dev --no-audit --no-fund"
+    flag = " --immutable" if tool.startswith("@yarnpkg") else " --frozen-lockfile"
+    return f"{manager} install{flag if is_locked else ''}"
+
+
+def _list_version_sources(folder: Folder, package: Package) -> Iterator[tuple[str, Any]]:
+    for name in (".nvmrc", ".node-version", ".tool-versions"):
+        yield name, read_version_file(folder, name, ("nodejs", "node"))
+    yield "package.json: volta.node", package.volta.get("node")
+    yield "package.json: engines.node", package.engines.get("node") if isinstance(package.engines, dict) else None
+
+
+def _choose_version(folder: Folder, package: Package) -> str:
+    """Return the tag of the Node image."""
+    place, given = next(((place, text) for place, text in _list_version_sources(folder, package) if text), ("", "*"))
+    text = str(given).strip().lower()[:200]
+    if exact := re.fullmatch(r"=?v?(\d{1,3}(?:\.\d+){0,2})(?:\.[x*])*", text):
+        return exact[1]
+    if text in ("lts/*", "lts", "node", "stable", "latest", "current", "system"):
+        return str(_MAJORS[0])
+    if (codename := text.removeprefix("lts/")) in _CODENAMES:
+        return str(_CODENAMES[codename])
+    try:
+        wanted = semantic_version.NpmSpec(" ".join(re.sub(r"([<>=^~])\s*v?", r"\1", text).split()))
+    except (ValueError, AttributeError):
+        raise DetectionError(f"{place}: expected a Node version such as 24 or >=22, got {text!r}") from None
+    # The tag of a major or minor version means its newest release.
+    minors = re.findall(r"(?<![\d.])\d{1,3}\.\d+", text)
+    for tag in (*map(str, _MAJORS), *minors):
+        if semantic_version.Version.coerce(".".join([*tag.split("."), "999", "999"][:3])) in wanted:
+            return str(tag)
+    raise DetectionError(f"{place}: no known Node version matches {text!r}; write the version into .nvmrc")

@@ -1,0 +1,30 @@
+"""Reads a Procfile, whose lines are ``NAME: COMMAND``."""
+
+from __future__ import annotations
+
+import re
+
+from api.formats.detection.folder import DetectionError, Folder
+
+WEB, RELEASE = "web", "release"
+_LINE = re.compile(r"([A-Za-z0-9][A-Za-z0-9_-]{0,62})\s*:\s*(\S.*)")
+_MAX_PROCESSES = 50
+
+
+def read_procfile(folder: Folder) -> dict[str, str]:
+    """Return the commands by the names of their services; none without a Procfile. Raises DetectionError."""
+    processes = {}
+    for number, line in enumerate(map(str.strip, folder.read_text("Procfile").split("\n")), start=1):
+        if not line or line.startswith("#"):
+            continue
+        if (found := _LINE.fullmatch(line)) is None:
+            raise DetectionError(f"Procfile: line {number}: expected NAME: COMMAND, such as `web: npm start`")
+        processes[found[1].lower().replace("_", "-")] = found[2]
+    if len(processes) > _MAX_PROCESSES:
+        raise DetectionError(f"Procfile: expected at most {_MAX_PROCESSES} processes")
+    return processes
+
+
+def has_only_workers(processes: dict[str, str]) -> bool:
+    """Return whether the Procfile names long-running processes, but no web process."""
+    return WEB not in processes and bool(processes.keys() - {RELEASE})

@@ -1,0 +1,167 @@
+"""The Dockerfile of a Python project: Django, an ASGI or WSGI application, or what its Procfile starts."""
+
+from __future__ import annotations
+
+import re
+from itertools import islice
+
+from msgspec import Struct
+
+from api.formats.detection.folder import DetectionError, Folder
+from api.formats.detection.procfile import RELEASE, WEB, has_only_workers
+from api.formats.detection.python_install import choose_version, install_with_pip, plan_installation
+from api.formats.detection.recipe import (
+    COPY_ALL,
+    Inputs,
+    Recipe,
+    choose_image,
+    find_port_flag,
+    finish,
+    make_command,
+    switch_user,
+)
+
+_PORT = 8000
+_MODULES = ("main", "app", "wsgi", "asgi", "server", "api", "application", "run", "__init__")
+"""The usual names of the file with the application, in the order of preference."""
+_MODULE_PATH = re.compile(r"(?:[A-Za-z_][A-Za-z0-9_-]*/)*[A-Za-z_][A-Za-z0-9_]*\.py")
+_APPLICATION = re.compile(
+    r"^([A-Za-z_][A-Za-z0-9_]*)(?::[^=\n]+)? *= *(?:\w+\.)?(FastAPI|Starlette|Litestar|Quart|Flask|create_app)\(",
+    re.MULTILINE,
+)
+_ASGI = ("fastapi", "starlette", "litestar", "quart")
+_MAX_FILES = 200
+# Only the cluster's proxy and the stack's own services reach the port.
+_GUNICORN = "gunicorn {} --bind 0.0.0.0:$PORT --threads 4 --access-logfile - --forwarded-allow-ips '*'"
+_UVICORN = "uvicorn {} --host 0.0.0.0 --port $PORT --forwarded-allow-ips '*'"
+
+
+class _Server(Struct, frozen=True, kw_only=True):
+    """How to start a project.
+
+    Attributes:
+        needs: the requirements for the command, by library. Those that the project does not list are added.
+        before: a command that runs before each start of the web process.
+    """
+
+    framework: str = ""
+    command: str = ""
+    needs: dict[str, str] = {}
+    before: str = ""
+    warnings: list[str] = []
+
+
+def describe_python(folder: Folder, inputs: Inputs) -> Recipe:
+    """Raises DetectionError."""
+    version, installation = choose_version(folder), plan_installation(folder)
+    server = _find_django(folder, inputs) or _find_application(folder, installation.libraries)
+    start = "" if has_only_workers(inputs.processes) else inputs.processes.get(WEB) or server.command
+    if not (start or has_only_workers(inputs.processes)):
+        raise DetectionError(
+            "found a Python project, but no Django, FastAPI or Flask application, and no main.py: add a Procfile with"
+            " `web: COMMAND`, which listens on $PORT"
+        )
+    needs = {name: name for name in ("gunicorn", "uvicorn") if re.search(rf"\b{name}\b", start)} | server.needs
+    added = [requirement for name, requirement in needs.items() if name not in installation.libraries]
+    warnings = [*installation.warnings, *server.warnings]
+    warnings += [f"the project does not list {' and '.join(added)}, so the build adds them"] * bool(added)
+    warnings += ["package.json is ignored; to build assets, save and edit the Dockerfile"] * folder.has("package.json")
+    lines = [
+        f"FROM {choose_image(inputs.images.python_image, version, needs_tools=installation.needs_tools)}",
+        *switch_user("/opt/venv", *(["/opt/tools"] if installation.tool else [])),
+        "ENV PYTHONUNBUFFERED=1 PIP_NO_CACHE_DIR=1 PIP_DISABLE_PIP_VERSION_CHECK=1",
+    ]
+    if installation.tool:
+        lines.append(f"RUN python -m venv /opt/tools && /opt/tools/bin/pip install {installation.tool}")
+    lines += [
+        "RUN python -m venv /opt/venv",
+        "ENV VIRTUAL_ENV=/opt/venv UV_PROJECT_ENVIRONMENT=/opt/venv UV_NO_SYNC=1 PATH=/opt/venv/bin:/opt/tools/bin:$PATH"
+        if installation.tool
+        else "ENV VIRTUAL_ENV=/opt/venv PATH=/opt/venv/bin:$PATH",
+        *installation.lines,
+        # pip leaves the version alone if another library has brought it.
+        *([install_with_pip(added)] if added else []),
+        COPY_ALL,
+        *installation.after_copy,
+        f"ENV PYTHONPATH={'/app:/app/src' if folder.has('src') else '/app'}",
+    ]
+    command = make_command(start) if start else None
+    if command is not None and server.before:
+        command[-1] = f"{server.before} && {command[-1]}"
+    summary = f"{server.framework}{' on ' * bool(server.framework)}Python {version} with {installation.manager}"
+    port = find_port_flag(start) or _PORT
+    return Recipe(
+        method="python",
+        summary=summary,
+        dockerfile=finish(summary, lines, port, command),
+        port=port,
+        starts_web=bool(start),
+        warnings=tuple(warnings),
+    )
+
+
+def _list_modules(folder: Folder) -> list[str]:
+    return list(filter(_MODULE_PATH.fullmatch, folder.walk(3)))
+
+
+def _name_module(path: str) -> str:
+    return path.removesuffix(".py").removesuffix("/__init__").replace("/", ".")
+
+
+def _find_django(folder: Folder, inputs: Inputs) -> _Server | None:
+    modules = _list_modules(folder)
+    manage = next((name for name in modules if name.rpartition("/")[2] == "manage.py"), "")
+    if not manage or "django" not in (script := folder.read_source(manage)):
+        return None
+    root = manage.removesuffix("manage.py")
+    named = re.search(r"DJANGO_SETTINGS_MODULE\W+([A-Za-z0-9_]+)", script)
+    own = [name for name in modules if name.startswith(f"{root}{named[1]}/" if named else root)]
+    settings = "\n".join(islice((folder.read_source(name) for name in own if "settings" in name), _MAX_FILES))
+    command, place = "", root.rstrip("/")
+    for ending, pattern, flag in (("/wsgi.py", _GUNICORN, "--chdir"), ("/asgi.py", _UVICORN, "--app-dir")):
+        if not command and (
+            found := [name for name in (*own, *modules) if name.startswith(root) and name.endswith(ending)]
+        ):
+            command = pattern.format(f"{_name_module(found[0].removeprefix(root))}:application")
+            command += f" {flag} {place}" if place else ""
+    # `startproject` lists no requirements, but names its version.
+    made_by = re.search(r"using Django (\d+\.\d+)", settings)
+    has_list = folder.find("requirements.txt", "requirements", "pyproject.toml", "Pipfile", "setup.py")
+    warnings = []
+    if re.search(r"^ALLOWED_HOSTS *= *\[\]", settings, re.MULTILINE):
+        warnings.append("ALLOWED_HOSTS is empty in the Django settings, so requests for your domain get status 400")
+    if RELEASE not in inputs.processes and "migrate" not in inputs.processes.get(WEB, ""):
+        warnings.append(f"no migrations run: add a Procfile with `release: python {manage} migrate`")
+    return _Server(
+        framework="Django",
+        command=command,
+        needs={} if has_list else {"django": f"Django~={made_by[1]}.0" if made_by else "Django"},
+        # At the start, because the settings often need secret variables, which builds do not get.
+        before=f"python {manage} collectstatic --noinput" if re.search("^STATIC_ROOT", settings, re.MULTILINE) else "",
+        warnings=warnings,
+    )
+
+
+def _find_application(folder: Folder, libraries: frozenset[str]) -> _Server:
+    def rank(path: str) -> tuple[bool, int, int]:
+        name = path.rpartition("/")[2].removesuffix(".py")
+        return name not in _MODULES, path.count("/"), _MODULES.index(name) if name in _MODULES else 0
+
+    factory = None
+    for path in sorted(_list_modules(folder), key=rank)[:_MAX_FILES]:
+        source, module = folder.read_source(path), _name_module(path.removeprefix("src/"))
+        if found := _APPLICATION.search(source):
+            is_made = found[2] == "create_app"
+            is_asgi = not libraries.isdisjoint(_ASGI) if is_made else found[2] != "Flask"
+            return _Server(
+                framework="" if is_made else found[2],
+                command=(_UVICORN if is_asgi else _GUNICORN).format(f"{module}:{found[1]}"),
+                needs={} if is_made or libraries else {found[2].lower(): found[2].lower()},
+            )
+        if factory is None and re.search(r"^def create_app\(", source, re.MULTILINE):
+            if "Flask(" in source:
+                factory = _Server(framework="Flask", command=_GUNICORN.format(f"'{module}:create_app()'"))
+            elif "FastAPI(" in source:
+                factory = _Server(framework="FastAPI", command=_UVICORN.format(f"--factory {module}:create_app"))
+    script = folder.find("main.py", "app.py", "server.py")
+    return factory or _Server(command=f"python {script}" if script else "")

@@ -1,0 +1,194 @@
+"""The Python version, the package manager and the dependency layer of a Python project."""
+
+from __future__ import annotations
+
+import json
+import operator
+import posixpath
+import re
+from collections.abc import Iterable, Iterator
+from typing import Any
+
+from msgspec import Struct
+
+from api.formats.detection.folder import DetectionError, Folder
+from api.formats.detection.recipe import COPY_ALL, copy_files, is_plain_path, read_version_file
+
+MANIFESTS = ("requirements.txt", "pyproject.toml", "Pipfile", "setup.py")
+_REQUIREMENTS = ("requirements.txt", "requirements/production.txt", "requirements/prod.txt", "requirements/base.txt")
+_MINORS = (13, 14, 12, 11, 10, 9, 8)
+"""Of Python 3, in the order of preference."""
+_MANAGERS = {
+    "uv": (("pyproject.toml", "uv.lock"), "uv sync --frozen --inexact --no-dev --no-install-project --no-cache"),
+    "poetry": (("pyproject.toml", "poetry.lock"), "poetry install --only main --no-root --no-interaction --no-cache"),
+    "pdm": (("pyproject.toml", "pdm.lock"), "pdm install --prod --frozen-lockfile --no-self"),
+    "pipenv": (("Pipfile", "Pipfile.lock"), "pipenv install --deploy"),
+}
+"""The manifest and the lock file of each package manager, and its command."""
+_CLAUSE = re.compile(r"(\^|~=|~|[<>=!]=|[<>]|)\s*(\d{1,3})(?:\.(\d{1,3}))?(?:\.(\d{1,3}))?(\.\*)?")
+_ORDER = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
+_MAX_INCLUDES = 50
+
+
+class _Metadata(Struct, frozen=True, rename="kebab"):
+    requires_python: str = ""
+    dependencies: list[str] = []
+    dynamic: list[str] = []
+    scripts: dict[str, Any] = {}
+
+
+class _Poetry(Struct, frozen=True):
+    dependencies: dict[str, Any] = {}
+    scripts: dict[str, Any] = {}
+
+
+class _Tools(Struct, frozen=True):
+    poetry: _Poetry | None = None
+
+
+class _PyProject(Struct, frozen=True):
+    project: _Metadata = _Metadata()
+    tool: _Tools = _Tools()
+
+
+class _Pipfile(Struct, frozen=True):
+    packages: dict[str, Any] = {}
+    requires: dict[str, str] = {}
+
+
+class Installation(Struct, frozen=True, kw_only=True):
+    """How the dependencies get into the virtual environment.
+
+    Attributes:
+        libraries: the normalised names of the direct dependencies for production.
+        tool: the package that provides the package manager; "" for pip.
+        after_copy: the instructions that need the sources.
+        needs_tools: whether a dependency is compiled, or comes from git.
+    """
+
+    manager: str
+    libraries: frozenset[str]
+    tool: str = ""
+    lines: list[str]
+    after_copy: list[str] = []
+    needs_tools: bool
+    warnings: list[str] = []
+
+
+def install_with_pip(requirements: Iterable[str]) -> str:
+    return f"RUN {json.dumps(['pip', 'install', *requirements])}"
+
+
+def plan_installation(folder: Folder) -> Installation:
+    """A lock file wins over requirements.txt, which is often exported from it. Raises DetectionError."""
+    pyproject, requirements = folder.read_toml("pyproject.toml", _PyProject), folder.find(*_REQUIREMENTS)
+    poetry = pyproject.tool.poetry
+    manager = next((name for name, (files, _) in _MANAGERS.items() if all(map(folder.has, files))), "")
+    if not (manager or requirements):
+        manager = "pipenv" if folder.has("Pipfile") else "" if poetry is None else "poetry"
+    declared = list(pyproject.project.dependencies)
+    if manager:
+        table = poetry.dependencies if poetry else {}
+        table = folder.read_toml("Pipfile", _Pipfile).packages if manager == "pipenv" else table
+        declared += [f"{name} {details}" for name, details in table.items()]
+        files, command = _MANAGERS[manager]
+        present = list(filter(folder.has, (*files, *(["uv.toml"] if manager == "uv" else []))))
+        is_local = bool(
+            re.search(
+                r'(?:editable|directory|virtual|path|url)"?\s*[=:] "(?!\.?"|https?:|git|ssh:)',
+                "".join(map(folder.read_text, present)),
+            )
+        )
+        command = command if folder.has(files[1]) else command.replace("--deploy", "--skip-lock")
+        install = f"RUN /opt/tools/bin/{command}"
+    elif requirements:
+        present, declared, is_local = _read_requirements(folder, requirements)
+        install = install_with_pip(["-r", requirements])
+    else:
+        present, is_local = [], "dependencies" in pyproject.project.dynamic or (folder.has("setup.py") and not declared)
+        install = install_with_pip(["."] if is_local else declared) if is_local or declared else ""
+    has_scripts = bool(pyproject.project.scripts or (poetry and poetry.scripts))
+    return Installation(
+        manager=manager or "pip",
+        libraries=frozenset(filter(None, map(_normalise, declared))),
+        tool=manager,
+        lines=[*([COPY_ALL] if is_local else copy_files(present)), *filter(None, [install])],
+        after_copy=[install_with_pip(["--no-deps", "--editable", "."])]
+        if has_scripts and folder.has("Procfile")
+        else [],
+        needs_tools=any(map(_needs_tools, declared)),
+        warnings=["local packages need their sources, so each edit reinstalls the dependencies"] * is_local,
+    )
+
+
+def _normalise(requirement: str) -> str:
+    found = re.match(r"[A-Za-z0-9][\w.-]*", requirement.strip())
+    return re.sub(r"[_.-]+", "-", found[0]).lower() if found else ""
+
+
+def _needs_tools(requirement: str) -> bool:
+    name = _normalise(requirement)
+    is_compiled = name in ("psycopg2", "mysqlclient", "uwsgi") or (name == "psycopg" and "binary" not in requirement)
+    return is_compiled or "git+" in requirement or "'git':" in requirement
+
+
+def _read_requirements(folder: Folder, first: str) -> tuple[list[str], list[str], bool]:
+    """Return the files that `first` includes with itself, their requirements, and whether they need other files."""
+    files, requirements, is_local = [first], [], False
+    for name in files:
+        for line in (each.partition(" #")[0].strip() for each in folder.read_text(name).split("\n")):
+            if included := re.fullmatch(r"(?:-[rc]|--requirement|--constraint)[\s=]*(?!https?:)([^\s=]+)", line):
+                path = posixpath.normpath(posixpath.join(posixpath.dirname(name), included[1]))
+                if not (is_plain_path(path) and folder.has(path)) or len(files) > _MAX_INCLUDES:
+                    raise DetectionError(f"{name}: expected a file in this folder, got {included[1][:200]!r}")
+                files += [] if path in files else [path]
+            elif (
+                re.match(r"(?:(?:-e|--editable|-f|--find-links)[\s=]*)?(?:\.|file:|[\w-]+/)", line) or "@ file:" in line
+            ):
+                is_local = True
+            elif line and line[0] != "#":
+                requirements.append(line)
+    return files, requirements, is_local
+
+
+def _list_version_sources(folder: Folder) -> Iterator[tuple[str, str]]:
+    for name in (".python-version", "runtime.txt", ".tool-versions"):
+        yield name, read_version_file(folder, name, ("python",))
+    requires = folder.read_toml("Pipfile", _Pipfile).requires
+    yield "Pipfile: requires", requires.get("python_full_version") or requires.get("python_version", "")
+    pyproject = folder.read_toml("pyproject.toml", _PyProject)
+    yield "pyproject.toml: requires-python", pyproject.project.requires_python
+    if pyproject.tool.poetry is not None:
+        yield (
+            "pyproject.toml: tool.poetry.dependencies.python",
+            str(pyproject.tool.poetry.dependencies.get("python", "")),
+        )
+
+
+def choose_version(folder: Folder) -> str:
+    """Return the tag of the Python image. Raises DetectionError."""
+    place, text = next(((place, text) for place, text in _list_version_sources(folder) if text), ("", "*"))
+    text = text.strip()[:200]
+    if exact := re.fullmatch(r"(?:c?python[-@]?|==\s*)?(3\.\d+(?:\.\d+)?)", text):
+        return exact[1]
+    if text in ("*", "system"):
+        return f"3.{_MINORS[0]}"
+    if not _CLAUSE.search(text) or _CLAUSE.sub("", text).strip(" ,|"):
+        raise DetectionError(f"{place}: expected a Python version such as 3.13 or >=3.11, got {text!r}")
+    for minor in _MINORS:
+        # The tag of a minor version means its newest release.
+        if any(
+            all(_matches((3, minor, 999), each) for each in _CLAUSE.finditer(part)) for part in re.split(r"\|+", text)
+        ):
+            return f"3.{minor}"
+    raise DetectionError(f"{place}: no known Python version matches {text!r}; write the version into .python-version")
+
+
+def _matches(version: tuple[int, ...], clause: re.Match[str]) -> bool:
+    """Compare with one clause of PEP 440, or of Poetry's ``^`` and ``~``."""
+    sign, given = clause[1], tuple(int(part) for part in clause.group(2, 3, 4) if part)
+    if sign in _ORDER:
+        return bool(_ORDER[sign](version, given))
+    fixed = {"^": 1, "~": 2, "~=": len(given) - 1}.get(sign, len(given))
+    is_equal = version[: min(fixed, len(given))] == given[:fixed] and version >= given
+    return is_equal != (sign == "!=")

@@ -1,0 +1,130 @@
+"""The result of a detector, and the parts that all generated Dockerfiles share."""
+
+from __future__ import annotations
+
+import json
+import posixpath
+import re
+from collections.abc import Collection, Iterable, Iterator
+from typing import Literal
+
+from msgspec import Struct
+
+from api.formats.compose.loader.built_images import MARKER
+from api.formats.detection.folder import Folder
+from consensus.model.build_settings import BuildSettings
+
+IGNORED = """\
+**/.git
+**/.env
+**/.env.local
+**/.env.*.local
+**/node_modules
+**/__pycache__
+**/.venv
+/venv
+/.next
+/.nuxt
+"""
+"""What stays out of the context of a generated Dockerfile, besides the patterns in ``.dockerignore``."""
+OWNER = "1000:1000"
+"""Numeric, so that the base image needs no such account."""
+COPY_ALL = f"COPY --chown={OWNER} . ."
+_PLAIN_PATH = re.compile(r"[\w@.][\w@.+ /-]*")
+_PORT_FLAG = re.compile(r"(?:(?:--port|\s-p|\bPORT)[= ]|(?:0\.0\.0\.0|\[::\]|\s|=):)(\d{2,5})\b")
+
+Method = Literal["dockerfile", "static", "node", "python"]
+
+
+class Inputs(Struct, frozen=True, kw_only=True):
+    """What a detector gets besides the files.
+
+    Attributes:
+        processes: the commands in the Procfile, by name.
+        arguments: the names of the variables that a build step gets.
+    """
+
+    images: BuildSettings
+    processes: dict[str, str]
+    arguments: Collection[str]
+
+
+class Recipe(Struct, frozen=True, kw_only=True):
+    """How an application is built.
+
+    Attributes:
+        summary: for users, such as ``Node 24 with pnpm``.
+        dockerfile: the generated one; "" if the folder has its own.
+        arguments: the variables that the Dockerfile declares.
+        starts_web: whether the image's command is the web process. Otherwise, the Procfile names the processes.
+    """
+
+    method: Method
+    summary: str
+    dockerfile: str = ""
+    port: int
+    arguments: tuple[str, ...] = ()
+    starts_web: bool = True
+    warnings: tuple[str, ...] = ()
+
+
+def choose_image(template: str, version: str, *, needs_tools: bool = False) -> str:
+    """Slim images lack a compiler, git and OpenSSL's library. Each has a full variant without that suffix."""
+    image = template.replace("{version}", version)
+    return image.removesuffix("-slim") if needs_tools else image
+
+
+def switch_user(*folders: str) -> list[str]:
+    """Return the instructions after which steps run in /app without root. The user also owns `folders`."""
+    owned = " ".join(("/app", "/home/app", *folders))
+    return [
+        f"RUN mkdir -p {owned} && chown {OWNER} {owned}",
+        "ENV HOME=/home/app USER=app",
+        f"USER {OWNER}",
+        "WORKDIR /app",
+    ]
+
+
+def copy_files(names: Iterable[str], folders: Iterable[str] = ()) -> Iterator[str]:
+    """Yield the instructions that copy these files and folders to the same paths."""
+    groups: dict[str, list[str]] = {}
+    for name in dict.fromkeys(names):
+        groups.setdefault(posixpath.dirname(name), []).append(name)
+    for target, sources in (*groups.items(), *((name, [name]) for name in folders)):
+        yield f"COPY --chown={OWNER} {json.dumps([*sources, f'./{target}/' if target else './'], ensure_ascii=False)}"
+
+
+def is_plain_path(name: str) -> bool:
+    """Return whether `name` is below the folder, and means itself in a COPY instruction."""
+    return bool(_PLAIN_PATH.fullmatch(name)) and ".." not in name.split("/")
+
+
+def make_command(script: str) -> list[str]:
+    """Return the arguments that run a shell command. A single program replaces the shell, so that it gets signals."""
+    if not re.search(r"[;&|()`\n]|^\s*(exec|cd|export|source|\.)\s", script):
+        script = f"exec env {script}" if re.match(r"\s*\w+=", script) else f"exec {script}"
+    return ["sh", "-c", script]
+
+
+def finish(summary: str, lines: Iterable[str], port: int, command: list[str] | None) -> str:
+    """Return the text of a Dockerfile."""
+    start = [] if command is None else [f"CMD {json.dumps(command, ensure_ascii=False)}"]
+    return "\n".join([f"{MARKER}: {summary}", *lines, f"ENV PORT={port}", f"EXPOSE {port}", *start, ""])
+
+
+def parse_port(text: str) -> int | None:
+    return int(text) if re.fullmatch("[0-9]{1,5}", text) and 0 < int(text) < 65536 else None
+
+
+def find_port_flag(command: str) -> int | None:
+    """Return the fixed port in a command such as ``gunicorn -b :9000``."""
+    found = _PORT_FLAG.search(command)
+    return None if found is None else parse_port(found[1])
+
+
+def read_version_file(folder: Folder, name: str, tools: Collection[str]) -> str:
+    """Return the first version in a file such as ``.nvmrc``, or that of one of `tools` in ``.tool-versions``."""
+    lines = [words for line in folder.read_text(name).split("\n") if (words := line.partition("#")[0].split())]
+    if name == ".tool-versions":
+        lines = [words[1:] for words in lines if words[0] in tools and words[1:]]
+    return lines[0][0] if lines else ""

@@ -1,0 +1,54 @@
+"""The Dockerfile of a static site, which nginx serves without root."""
+
+from __future__ import annotations
+
+import shlex
+
+from api.formats.detection.folder import Folder
+from api.formats.detection.recipe import OWNER, Inputs, Recipe, finish
+
+PORT = 8080
+ROOTS = (".", "public", "dist", "build", "_site", "site", "www", "html", "docs")
+"""Where the index.html of a site without a build step may be."""
+COMMAND = [
+    "sh",
+    "-c",
+    'sed "s/@PORT@/$PORT/" /etc/site.conf > /tmp/nginx.conf && exec nginx -e stderr -c /tmp/nginx.conf',
+]
+_CONFIGURATION = r"""daemon off; pid /tmp/nginx.pid; error_log stderr; events {}
+http {
+  include /etc/nginx/mime.types; types { text/javascript mjs; } default_type application/octet-stream;
+  client_body_temp_path /tmp/body; proxy_temp_path /tmp/proxy; fastcgi_temp_path /tmp/fastcgi;
+  uwsgi_temp_path /tmp/uwsgi; scgi_temp_path /tmp/scgi;
+  access_log /dev/stdout; server_tokens off; absolute_redirect off; sendfile on; charset utf-8;
+  gzip on; gzip_types text/css text/javascript application/javascript application/json image/svg+xml;
+  server {
+    listen @PORT@; root /srv/site; index index.html index.htm; add_header Cache-Control no-cache;
+    location ~ /[.](?!well-known/)|[.]env$ { return 404; }
+    location / { try_files $uri $uri.html $uri/ FALLBACK; }
+    error_page 404 /404.html; location = /404.html { log_not_found off; }
+  }
+}"""
+
+
+def find_root(folder: Folder) -> str:
+    """Return the folder with the site's start page, or ""."""
+    return next((root for root in ROOTS if folder.find(f"{root}/index.html", f"{root}/index.htm")), "")
+
+
+def describe_site(root: str, inputs: Inputs) -> Recipe:
+    summary = "static site" if root == "." else f"static site in {root}/"
+    lines = make_server_stage(inputs, f"{root} /srv/site", is_single_page=False)
+    return Recipe(method="static", summary=summary, dockerfile=finish(summary, lines, PORT, COMMAND), port=PORT)
+
+
+def make_server_stage(inputs: Inputs, copied: str, *, is_single_page: bool) -> list[str]:
+    """`copied`: the arguments of COPY. A single-page application gets its index.html for unknown paths."""
+    text = _CONFIGURATION.replace("FALLBACK", "/index.html" if is_single_page else "=404")
+    quoted = " \\\n  ".join(map(shlex.quote, text.split("\n")))
+    return [
+        f"FROM {inputs.images.static_image}",
+        f"RUN printf '%s\\n' \\\n  {quoted} > /etc/site.conf",
+        f"COPY --chown={OWNER} {copied}",
+        f"USER {OWNER}",
+    ]

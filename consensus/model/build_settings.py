@@ -1,0 +1,27 @@
+"""Settings of generated Dockerfiles: `builds.*`."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from msgspec import Meta, Struct
+
+_IMAGE = Meta(
+    pattern=r"^[A-Za-z0-9](?:[A-Za-z0-9._:/@-]|\{version\})*\Z",
+    max_length=300,
+    extra_json_schema={"expected": "an image such as registry.example.com/node:{version}-slim"},
+)
+
+
+class BuildSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Each field is a separate setting, whose description is for users."""
+
+    node_image: Annotated[
+        str, _IMAGE, Meta(description="the base image of Node projects, with `{version}` for the project's version")
+    ] = "node:{version}-slim"
+    python_image: Annotated[
+        str, _IMAGE, Meta(description="the base image of Python projects, with `{version}` for the project's version")
+    ] = "python:{version}-slim"
+    static_image: Annotated[str, _IMAGE, Meta(description="the nginx image that serves static sites")] = (
+        "nginx:stable-alpine"
+    )

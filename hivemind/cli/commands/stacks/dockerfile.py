@@ -1,0 +1,47 @@
+"""``hivemind stack dockerfile``."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import click
+
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.deploying.compose_files import resolve_stack
+from hivemind.deploying.generated_project import generate
+from hivemind.deploying.stack_inputs import fetch_stack_variables
+from hivemind.terminal.remarks import print_remark, warn
+
+
+@click.command()
+@click.argument("name", required=False)
+@click.option("--save", is_flag=True, help="Write it to this directory, and extend .dockerignore.")
+@pass_session
+def dockerfile(session: Session, name: str | None, save: bool) -> None:
+    """Print the Dockerfile that a deploy generates for this directory.
+
+    It has the cluster's base images, and the variables of the stack NAME as build arguments.
+    """
+    from api.formats.detection.recipe import IGNORED
+    from api.formats.text_files import decode_file
+
+    inputs = fetch_stack_variables(session, resolve_stack(name or "."))
+    generated = generate(Path.cwd(), Path.read_bytes, inputs, {})
+    if not generated.recipe.dockerfile:
+        raise click.ClickException(f"this directory has its own {generated.recipe.summary}, so none is generated")
+    for warning in generated.warnings:
+        warn(warning)
+    if not save:
+        click.echo(generated.recipe.dockerfile, nl=False)
+        return
+    ignore = Path(".dockerignore")
+    try:
+        own = decode_file(ignore.read_bytes()).splitlines() if ignore.exists() else []
+        # First, so that the Dockerfile never exists without it.
+        ignore.write_bytes("\n".join([*own, IGNORED]).encode())
+        Path("Dockerfile").write_bytes(generated.recipe.dockerfile.encode())
+    except ValueError as error:
+        raise click.ClickException(f"{ignore}: {error}") from None
+    except OSError as error:
+        raise click.ClickException(f"{error.filename}: {error.strerror}") from None
+    print_remark("Saved Dockerfile and .dockerignore. Deploys now use them.")

@@ -1,0 +1,60 @@
+"""Gives a folder without a compose file a generated one."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from hivemind.deploying.errors import InvalidInput
+from hivemind.deploying.stack_inputs import StackInputs
+
+if TYPE_CHECKING:
+    from api.formats.detection.generation import Generated
+
+
+def is_application_folder(folder: Path) -> bool:
+    """Return whether a folder without a compose file can be built. Raises InvalidInput."""
+    from api.formats.detection.folder import Folder
+    from api.formats.detection.generation import is_application
+
+    try:
+        return is_application(Folder(folder))
+    except OSError as error:
+        raise InvalidInput(f"{error.filename}: {error.strerror}") from None
+
+
+def generate(
+    folder: Path, read: Callable[[Path], bytes], inputs: StackInputs, variables: Mapping[str, str]
+) -> Generated:
+    """`variables` are those that the services get besides the stack's and those of ``.env``. Raises InvalidInput."""
+    from api.formats.compose.loader.errors import ComposeError
+    from api.formats.compose.loader.loading import read_project_variables
+    from api.formats.detection.folder import DetectionError, Folder
+    from api.formats.detection.generation import generate_project
+
+    try:
+        of_file = read_project_variables(folder, None, read, {**variables, **inputs.variables})
+        passed_on = variables.keys() - inputs.variables.keys()
+        return generate_project(
+            Folder(folder, read), inputs.base_images, inputs.variables, {**of_file, **variables}, passed_on
+        )
+    except (ComposeError, DetectionError) as error:
+        raise InvalidInput(str(error)) from None
+    except OSError as error:
+        raise InvalidInput(f"{error.filename}: {error.strerror}") from None
+
+
+def require_application(folder: Path) -> None:
+    """Raise InvalidInput for a local chart or manifests, which have their own commands."""
+    from api.formats.detection.folder import DetectionError, Folder
+    from api.formats.detection.formats import detect_format
+
+    try:
+        kind = detect_format(Folder(folder))
+    except (DetectionError, OSError) as error:
+        raise InvalidInput(str(error)) from None
+    if kind == "helm":
+        raise InvalidInput("this directory has a chart, and no compose.yaml: use `hivemind helm install NAME .`")
+    if kind == "kubernetes" and not is_application_folder(folder):
+        raise InvalidInput("this directory has manifests, and no compose.yaml: use `hivemind apply -f .`")

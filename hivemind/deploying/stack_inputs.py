@@ -1,0 +1,31 @@
+"""What a client fetches from the cluster before it reads a stack's files."""
+
+from __future__ import annotations
+
+import msgspec
+from msgspec import Struct
+
+from consensus.model.build_settings import BuildSettings
+from hivemind.client.address import path_part
+from hivemind.client.errors import ApiError
+from hivemind.deploying.connection import Connection
+
+
+class StackInputs(Struct, frozen=True):
+    """The response of ``GET /stacks/NAME/variables``. `has_own_files` is None if the cluster does not say."""
+
+    variables: dict[str, str] = {}
+    base_images: BuildSettings = BuildSettings()
+    has_own_files: bool | None = None
+
+
+def fetch_stack_variables(connection: Connection, stack: str) -> StackInputs:
+    """Secret variables are references. Raises ClientError."""
+    try:
+        answer = connection.ask(lambda client: client.get(f"/stacks/{path_part(stack)}/variables"))
+    except ApiError as error:
+        # Older nodes lack the route. The deploy itself reports an invalid name or a missing permission.
+        if error.status in (400, 403, 404):
+            return StackInputs()
+        raise
+    return msgspec.convert(answer, StackInputs)
