@@ -65,7 +65,7 @@ def describe_python(folder: Folder, inputs: Inputs) -> Recipe:
     added = [requirement for name, requirement in needs.items() if name not in installation.libraries]
     warnings = [*installation.warnings, *server.warnings]
     warnings += [f"the project does not list {' and '.join(added)}, so the build adds them"] * bool(added)
-    warnings += ["package.json is ignored; to build assets, save and edit the Dockerfile"] * folder.has("package.json")
+    warnings += ["package.json is ignored; save and edit the Dockerfile to use it"] * folder.has("package.json")
     lines = [
         f"FROM {choose_image(inputs.images.python_image, version, needs_tools=installation.needs_tools)}",
         *switch_user("/opt/venv", *(["/opt/tools"] if installation.tool else [])),

@@ -355,6 +355,7 @@ from hivemind.client.models.stack_runs import (
     OneOff,
 )
 from hivemind.client.models.stack_settings import (
+    BuildSettings,
     StackRoute,
     StackServiceSettings,
     StackSettings,
@@ -427,6 +428,7 @@ __all__ = [
     "BackupSchedule",
     "BackupScheduleDetail",
     "BackupStarted",
+    "BuildSettings",
     "Capability",
     "CaseCounts",
     "CatalogSource",

@@ -62,7 +62,22 @@ class StackSettings(Struct, frozen=True, kw_only=True):
     services: list[StackServiceSettings]
 
 
+class BuildSettings(Struct, frozen=True, kw_only=True):
+    """Each field is a separate setting, whose description is for users."""
+
+    node_image: Any | None = None
+    python_image: Any | None = None
+    static_image: Any | None = None
+
+
 class StackVariables(Struct, frozen=True, kw_only=True):
-    """The values with which a client fills in a stack's files. Secret ones are references, which nodes expand."""
+    """The values with which a client fills in a stack's files. Secret ones are references, which nodes expand.
+
+    Attributes:
+        base_images: the settings `builds.*`, for generated Dockerfiles.
+        has_own_files: whether the stack has services from files that were not generated.
+    """
 
     variables: dict[str, str]
+    base_images: BuildSettings | None = None
+    has_own_files: bool = False

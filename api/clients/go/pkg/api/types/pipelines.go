@@ -186,7 +186,7 @@ type PipelineStack struct {
 	Files []string `json:"files,omitempty"`
 	// Profiles: of a compose project.
 	Profiles []string `json:"profiles,omitempty"`
-	// Format: auto goes by the files in the folder.
+	// Format: auto goes by the files in the folder. dockerfile builds it with its own or a generated Dockerfile.
 	Format string `json:"format,omitempty"`
 	// Variables: for the files. They win over those of VariablesSecret.
 	Variables map[string]string `json:"variables,omitempty"`

@@ -86,4 +86,16 @@ type ServiceChange struct {
 // expand.
 type StackVariables struct {
 	Variables map[string]string `json:"variables"`
+	// BaseImages: the settings builds.*, for generated Dockerfiles.
+	BaseImages BuildSettings `json:"base_images"`
+	// HasOwnFiles: whether the stack has services from files that were not generated.
+	HasOwnFiles bool `json:"has_own_files"`
+}
+
+// BuildSettings is part of what GET /stacks/{stack_name}/variables returns. Each field is a separate setting, whose
+// description is for users.
+type BuildSettings struct {
+	NodeImage   any `json:"node_image"`
+	PythonImage any `json:"python_image"`
+	StaticImage any `json:"static_image"`
 }
