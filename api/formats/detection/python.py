@@ -75,9 +75,8 @@ def describe_python(folder: Folder, inputs: Inputs) -> Recipe:
         lines.append(f"RUN python -m venv /opt/tools && /opt/tools/bin/pip install {installation.tool}")
     lines += [
         "RUN python -m venv /opt/venv",
-        "ENV VIRTUAL_ENV=/opt/venv UV_PROJECT_ENVIRONMENT=/opt/venv UV_NO_SYNC=1 PATH=/opt/venv/bin:/opt/tools/bin:$PATH"
-        if installation.tool
-        else "ENV VIRTUAL_ENV=/opt/venv PATH=/opt/venv/bin:$PATH",
+        f"ENV VIRTUAL_ENV=/opt/venv PATH=/opt/venv/bin:{'/opt/tools/bin:' * bool(installation.tool)}$PATH",
+        *["ENV UV_PROJECT_ENVIRONMENT=/opt/venv UV_NO_SYNC=1"] * (installation.tool == "uv"),
         *installation.lines,
         # pip leaves the version alone if another library has brought it.
         *([install_with_pip(added)] if added else []),
