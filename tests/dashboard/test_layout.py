@@ -126,10 +126,9 @@ def open_wide(cluster, browser):
         window.close()
 
 
-@pytest.mark.parametrize("width", [1360, 390])
-def test_all_text_is_readable(open_wide, cluster, width):
-    page, problems = open_wide(width=width), []
-    for path in (*(each for each in PAGES if "web" not in each), *OWN_PAGES, f"nodes/{cluster.node(1).name}"):
+def assert_readable(page, paths):
+    width, problems = page.viewport_size["width"], []
+    for path in paths:
         visit(page, path or "./")
         problems += [f"{path}: {fault}" for fault in (*page.evaluate(MEASURE), *page.evaluate(TOO_WIDE))]
         if folder := os.environ.get("HIVEMIND_TEST_SCREENSHOTS"):
@@ -140,6 +139,45 @@ def test_all_text_is_readable(open_wide, cluster, width):
                 clip={"x": 0, "y": 0, "width": width, "height": max(height, 500)},
             )
     assert not problems, "\n".join(problems)
+
+
+@pytest.mark.parametrize("width", [1360, 390])
+def test_all_text_is_readable(open_wide, cluster, width):
+    paths = (*(each for each in PAGES if "web" not in each), *OWN_PAGES, f"nodes/{cluster.node(1).name}")
+    assert_readable(open_wide(width=width), paths)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("state", ["empty", "healthy", "deploying", "failed"])
+def test_each_tab_of_a_stack_is_readable_in_each_state(open_wide, cluster, state):
+    path = f"/api/stacks/{state}"
+
+    def deploy(status, **keys):
+        web = {"image": "hivemind/whoami", "volumes": ["rows:/data"], "environment": {"TITLE": "${TITLE:-Shop}"}}
+        web |= {"x-hivemind": {"routes": [f"http://{state}.example.test=80"]}} | keys
+        file = yaml.safe_dump({"services": {"web": web}, "volumes": {"rows": {}}})
+        read = client.post(f"{path}/compose", json={"file": file}).raise_for_status().json()["data"]
+        body = {"compose": read["compose"], "source": read["source"], "atomic": True}
+        client.put(path, json=body).raise_for_status()
+        wait_until(lambda: client.get(path).json()["data"]["last_deploy"]["status"] == status, 120, status, poll_s=0.5)
+
+    with cluster.client(1) as client:
+        if state == "empty":
+            source = {"repository_url": "https://git.invalid/ann/site", "stack_config": {}}
+            client.post("/api/cicd/pipelines", json={"name": state, "namespace": state, **source}).raise_for_status()
+        else:
+            variables = {"TITLE": DOMAIN * 2, "STRIPE_KEY": {"value": "sk_live_1234", "secret": True}}
+            client.patch(f"{path}/settings", json={"variables": variables}).raise_for_status()
+            deploy("succeeded")
+        if state == "deploying":
+            deploy("applying", healthcheck={"test": ["CMD", "false"], "interval": "1s", "start_period": "1h"})
+        if state == "failed":
+            deploy("rolled_back", image="busybox", command=["sh", "-c", "echo cannot find module express; exit 3"])
+        entry = [] if state == "empty" else [f"deploys/{1 if state == 'healthy' else 2}"]
+        tabs = [*(tab for tab in STACK_TABS if "/" not in tab), *entry]
+        for width in (1360, 390):
+            assert_readable(open_wide(width=width), [f"stacks/{state}/{tab}" for tab in tabs])
+        client.delete(path, params={"volumes": True, "secrets": True}).raise_for_status()
 
 
 @pytest.mark.parametrize(
