@@ -49,7 +49,8 @@ MEASURE = """() => {
     const lines = [...range.getClientRects()].filter((line) => line.width > 0);
     const note = (what) => faults.add(`${what}: ${text.slice(0, 40)} (${parent.localName}.${parent.className})`);
     const count = new Set(lines.map((line) => Math.round(line.top))).size;
-    if (count > 2 && text.length / count < 8) note("squeezed");
+    // The editor's line numbers are one narrow column by design.
+    if (count > 2 && text.length / count < 8 && !parent.closest(".gutter")) note("squeezed");
     let scrolls = false;
     for (let box = parent; box && !scrolls; box = box.parentElement) {
       const { overflowX, overflowY } = getComputedStyle(box), { left, right } = box.getBoundingClientRect();
