@@ -18,9 +18,9 @@ import { NewStackLink } from "./stacks/new-link.js";
 
 const FIELDS = "name,namespace,image,replicas,running_replicas,status,updated_at,ports,domains";
 
-/** The URLs of an app: its domains, and its published ports at this node. @param {any} app */
+/** The URLs of an app: its domains, and its published ports at this node. `app.urls` are those of its stack, if known. @param {any} app */
 const addressesOf = (app) => [
-  ...(app.domains ?? []).filter((/** @type {string} */ domain) => !domain.startsWith("*")).map((/** @type {string} */ domain) => `https://${domain}`),
+  ...(app.domains ?? []).filter((/** @type {string} */ domain) => !domain.startsWith("*")).map((/** @type {string} */ domain) => app.urls?.find((/** @type {string} */ url) => url.split("/")[2] === domain) ?? `https://${domain}`),
   ...portRanges(app.ports ?? []).filter((/** @type {any} */ port) => port.host_port && port.protocol === "tcp").map((/** @type {any} */ port) => `http://${pageUrl("").hostname}:${port.host_port}`),
 ];
 
@@ -28,7 +28,7 @@ const addressesOf = (app) => [
 const Addresses = ({ app }) => {
   const [first, ...others] = addressesOf(app);
   if (!first) return "–";
-  return html`<a class="outside" href=${first} target="_blank" rel="noreferrer" title=${[first, ...others].join("\n")}>${first.replace(/^https?:\/\//, "")}<${Icon} name="external" /></a>
+  return html`<a class="outside" href=${first} target="_blank" rel="noreferrer" title=${[first, ...others].join("\n")}>${first.replace(/^https?:\/\/|\/$/g, "")}<${Icon} name="external" /></a>
     ${others.length > 0 && html` <span class="faint">+${others.length}</span>`}`;
 };
 

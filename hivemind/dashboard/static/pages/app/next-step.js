@@ -50,7 +50,7 @@ function suggestStep({ name, namespace }, stack, reason, output) {
     ? html`Find the cause in the ${link(to("apps", dependency, "logs", namespace), `logs of ${dependency}`)}.`
     : (CORRECTIONS.find(([pattern]) => pattern.test(reason))?.[1] ?? "Find the cause in the logs.");
   const editor = stack
-    ? may("POST /deploy", namespace) && link(to("stacks", stack, "settings"), "Edit the compose file")
-    : may("PUT /apps/{app_name}", namespace) && link(`deploy?${new URLSearchParams({ app: name, namespace })}`, "Edit the service");
-  return html`${correction}${editor && html` ${editor} and deploy again.`}`;
+    ? may("POST /deploy", namespace) && html`Then change the stack's ${link(to("stacks", stack, "variables"), "variables")} or ${link(to("stacks", stack, "settings"), "files")}.`
+    : may("PUT /apps/{app_name}", namespace) && html`${link(`deploy?${new URLSearchParams({ app: name, namespace })}`, "Edit the service")} and deploy again.`;
+  return html`${correction} ${editor}`;
 }

@@ -5,6 +5,7 @@ import { bytes, exactly } from "../../core/format.js";
 import { html, useState } from "../../core/html.js";
 import { useLive, useResponse, useRows } from "../../core/live.js";
 import { to } from "../../core/router.js";
+import { may } from "../../core/session.js";
 import { actions } from "../../parts/columns.js";
 import { Action } from "../../parts/dialog.js";
 import { useFields } from "../../parts/form.js";
@@ -49,10 +50,17 @@ const Summary = ({ backup }) => html`<${Facts} rows=${[
   ${backup.restore_test.message && html`<p>Restore test: ${prose(backup.restore_test.message)}</p>`}
   ${backup.unprotected.map((/** @type {any} */ data) => html`<p key=${data.name} class="caution" role="note"><b>${data.name}</b> has no backup${data.reason !== backup.message && html`: ${prose(data.reason)}`}</p>`)}`;
 
-/** For a stack's overview. @param {{stack: string}} props */
+export const SetUpLink = () => may("PUT /backups/policy") && html`<a class="button primary" href="backups">Set up backups</a>`;
+
+export const NoPolicy = () => html`<p>Backups are not set up. ${may("PUT /backups/policy") ? "One policy covers" : "An administrator can set one policy for"} all stacks and their volumes.</p>`;
+
+/** For a stack's Data tab. @param {{stack: string}} props */
 export function BackupPanel({ stack }) {
   const { rows, error } = useRows(withQuery("/backups/stacks", { name: stack }), { every: 10 });
   if (!rows?.length) return html`<${Problem} error=${error} />`;
+  if (rows[0].status === "unprotected" && !rows[0].last_good_point) {
+    return html`<${Panel} title="Backups" actions=${html`<${SetUpLink} />`}><${Problem} error=${error} /><${NoPolicy} /><//>`;
+  }
   return html`<${Panel} title="Backups" actions=${html`<a class="button" href=${to("backups", stack)}>Back up or restore</a>`}><${Problem} error=${error} /><${Summary} backup=${rows[0]} /><//>`;
 }
 
@@ -62,7 +70,7 @@ export function StackBackups({ stack }) {
   const isMissing = /** @type {any} */ (error)?.status === 404;
   const backup = isMissing ? null : data;
   const hasPolicy = backup?.status !== "unprotected";
-  const buttons = backup && html`${hasPolicy ? html`<${RunBackup} stack=${stack} />` : html`<a class="button primary" href="backups">Set up backups</a>`}<${Clone} stack=${stack} /><${RollBackData} stack=${stack} />`;
+  const buttons = backup && html`${hasPolicy ? html`<${RunBackup} stack=${stack} />` : html`<${SetUpLink} />`}<${Clone} stack=${stack} /><${RollBackData} stack=${stack} />`;
   return html`<${Page} title=${stack} up=${[["Backups", "backups"]]} actions=${buttons} command=${["backup", "status", stack]}>
     <${Problem} error=${isMissing ? null : error} />
     ${backup && html`<${Panel} title="Backups" actions=${html`<${Settings} stack=${stack} settings=${backup.settings} />`}><${Summary} backup=${backup} /><//>`}

@@ -93,8 +93,10 @@ export function ComposeForm({ stack, draft }) {
         ? isNew && html`<p class="problem mild">The compose file of the last deploy was not saved. Paste the whole file; it is saved when you deploy.</p>`
         : html`<${Field} label="Stack" value=${name} set=${setName} required hint="The name of the stack, and of its namespace." more=${{ pattern: "[a-z0-9][a-z0-9._\\-]*", autofocus: true }} />`}
       <${Field} label="File" type="code" value=${source.file} set=${change("file")} required more=${{ rows: rowsOf(source.file), placeholder: EXAMPLE, indents: true, wrongLine: wrongLine("") }} />
-      <${Field} label="Variables" type="code" value=${source.variables} set=${change("variables")} more=${{ rows: 3, wrongLine: wrongLine(".env") }} hint="The contents of the project's .env file, if it has one." />
-      ${shell && html`<${Field} label="Shell environment" type="area" value=${shell} set=${setShell} more=${{ rows: 2 }} hint="Variables that hivemind stack deploy read from the shell." />`}
+      ${stack
+        ? source.variables && html`<${Beside} path=".env" file=${{ content: source.variables }} wrongLine=${wrongLine(".env")} set=${(/** @type {any} */ file) => change("variables")(file ? file.content || "\n" : "")} />`
+        : html`<${Field} label="Variables" type="code" value=${source.variables} set=${change("variables")} more=${{ rows: 3, wrongLine: wrongLine(".env") }} hint="The contents of its .env file, if it has one." />`}
+      ${shell && html`<${Beside} path="Shell environment of the last deploy" file=${{ content: shell }} wrongLine=${0} set=${(/** @type {any} */ file) => setShell(file ? file.content || "\n" : "")} />`}
       ${Object.entries(source.files).map(([file, content]) => html`<${Beside} key=${file} path=${file} file=${content} wrongLine=${wrongLine(file)} set=${(/** @type {any} */ value) => change("files")(withFile(source.files, file, value))} />`)}
       <${Check} label="Remove services that are no longer in the file" value=${prune} set=${setPrune} />
     <//>

@@ -13,6 +13,7 @@ import { OF_REQUESTS, Usage } from "../../parts/usage.js";
 import { COLUMNS as APPS } from "../apps.js";
 import { DomainState, Outside } from "../domains.js";
 import { COLUMNS as JOBS } from "../jobs.js";
+import { useDeploy } from "./deploy-result.js";
 import { LastDeploy } from "./last-deploy.js";
 import { Source } from "./source.js";
 
@@ -30,6 +31,10 @@ export function Contents({ stack }) {
   const [jobs, alerts] = [useRows(locateRows("/jobs", namespace)), useRows(locateRows("/alerts", namespace))];
   // The last deploy has the failed rollouts.
   const open = alerts.rows?.filter((alert) => alert.status !== "resolved" && alert.kind !== "rollout-failed") ?? [];
+  // A replica of a new version runs before it is ready.
+  const { data: deploy } = useDeploy(namespace, stack.last_deploy?.status === "applying" ? stack.last_deploy.number : null);
+  const isDeploying = (/** @type {any} */ { name, status }) => status === "running" && deploy?.services.some((/** @type {any} */ one) => one.name === name && one.state === "waiting");
+  const services = stack.services.map((/** @type {any} */ one) => ({ ...one, urls: stack.urls, status: isDeploying(one) ? "deploying" : one.status }));
   const domains = useRows(stack.urls.length ? withQuery("/domains", { namespace }) : null, { every: 10 }).rows ?? [];
   const address = (/** @type {any} */ domain) =>
     html`<li key=${domain.name}>${domain.name.startsWith("*") ? domain.url : html`<${Outside} url=${domain.url} />`}<${DomainState} domain=${domain} /></li>`;
@@ -41,7 +46,7 @@ export function Contents({ stack }) {
     ${stack.source && html`<${Source} stack=${stack} />`}
     <${LastDeploy} stack=${stack} />
     ${open.length > 0 && html`<${Panel} title="Alerts" kind="warns"><${Alerts} rows=${open} /><//>`}
-    <${Panel} title="Services"><${StackTable} stack=${namespace} label="services" page="apps" columns=${APPS} rows=${stack.services} /><//>
+    <${Panel} title="Services"><${StackTable} stack=${namespace} label="services" page="apps" columns=${APPS} rows=${services} /><//>
     ${stack.urls.length > 0 && may("GET /history", namespace) && html`<${Usage} parameters=${{ by: "app", namespace }} title="Visitors" only=${OF_REQUESTS} />`}
     ${Boolean(jobs.error || jobs.rows?.length) && html`<${Panel} title="Jobs"><${StackTable} stack=${namespace} label="jobs" page="jobs" columns=${JOBS} rows=${jobs.rows} error=${jobs.error} /><//>`}
   `;

@@ -47,7 +47,7 @@ function Fate({ fate, namesNode }) {
     <div>
       <p><${Status} of=${fate.outcome} tone=${TONES[fate.outcome]} /> <b>${subject}</b>${namesNode && kind !== "domains" && html` <span class="faint">if ${fate.node_id} dies</span>`}</p>
       <p>${prose(fate.message)}</p>
-      ${kind === "volume" && html`<p class="faint">Last backup: ${fate.backed_up_at ? html`<${Ago} at=${fate.backed_up_at} />` : "none"}. Last proved: ${fate.verified_at ? html`<${Ago} at=${fate.verified_at} />` : "never"}.</p>`}
+      ${kind === "volume" && html`<p class="faint">Last backup: ${fate.backed_up_at ? html`<${Ago} at=${fate.backed_up_at} />` : "none"}. Last verified: ${fate.verified_at ? html`<${Ago} at=${fate.verified_at} />` : "never"}.</p>`}
       ${remedy && html`<p class="faint">Next: ${prose(withoutCommands(remedy) || remedy)}</p>`}
     </div>
     <div class="actions">

@@ -27,9 +27,11 @@ export function Variables({ stack }) {
   if (!data) return error ? html`<${Problem} error=${error} />` : html`<${Loading} />`;
   const rows = /** @type {any[]} */ (data.variables);
   const services = [...new Set(rows.flatMap((row) => row.service ?? []))];
+  const isInherited = (/** @type {any} */ row) =>
+    Boolean(row.service) && ["files", "template"].includes(row.source) && rows.some((one) => !one.service && !one.unused && one.name === row.name && one.value === row.value);
   const list = (/** @type {string | null} */ service) =>
     html`<ul class="entries" aria-label=${service ? `variables of ${service}` : "stack variables"}>
-      ${rows.filter((row) => (row.service ?? null) === service).map((row) => html`<${Variable} key=${row.name} stack=${stack} row=${row} reveals=${reveals} />`)}
+      ${rows.filter((row) => (row.service ?? null) === service).map((row) => html`<${Variable} key=${row.name} stack=${stack} row=${row} reveals=${reveals} isInherited=${isInherited(row)} />`)}
     </ul>`;
   const reveal =
     rows.some((row) => !row.secret && looksSecret(row.name, row.value)) &&
@@ -44,14 +46,14 @@ export function Variables({ stack }) {
   `;
 }
 
-/** @param {{stack: any, row: any, reveals: boolean}} props */
-function Variable({ stack, row, reveals }) {
+/** @param {{stack: any, row: any, reveals: boolean, isInherited: boolean}} props `isInherited`: whether it has the value of the stack variable of its name */
+function Variable({ stack, row, reveals, isInherited }) {
   const isHidden = row.secret || (!reveals && looksSecret(row.name, row.value));
   const whyUnused = row.service ? "the stack has no such service" : "the files do not use it; edit it to give it to a service";
   return html`<li>
     <div>
       <p><code><b>${row.name}</b>=${isHidden ? HIDDEN : row.value}</code></p>
-      <p class="faint">${[row.secret && "secret", describeSource(row)].filter(Boolean).join(", ")}</p>
+      <p class="faint">${[row.secret && "secret", isInherited ? "from the stack variable" : describeSource(row)].filter(Boolean).join(", ")}</p>
       ${row.unused && html`<p><${Status} of="unused" tone="busy" why=${whyUnused} /></p>`}
     </div>
     <div class="row-actions">

@@ -7,7 +7,7 @@ import { to } from "../../core/router.js";
 import { may } from "../../core/session.js";
 import { Facts, Panel } from "../../parts/page.js";
 import { Loading, Problem, RunStatus, prose } from "../../parts/state.js";
-import { LastTime } from "../backups/stack.js";
+import { LastTime, NoPolicy, SetUpLink } from "../backups/stack.js";
 import { NewSchedule, Schedules } from "./schedules.js";
 
 /** @param {{volume: any}} props */
@@ -16,7 +16,7 @@ export function VolumeBackups({ volume }) {
   const seesPolicy = may("GET /backups/stacks", namespace) && !volume.snapshot;
   const { rows, error } = useRows(seesPolicy ? withQuery("/backups/stacks", { name: namespace }) : null, { every: 10 });
   const backup = rows?.[0];
-  const link = backup && (backup.status === "unprotected" ? html`<a class="button" href="backups">Set up backups</a>` : html`<a class="button" href=${to("backups", namespace)}>Back up or restore</a>`);
+  const link = backup && (backup.status === "unprotected" ? html`<${SetUpLink} />` : html`<a class="button" href=${to("backups", namespace)}>Back up or restore</a>`);
   const seesSchedules = may("GET /backup-schedules", namespace);
   if (!seesPolicy && !seesSchedules) return null;
   return html`<${Panel} title="Backups" actions=${link}>
@@ -34,7 +34,7 @@ export function VolumeBackups({ volume }) {
 
 /** @param {{volume: any, backup: any}} props `backup`: that of the volume's stack */
 function Coverage({ volume, backup }) {
-  if (backup.status === "unprotected") return html`<p>The cluster has no backup policy, which would cover all stacks and their volumes.</p>`;
+  if (backup.status === "unprotected") return html`<${NoPolicy} />`;
   if (backup.settings.exclude.includes(volume.name)) return html`<p>This volume is excluded from the backups of ${backup.name}.</p>`;
   const gap = backup.unprotected.find((/** @type {any} */ data) => data.name === volume.name);
   if (gap && !gap.pending) return html`<p class="caution" role="note">The backups of ${backup.name} do not have this volume: ${prose(gap.reason)}</p>`;
