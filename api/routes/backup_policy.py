@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import suppress
 from typing import Annotated
 
 from msgspec import Meta, Struct
@@ -19,16 +21,27 @@ from api.views.stack_backup import BackupPolicyDetail, view_policy
 from consensus.commands import DeleteBackupPolicy, SetBackupPolicy, UpdateBackupPolicy
 from consensus.log.features import GUARDED_BACKUPS
 from consensus.model.backup import DirectoryTarget, S3Place, S3Target, Target
-from consensus.model.backup_policy import NEW_KEEP_HOURS, BackupPolicy, Hours, PolicySettings, Schedule, TimeZone
+from consensus.model.backup_policy import (
+    NEW_KEEP_HOURS,
+    NEW_VERIFY_BUDGET_BYTES,
+    BackupPolicy,
+    Hours,
+    PolicySettings,
+    Schedule,
+    TimeZone,
+)
 from consensus.model.recovery_point import PointRetention, RepositoryAccess
-from consensus.queries.stack_backups import NO_POLICY, explain_suspension
+from consensus.queries.stack_backups import APPEND_ONLY, NO_POLICY, explain_exposure, explain_suspension
 from consensus.rights.access import Access
 from runtime.backups.capture.services import PROBE
-from runtime.backups.repository.errors import RepositoryExists, WrongPassphrase
+from runtime.backups.repository.errors import NoRepository, RepositoryExists, WrongPassphrase
+from runtime.backups.repository.key_file import KEY_FILE, read_key_file, unwrap_key
 from runtime.backups.repository.repository import Repository
+from runtime.backups.repository.sealed_store import CLUSTERS
 from runtime.volumes.backups.location import open_location
 from runtime.volumes.backups.retries import fail_fast
-from runtime.volumes.backups.store import StoreError
+from runtime.volumes.backups.s3_store import S3Store
+from runtime.volumes.backups.store import DeletionRefused, StoreError
 from runtime.volumes.results import VolumeError
 
 _Passphrase = Annotated[str, Meta(min_length=1, max_length=4096)]
@@ -42,6 +55,7 @@ class BackupPolicyChange(Struct, frozen=True, kw_only=True, forbid_unknown_field
         time_zone: the IANA time zone of all schedules; at first UTC.
         verify_schedule: when restores are tested: a cron expression, or ``off``; at first ``0 5 * * 0``.
         keep_hours: for how many hours all recovery points are kept, in addition to those of `keep`; at first 48.
+        verify_budget_bytes: how much scheduled restore tests download in a month; 0 for no limit, at first 50 GiB.
     """
 
     schedule: Schedule | None = None
@@ -49,6 +63,7 @@ class BackupPolicyChange(Struct, frozen=True, kw_only=True, forbid_unknown_field
     keep: PointRetention | None = None
     verify_schedule: Schedule | None = None
     keep_hours: Hours | None = None
+    verify_budget_bytes: Annotated[int, Meta(ge=0, le=1 << 60)] | None = None
 
 
 class BackupPolicyBody(BackupPolicyChange, frozen=True, kw_only=True):
@@ -73,7 +88,9 @@ def _require_policy(call: Call) -> BackupPolicy:
 def _merge_settings(call: Call, change: BackupPolicyChange) -> PolicySettings:
     known = call.state.backup_policy
     given = {name: value for name, value in same_fields(BackupPolicyChange, change).items() if value is not None}
-    new = PolicySettings(keep_hours=NEW_KEEP_HOURS if call.state.feature_level >= GUARDED_BACKUPS else 0)
+    new = PolicySettings()
+    if call.state.feature_level >= GUARDED_BACKUPS:
+        new = PolicySettings(keep_hours=NEW_KEEP_HOURS, verify_budget_bytes=NEW_VERIFY_BUDGET_BYTES)
     settings = replace(new if known is None else known.settings, **given)
     refuse_problems(settings.problems())
     return settings
@@ -89,7 +106,7 @@ def _authorise_key(call: Call) -> None:
 
 async def get_backup_policy(call: Call) -> Response:
     """Get the backup policy."""
-    return Response(view_policy(_require_policy(call)))
+    return Response(view_policy(call.state, _require_policy(call), call.now_s))
 
 
 async def init_backups(call: Call) -> Response:
@@ -101,20 +118,73 @@ async def init_backups(call: Call) -> Response:
     await call.rehearse(command)
     try:
         with fail_fast():
+            if known is not None and known.exposed_to:
+                await _refuse_exposed(call, known, target, secret_key, body.passphrase)
             repository, warnings = await _provide_repository(call, target, secret_key, body.passphrase)
+            warnings += await _describe_protection(repository)
     except WrongPassphrase as error:
         raise InvalidRequest(f"passphrase: {error}") from error
     except StoreError as error:
         raise InvalidRequest(f"target: on node {call.deps.nodes.node_id}, {error}") from error
-    access = RepositoryAccess(target=target, key_sealed=call.deps.seal(repository.key))
+    access = RepositoryAccess(
+        target=target, key_sealed=call.deps.seal(repository.key), append_only=repository.is_append_only
+    )
     warnings += await _probe_nodes(call, access)
     await call.propose(replace(command, access=access, repository_id=repository.id))
     if known is not None and known.repository_id != repository.id:
         place = describe_target(known.access.target)
         warnings.append(f"the earlier recovery points stay in {place}; `hivemind backup restore --from` reads them")
+    if known is not None and known.exposed_to:
+        warnings += _warn_of_exposure(call, known, target)
     if isinstance(target, DirectoryTarget):
         warnings.append("a directory is lost with its machine, unless it is mounted from elsewhere or copied there")
-    return Response(view_policy(_require_policy(call), warnings))
+    return Response(view_policy(call.state, _require_policy(call), call.now_s, warnings))
+
+
+async def _refuse_exposed(
+    call: Call, known: BackupPolicy, target: Target, secret_key: str | None, passphrase: str
+) -> None:
+    """After a lock-out, another repository must have a new key and a new passphrase. Raises StoreError too."""
+    location, node = open_location(target, secret_key), known.exposed_to
+    with suppress(NoRepository):
+        if (await read_key_file(location)).id == known.repository_id:
+            return
+        used = set(await location.open(CLUSTERS).list_folders())
+        if (cluster := call.state.cluster) is not None and not used.isdisjoint((cluster.id, *cluster.earlier_ids)):
+            raise InvalidRequest(f"target: expected a new location, because node {node} may know the key of {location}")
+    # The old S3 key may be revoked by now, and the new one may not reach the old location. Then nothing is known.
+    with suppress(Conflict), use_repository(call) as repository:
+        candidates = [repository.location]
+        old = known.access.target
+        if isinstance(old, S3Target) and isinstance(target, S3Target) and old.endpoint == target.endpoint:
+            candidates.append(open_location(replace(target, bucket=old.bucket, prefix=old.prefix), secret_key))
+        for candidate in candidates:
+            with suppress(StoreError):
+                await unwrap_key(candidate, passphrase)
+                raise InvalidRequest(f"passphrase: expected a new one, because node {node} may know this one")
+
+
+def _warn_of_exposure(call: Call, known: BackupPolicy, target: Target) -> Iterator[str]:
+    if exposure := explain_exposure(call.state):
+        yield exposure
+    if isinstance(old := known.access.target, S3Target):
+        name = f"the S3 key {old.access_key_id}" if old.access_key_id else "the S3 credentials of the nodes"
+        is_reused = isinstance(target, S3Target) and target.access_key_id == old.access_key_id
+        advice = "run `hivemind backup init` again with a new key, and then revoke" if is_reused else "revoke"
+        yield f"node {known.exposed_to} knows {name}: {advice} it at your provider"
+
+
+async def _describe_protection(repository: Repository) -> list[str]:
+    """Return warnings about what the location does with deletions. Raises StoreError."""
+    store, warnings = repository.location.open(), [APPEND_ONLY] * repository.is_append_only
+    if isinstance(store, S3Store) and await store.is_versioned(KEY_FILE):
+        warnings.append(
+            "the bucket is versioned, so deleted backups take up space until a lifecycle rule expires their noncurrent"
+            " versions (`hivemind help backing-up`)"
+        )
+    elif repository.is_append_only:
+        warnings.append("the bucket is not versioned, so the key may still be able to overwrite backups")
+    return warnings
 
 
 def read_target(call: Call, given: DirectoryTarget | S3Body, field: str = "target") -> tuple[Target, str | None]:
@@ -141,6 +211,10 @@ async def _provide_repository(
         return await Repository.create(location, passphrase, cluster.id), []
     except RepositoryExists:
         repository = await Repository.unlock(location, passphrase, cluster.id)
+        try:
+            await repository.probe()
+        except DeletionRefused:
+            repository.is_append_only = True
         await repository.admit_restic(passphrase)
     if set(await repository.list_incarnations()) <= {cluster.id, *cluster.earlier_ids}:
         return repository, []
@@ -173,7 +247,7 @@ async def update_backup_policy(call: Call) -> Response:
     change, policy = await call.decode_body(BackupPolicyChange), _require_policy(call)
     settings = _merge_settings(call, change)
     await call.propose(UpdateBackupPolicy(settings))
-    return Response(view_policy(replace(policy, settings=settings)))
+    return Response(view_policy(call.state, replace(policy, settings=settings), call.now_s))
 
 
 async def delete_backup_policy(call: Call) -> Response:
@@ -188,6 +262,10 @@ async def change_backup_passphrase(call: Call) -> Response:
     _authorise_key(call)
     body = await call.decode_body(PassphraseBody)
     with use_repository(call) as repository:
+        if repository.is_append_only:
+            raise Conflict(
+                "the S3 key cannot delete the old key files: first run `hivemind backup init` with one that can"
+            )
         await repository.change_passphrase(body.passphrase)
     call.note()
     message = "Passphrase changed; keep the new one outside the cluster"

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import sys
 from collections.abc import Iterable
+from contextlib import aclosing
 
 import trio
 from msgspec import Struct
@@ -13,6 +14,7 @@ from msgspec.structs import replace
 from api.dispatch.call import Call, refuse_problems
 from api.dispatch.repositories import use_repository
 from api.http.errors import Conflict, InvalidRequest, NotFound, translate_refusal
+from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
 from api.resources.names import get_read_need
@@ -29,12 +31,17 @@ from consensus.queries import stack_backups
 from consensus.queries.stack_backups import get_stack_backup
 from consensus.rights.access import Access
 from consensus.store import lookups
+from consensus.store.state import State
 from consensus.store.tables import list_keys
 from runtime.backups.capture.services import PROGRESS, Progress, Step
+from runtime.backups.presence import check_presence
 from runtime.backups.repository.errors import PointPinned
 from runtime.backups.repository.repository import Repository
 from runtime.databases.repository_archive import remove_stack_wal
 from runtime.volumes.results import VolumeError
+
+_CHECK = Parameter("check", Kind.BOOLEAN, "look for each last good backup in the repository now")
+_CHECK_S = 5.0
 
 
 class BackupRunBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -98,8 +105,31 @@ async def _measure_progress(call: Call, stacks: list[str]) -> dict[str, Progress
     return sums
 
 
-def _view(call: Call, stack: str, progress: Progress | None) -> StackBackupItem:
-    item = view_stack_backup(call.state, stack, call.now_s)
+async def _check_repository(call: Call, stacks: list[str]) -> State:
+    """Return the state with what the repository has now. The leader records that only every few minutes."""
+    expected, problems = stack_backups.map_expected_points(call.state, stacks), dict[str, str]()
+    if not expected:
+        return call.state
+    reason = "it did not respond in time"
+    try:
+        # The indexes of large stacks may take longer. Then only their manifests were checked.
+        with trio.move_on_after(_CHECK_S), use_repository(call) as repository:
+            async with aclosing(check_presence(repository, expected, with_data=True)) as results:
+                async for stack, problem in results:
+                    problems[stack] = problem
+    except Conflict as error:
+        reason = error.message
+    if not problems:
+        call.warnings.append(f"these are the last known results, because the repository cannot be checked: {reason}")
+    state = call.state
+    rows = state.stack_backups
+    for stack in problems.keys() & rows.keys():
+        rows = rows.set(stack, stack_backups.apply_presence(rows[stack], expected[stack], problems[stack]))
+    return replace(state, stack_backups=rows)
+
+
+def _view(call: Call, state: State, stack: str, progress: Progress | None) -> StackBackupItem:
+    item = view_stack_backup(state, stack, call.now_s)
     return item if progress is None else replace(item, done_bytes=progress.done_bytes, total_bytes=progress.total_bytes)
 
 
@@ -107,13 +137,16 @@ async def list_stack_backups(call: Call) -> Response:
     """List the last good backup of each stack, and the data that has none."""
     running = list(filter(call.reach.holds, call.state.find(lookups.RUNNING_BACKUPS, True)))
     progress = await _measure_progress(call, running)
-    return await call.paginate(list_own_stacks(call), lambda stack: _view(call, stack, progress.get(stack)))
+    stacks = list_own_stacks(call)
+    state = await _check_repository(call, stacks) if call.query.boolean(_CHECK.name) else call.state
+    return await call.paginate(stacks, lambda stack: _view(call, state, stack, progress.get(stack)))
 
 
 async def get_backup_status(call: Call) -> Response:
     """Get the backup status and settings of a stack."""
     stack = _require_stack(call)
-    return Response(_view(call, stack, (await _measure_progress(call, [stack])).get(stack)))
+    progress = await _measure_progress(call, [stack])
+    return Response(_view(call, call.state, stack, progress.get(stack)))
 
 
 async def set_backup_settings(call: Call) -> Response:
@@ -200,6 +233,10 @@ async def delete_recovery_point(call: Call) -> Response:
         point = _find_point(listing.points, stack, wanted)
         if point.id in listing.pinned:
             raise PointPinned(point)
+        if repository.is_append_only:
+            raise Conflict(
+                f"the S3 key cannot delete: use `hivemind backup prune --delete {wanted[:80]}` with one that can"
+            )
         if point.id in stack_backups.list_points_in_use(call.state):
             raise Conflict(f"recovery point {point.id} is being restored")
         await call.propose(ForgetRecoveryPoint(stack, point.id))
@@ -225,6 +262,7 @@ ROUTES = (
         access=Access.VIEW,
         permission="backups:read",
         handler=list_stack_backups,
+        parameters=(_CHECK,),
         listing=Listing("stacks", StackBackupItem),
         sifted=True,
     ),

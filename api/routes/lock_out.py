@@ -8,7 +8,8 @@ from api.dispatch.call import Call
 from api.http.errors import ApiError, translate
 from api.routes.auth import replace_token_key
 from api.routes.join_tokens import plan_rotation
-from consensus.commands import Batch, DeleteJoinToken
+from consensus.commands import Batch, DeleteJoinToken, MarkRepositoryExposed
+from consensus.log.features import GUARDED_BACKUPS
 
 
 async def lock_out(call: Call, node_id: str) -> None:
@@ -19,6 +20,9 @@ async def lock_out(call: Call, node_id: str) -> None:
     Raises:
         ApiError: some steps failed; the message names them.
     """
+    if call.state.backup_policy is not None and call.state.feature_level >= GUARDED_BACKUPS:
+        # Otherwise the leader would upload the new keys to a repository that the machine can read.
+        await call.follow_up().propose(MarkRepositoryExposed(node_id))
     # Joining comes first, or the machine could fetch the new keys. Logins come last, since the client's own ends.
     # The machine may still receive the log, so the final join token and key of logins are sealed with the new key.
     steps: dict[str, Callable[[], Awaitable[object]]] = {

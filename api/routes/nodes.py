@@ -18,10 +18,12 @@ from api.resources.subject import Subject
 from api.routes.lock_out import lock_out
 from api.views.node import SEE_CONTAINERS, NodeDetail, NodeItem, node_detail, node_item
 from consensus.commands import ChangeNodeLabels, LabelNode, RemoveNode, SetMaintenance
+from consensus.log.features import GUARDED_BACKUPS
 from consensus.model.node import Node, Taint
 from consensus.model.operation import Step
 from consensus.queries.leaving import describe_left_behind
 from consensus.queries.operations import describe_wait, list_node_conflicts
+from consensus.queries.stack_backups import REPLACE_REPOSITORY
 from consensus.rights.access import Access, Need
 
 Problems = Iterator[tuple[str, str]]
@@ -156,6 +158,12 @@ async def lock_out_node(call: Call) -> Response:
         f" again{', and give the secrets new values' if call.state.secrets else ''}. The machine still has"
         " the key of the CA, which `hivemind cluster rotate-ca` replaces"
     )
+    if call.state.backup_policy is not None:
+        paused = " Backups of the cluster state pause until then." * (call.state.feature_level >= GUARDED_BACKUPS)
+        message = (
+            f"{message}. It can also read and change the backups, so first {REPLACE_REPOSITORY}.{paused}"
+            " `hivemind backup restore --from` reads the old repository"
+        )
     return Response(Message(id=node_id, message=message))
 
 

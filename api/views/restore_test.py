@@ -21,7 +21,7 @@ class RestoreTestItem(Struct, frozen=True, kw_only=True):
     """The current or last restore test of a stack.
 
     Attributes:
-        status: ``data_verified`` if all data was restored, but the stack could not be started or checked in isolation.
+        status: ``data_verified`` if the data was read back, but the stack was not started or checked in isolation.
         message: the progress, or the reason for the result.
         point: the recovery point of the last test that has ended, at `finished_at`.
         last_passed_at: when a restored copy of the stack last started and passed all checks.
@@ -56,4 +56,6 @@ def _describe(state: State, row: StackBackup) -> tuple[_Status, str]:
         return "running", "checking the result" if restore.status.is_final else view_restore(state, restore).message
     if tests.is_requested:
         return "queued", "stacks are tested one at a time"
-    return ("untested", "") if tests.last is None else (tests.last.status, tests.last.message)
+    if tests.last is None or (row.lost is not None and tests.last.status != "failed"):
+        return "untested", ""
+    return tests.last.status, tests.last.message

@@ -16,6 +16,7 @@ from consensus.model.backup import DirectoryTarget
 from consensus.model.backup_policy import OFF, BackupPolicy, PointResult, StackBackup, StackBackupSettings
 from consensus.model.recovery_point import Consistency, PointRetention, RecoveryPoint
 from consensus.queries import stack_backups
+from consensus.queries.verify_budget import plan_downloads
 from consensus.store.state import State
 
 _Status = Literal["unprotected", "waiting", "queued", "running", "succeeded", "failed", "off"]
@@ -27,6 +28,10 @@ class BackupPolicyDetail(Struct, frozen=True, kw_only=True):
     """The cluster's backup policy, without its secrets.
 
     Attributes:
+        append_only: whether the credentials cannot delete, so that `hivemind backup prune` must run elsewhere.
+        verify_budget_bytes: how much scheduled restore tests may download in a month; 0 for no limit.
+        verify_monthly_bytes: an estimate of how much they download.
+        verify_cycle_days: how long they take to read all data once; 0 if none is scheduled.
         state_stored_at: when the cluster state was last uploaded.
         state_pending: whether an upload of the state that a user has requested is still to come.
         state_error: why the last upload failed; null if it succeeded.
@@ -38,7 +43,11 @@ class BackupPolicyDetail(Struct, frozen=True, kw_only=True):
     time_zone: str
     keep: PointRetention
     keep_hours: int = 0
+    append_only: bool = False
     verify_schedule: str
+    verify_budget_bytes: int = 0
+    verify_monthly_bytes: int = 0
+    verify_cycle_days: int = 0
     created_at: str
     state_stored_at: str | None
     state_pending: bool
@@ -130,8 +139,8 @@ class RecoveryPointItem(Struct, frozen=True, kw_only=True):
     pinned: bool = False
 
 
-def view_policy(policy: BackupPolicy, warnings: Iterable[str] = ()) -> BackupPolicyDetail:
-    settings, uploads = policy.settings, policy.uploads
+def view_policy(state: State, policy: BackupPolicy, now_s: float, warnings: Iterable[str] = ()) -> BackupPolicyDetail:
+    settings, uploads, plan = policy.settings, policy.uploads, plan_downloads(state, policy.settings, now_s)
     return BackupPolicyDetail(
         location=describe_target(policy.access.target),
         target=hide_secret_key(policy.access.target),
@@ -139,7 +148,11 @@ def view_policy(policy: BackupPolicy, warnings: Iterable[str] = ()) -> BackupPol
         time_zone=settings.time_zone,
         keep=settings.keep,
         keep_hours=settings.keep_hours,
+        append_only=policy.access.append_only,
         verify_schedule=settings.verify_schedule,
+        verify_budget_bytes=settings.verify_budget_bytes,
+        verify_monthly_bytes=plan.monthly_bytes,
+        verify_cycle_days=plan.cycle_days,
         created_at=format_utc(policy.created_at_s),
         state_stored_at=time_or_none(uploads.stored_at_s),
         state_pending=uploads.requested > uploads.handled,
@@ -175,6 +188,8 @@ def _describe_status(state: State, row: StackBackup, *, is_due: bool) -> tuple[_
         return "unprotected" if state.backup_policy is None else "off", suspension
     if row.running is not None:
         return "running", ""
+    if row.lost is not None and not row.is_requested:
+        return "failed", stack_backups.describe_loss(row)
     if row.is_requested or is_due:
         return "queued", stack_backups.explain_delay(state, row.stack)
     if row.last is not None and row.last.report.error:

@@ -254,6 +254,8 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.BeginStackBackup: backup_policy.begin,
     commands.EndStackBackup: backup_policy.end,
     commands.ForgetRecoveryPoint: backup_policy.forget_point,
+    commands.MarkRepositoryExposed: backup_policy.mark_exposed,
+    commands.RecordPointPresence: backup_policy.record_presence,
     commands.ForgetStackBackup: backup_policy.forget_stack,
     commands.RecordStateUpload: backup_policy.record_upload,
     commands.ReportCopies: copy_record.report,

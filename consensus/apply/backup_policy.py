@@ -16,6 +16,8 @@ from consensus.model.recovery_point import make_point_id
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
 from consensus.queries.stack_backups import (
     NO_POLICY,
+    apply_presence,
+    describe_loss,
     explain_suspension,
     get_stack_backup,
     is_covered,
@@ -47,6 +49,12 @@ def delete_policy(draft: Draft, _command: commands.DeleteBackupPolicy) -> AnyOut
         return conflict(NO_POLICY)
     _forget_results(draft)
     draft.delete(BackupPolicy, POLICY_ID)
+    return Done()
+
+
+def mark_exposed(draft: Draft, command: commands.MarkRepositoryExposed) -> AnyOutcome:
+    if (known := draft.state.backup_policy) is not None:
+        draft.put(replace(known, exposed_to=command.node_id))
     return Done()
 
 
@@ -104,7 +112,7 @@ def end(draft: Draft, command: commands.EndStackBackup) -> AnyOutcome:
             saved = (each for each in list_data_volumes(draft.state, stack) if short(each.name) in report.volumes)
             postdated_s = tuple(each.created_at_s for each in saved if each.created_at_s > draft.time_s)
             result = replace(result, postdated_s=postdated_s)
-        draft.put(replace(row, running=None, last=result, last_good=result, failures=0))
+        draft.put(replace(row, running=None, last=result, last_good=result, failures=0, lost=None))
         _emit(draft, EventType.STACK_BACKUP_COMPLETED, stack, result.point, report.warning)
         alert.resolve_kind(draft, _FAILED, stack)
         return Done()
@@ -120,6 +128,18 @@ def forget_point(draft: Draft, command: commands.ForgetRecoveryPoint) -> AnyOutc
     row = get_stack_backup(draft.state, command.stack)
     if row.last_good is not None and row.last_good.point == command.point:
         draft.put(replace(row, last_good=None))
+    return Done()
+
+
+def record_presence(draft: Draft, command: commands.RecordPointPresence) -> AnyOutcome:
+    stack, known = command.stack, get_stack_backup(draft.state, command.stack)
+    if (row := apply_presence(known, command.point, command.problem)) == known:
+        return Done()
+    draft.put(row)
+    if row.lost is not None:
+        alert.raise_kind(draft, _FAILED, stack, Severity.WARNING, f"stack-backup/{stack}", describe_loss(row))
+    elif not row.failures:
+        alert.resolve_kind(draft, _FAILED, stack)
     return Done()
 
 

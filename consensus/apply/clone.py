@@ -82,6 +82,9 @@ def end_test(draft: Draft, command: EndRestoreTest) -> AnyOutcome:
     _update_tests(draft, stack, namespace="", last=result, ended_at_s=draft.time_s, passed_at_s=passed_at_s)
     if draft.state.feature_level >= GUARDED_BACKUPS:
         _update_tests(draft, stack, skips=tests.skips + 1 if result.status == "skipped" else 0)
+        _update_tests(
+            draft, stack, total_bytes=result.total_bytes or tests.total_bytes, cursor=result.cursor or tests.cursor
+        )
     if message := _describe_problem(draft, get_stack_backup(draft.state, stack), result):
         alert.raise_kind(draft, kind, stack, Severity.WARNING, f"stack-backup/{stack}", message)
     elif result.status != "skipped":

@@ -103,6 +103,8 @@ from consensus.commands.backup_policy import (
     EndStackBackup,
     ForgetRecoveryPoint,
     ForgetStackBackup,
+    MarkRepositoryExposed,
+    RecordPointPresence,
     RecordStateUpload,
     RequestStackBackups,
     SetBackupPolicy,
@@ -472,6 +474,8 @@ AnyCommand = (
     | BeginStackBackup
     | EndStackBackup
     | ForgetRecoveryPoint
+    | MarkRepositoryExposed
+    | RecordPointPresence
     | ForgetStackBackup
     | RecordStateUpload
     | CreateNetworkPolicy

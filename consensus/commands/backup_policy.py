@@ -23,6 +23,12 @@ class DeleteBackupPolicy(Command, frozen=True):
     """Stops all backups. The repository stays as it is."""
 
 
+class MarkRepositoryExposed(Command, frozen=True):
+    """A node that knows the repository's key is being locked out."""
+
+    node_id: str
+
+
 class SetStackBackupSettings(Command, frozen=True):
     stack: str
     settings: StackBackupSettings
@@ -51,6 +57,14 @@ class ForgetRecoveryPoint(Command, frozen=True):
 
     stack: str
     point: str
+
+
+class RecordPointPresence(Command, frozen=True):
+    """The leader has looked for a stack's last good backup. `problem`: why the repository lacks it; "" if it has it."""
+
+    stack: str
+    point: str
+    problem: str = ""
 
 
 class ForgetStackBackup(Command, frozen=True):

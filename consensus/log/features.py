@@ -64,6 +64,8 @@ from consensus.commands.backup_policy import (
     EndStackBackup,
     ForgetRecoveryPoint,
     ForgetStackBackup,
+    MarkRepositoryExposed,
+    RecordPointPresence,
     RecordStateUpload,
     RequestStackBackups,
     SetBackupPolicy,
@@ -252,6 +254,7 @@ from consensus.model.pipeline import Pipeline, PipelineBuild, PipelineSpec
 from consensus.model.pipeline_run import PipelineRun
 from consensus.model.pipeline_stack import PipelineStack
 from consensus.model.pipeline_trigger import PipelineTriggers
+from consensus.model.recovery_point import RepositoryAccess
 from consensus.model.restore import Restore, RestoreSource
 from consensus.model.schedule import has_added_form
 from consensus.model.service import ServiceCheck, ServicePort
@@ -610,6 +613,8 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     BeginStackBackup: BACKUP_POLICY,
     EndStackBackup: BACKUP_POLICY,
     ForgetRecoveryPoint: BACKUP_POLICY,
+    MarkRepositoryExposed: GUARDED_BACKUPS,
+    RecordPointPresence: GUARDED_BACKUPS,
     ForgetStackBackup: BACKUP_POLICY,
     RecordStateUpload: BACKUP_POLICY,
     StopForHandover: 4,
@@ -640,6 +645,10 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (Ownership, "chosen_by"): INPUT_AUTHORS,
     (StackDeploy, "adoption"): ADOPTIONS,
     (PolicySettings, "keep_hours"): GUARDED_BACKUPS,
+    (PolicySettings, "verify_budget_bytes"): GUARDED_BACKUPS,
+    (RepositoryAccess, "append_only"): GUARDED_BACKUPS,
+    (RestoreTestResult, "total_bytes"): GUARDED_BACKUPS,
+    (RestoreTestResult, "cursor"): GUARDED_BACKUPS,
     (RestoreTestResult, "has_failed_start"): GUARDED_BACKUPS,
     (RestoreSource, "salvages"): RESTIC_FORMAT,
     (Restore, "obstacle"): STARTABLE_SUCCESSORS,

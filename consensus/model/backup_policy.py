@@ -22,6 +22,8 @@ OFF = "off"
 """In place of a schedule: no automatic backups."""
 NEW_KEEP_HOURS = 48
 """The `keep_hours` of a new policy."""
+NEW_VERIFY_BUDGET_BYTES = 50 << 30
+"""Half of the traffic that AWS includes each month."""
 _LONGEST_FREEZE_S = 60.0
 
 Hours = Annotated[int, Meta(ge=0, le=100_000)]
@@ -31,13 +33,19 @@ Exclusions = Annotated[tuple[Annotated[str, Meta(min_length=1, max_length=4096)]
 
 
 class PolicySettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """When backups are made and tested, and which are kept. `keep_hours`: for how long all points are kept."""
+    """When backups are made and tested, and which are kept.
+
+    Attributes:
+        keep_hours: for how long all points are kept.
+        verify_budget_bytes: how much scheduled restore tests download in a month; 0 for no limit.
+    """
 
     schedule: Schedule = "0 3 * * *"
     time_zone: TimeZone = "UTC"
     keep: PointRetention = PointRetention()
     verify_schedule: Schedule = "0 5 * * 0"
     keep_hours: Hours = 0
+    verify_budget_bytes: int = 0
 
     def problems(self) -> Iterator[tuple[str, str]]:
         yield from schedule_problems("@daily" if self.schedule == OFF else self.schedule, self.time_zone)
@@ -58,7 +66,12 @@ class StateUploads(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class BackupPolicy(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The only row of its table. `created_at_s` is when the cluster began to use this repository."""
+    """The only row of its table.
+
+    Attributes:
+        created_at_s: when the cluster began to use this repository.
+        exposed_to: a locked-out node that knows the repository's key, or "". The cluster's keys are then not uploaded.
+    """
 
     id: str = POLICY_ID
     access: RepositoryAccess
@@ -66,6 +79,7 @@ class BackupPolicy(Struct, frozen=True, kw_only=True, omit_defaults=True):
     settings: PolicySettings = PolicySettings()
     created_at_s: float
     uploads: StateUploads = StateUploads()
+    exposed_to: str = ""
 
 
 class StackBackupSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -133,12 +147,19 @@ class PointResult(PointRun, frozen=True, kw_only=True, omit_defaults=True):
     postdated_s: tuple[float, ...] = ()
 
 
+class LostBackup(Struct, frozen=True):
+    """A good backup that the repository no longer has. It may return, as when a disk is mounted again."""
+
+    result: PointResult
+    reason: str
+
+
 class StackBackup(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The backups of one stack. A stack without a row has these defaults.
 
     Attributes:
         is_requested: whether backup `next_number` should begin as soon as possible.
-        last_good: the latest result without an error.
+        last_good: the latest result without an error, unless that is `lost`.
         failures: the number of consecutive failures.
     """
 
@@ -151,3 +172,4 @@ class StackBackup(Struct, frozen=True, kw_only=True, omit_defaults=True):
     last_good: PointResult | None = None
     failures: int = 0
     tests: RestoreTests = RestoreTests()
+    lost: LostBackup | None = None

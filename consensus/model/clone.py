@@ -9,7 +9,7 @@ from msgspec import Struct
 from consensus.model.namespace import Name
 
 RestoreTestStatus = Literal["passed", "data_verified", "failed", "skipped"]
-"""`data_verified`: all data was restored, but the stack could not be started or checked in isolation."""
+"""`data_verified`: the data was read back, but the stack was not started or checked in isolation."""
 
 
 class Clone(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -35,12 +35,16 @@ class RestoreTestResult(Struct, frozen=True, omit_defaults=True):
     Attributes:
         point: the id of the tested recovery point, if one was found.
         has_failed_start: whether the services were started on the restored data, and did not become healthy.
+        total_bytes: what a complete test of the point downloads; 0 if that was not measured.
+        cursor: where the next test continues, if this one has read only a part of the data.
     """
 
     status: RestoreTestStatus
     message: str = ""
     point: str = ""
     has_failed_start: bool = False
+    total_bytes: int = 0
+    cursor: str = ""
 
 
 class RestoreTests(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -51,6 +55,7 @@ class RestoreTests(Struct, frozen=True, kw_only=True, omit_defaults=True):
         namespace: that of the running test; "" if none runs.
         ended_at_s: the time of `last`.
         skips: the number of consecutive tests that were skipped. Each is repeated after a day.
+        total_bytes, cursor: those of the last result that had them.
     """
 
     is_requested: bool = False
@@ -60,3 +65,5 @@ class RestoreTests(Struct, frozen=True, kw_only=True, omit_defaults=True):
     ended_at_s: float | None = None
     passed_at_s: float | None = None
     skips: int = 0
+    total_bytes: int = 0
+    cursor: str = ""

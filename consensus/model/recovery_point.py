@@ -35,11 +35,15 @@ class NoSuchPoint(ValueError):
     """No recovery point matches, or several do. The message is for the user."""
 
 
-class RepositoryAccess(Struct, frozen=True, kw_only=True):
-    """What a node needs to open a repository. Only members can decrypt the key, and the passphrase is not stored."""
+class RepositoryAccess(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """What a node needs to open a repository. Only members can decrypt the key, and the passphrase is not stored.
+
+    `append_only`: whether the credentials could not delete when they were set, so that the cluster never tries to.
+    """
 
     target: Target
     key_sealed: bytes
+    append_only: bool = False
 
 
 class PointRetention(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+
+from msgspec.structs import replace
 
 from consensus.model.app import App
-from consensus.model.backup_policy import OFF, PointResult, StackBackup
+from consensus.model.backup_policy import OFF, LostBackup, PointResult, StackBackup
 from consensus.model.job import Job
 from consensus.model.namespace import short
 from consensus.model.operation import Step
@@ -22,6 +24,14 @@ from consensus.store.state import State
 from consensus.store.tables import list_keys
 
 NO_POLICY = "backups are not set up: an admin can run `hivemind backup init LOCATION --passphrase-file FILE`"
+APPEND_ONLY = (
+    "the S3 key cannot delete, so the cluster deletes no backups: run `hivemind backup prune` regularly on another"
+    " machine, with a key that can"
+)
+REPLACE_REPOSITORY = (
+    "create a new S3 key, run `hivemind backup init` with it, a new prefix or directory and a new passphrase, and"
+    " revoke the old S3 key"
+)
 PENDING = "no backup has succeeded yet"
 FIRST_DELAY_S = 300.0
 """New stacks and volumes get their first backup after this time, in which applications set themselves up."""
@@ -80,6 +90,33 @@ def find_last_point(state: State, volume: Volume) -> PointResult | None:
     return good if good.ended_at_s >= volume.created_at_s or volume.created_at_s in good.postdated_s else None
 
 
+def find_expected(row: StackBackup) -> PointResult | None:
+    """Return the good backup that the repository should have."""
+    return row.last_good if row.lost is None else row.lost.result
+
+
+def map_expected_points(state: State, stacks: Iterable[str]) -> dict[str, str]:
+    return {stack: good.point for stack in stacks if (good := find_expected(get_stack_backup(state, stack)))}
+
+
+def apply_presence(row: StackBackup, point: str, problem: str) -> StackBackup:
+    """Return the row after a search for `point` in the repository. `problem` is "" if it was found."""
+    if (good := find_expected(row)) is None or good.point != point:
+        return row
+    if problem:
+        return replace(row, last_good=None, lost=LostBackup(good, problem))
+    return replace(row, last_good=good, lost=None)
+
+
+def describe_loss(row: StackBackup) -> str:
+    if row.lost is None:
+        return ""
+    return (
+        f"the last backup of stack {row.stack} cannot be restored: {row.lost.reason}. `hivemind backup ls {row.stack}`"
+        f" lists the remaining ones, and `hivemind backup run {row.stack}` makes a new one"
+    )
+
+
 def has_backup(state: State, volume: Volume) -> bool:
     """Return whether the policy or a schedule of its own has backed the volume up."""
     schedules = state.list_backup_schedules(volume.name)
@@ -120,6 +157,8 @@ def compute_due_s(state: State, stack: str, now_s: float) -> float:
     scheduled_s = next_due_s(schedule, policy.settings.time_zone, last.ended_at_s)
     if not last.report.is_stored:
         return min(scheduled_s, last.ended_at_s + min(_RETRY_MOST_S, _RETRY_FIRST_S * 2.0 ** min(row.failures - 1, 10)))
+    if row.lost is not None and not row.failures:
+        return min(scheduled_s, last.ended_at_s + FIRST_DELAY_S)
     changes = [each.created_at_s for each in volumes if not row.failures and find_last_point(state, each) is None]
     # A restore replays the newest WAL, which needs the code and the secrets of the newest deploy.
     deploy = find_newest_deploy(state, stack) if list_keys(state, "databases", stack) else None
@@ -137,6 +176,16 @@ def explain_suspension(state: State) -> str:
     if state.is_rehearsal:
         return "this cluster is a rehearsal of a restore, so it never writes to the repository"
     return NO_POLICY if state.backup_policy is None else ""
+
+
+def explain_exposure(state: State) -> str:
+    """Return why the cluster's keys must not be uploaded to the repository; "" if they may."""
+    if (policy := state.backup_policy) is None or not policy.exposed_to:
+        return ""
+    return (
+        f"the cluster state is not backed up, because the locked-out node {policy.exposed_to} can decrypt the backup"
+        f" repository: {REPLACE_REPOSITORY}"
+    )
 
 
 def explain_delay(state: State, stack: str) -> str:

@@ -6,5 +6,6 @@ consistency.py  captures a stack's volumes by the best method that works
 presets.py      which volumes can be backed up as a dump
 verify_driver.py  starts due restore tests, and deletes their clones
 verify_run.py   one restore test; verify_plan.py: how much of a stack it can run
+read_back.py    reads a point, its images and WAL without a restore, whole or in rotation
 retention.py    the recovery points that outlast the retention
 """

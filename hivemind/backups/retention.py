@@ -7,11 +7,26 @@ from itertools import pairwise
 
 from consensus.model.quantity import size_text
 from consensus.model.recovery_point import RecoveryPoint
+from consensus.queries.deploy_points import list_fallback_points
+from consensus.queries.stack_backups import list_points_in_use
+from consensus.store.state import State
 
 REPLACED_KEPT_DAYS = 30
 REPLACED_KEPT_S = REPLACED_KEPT_DAYS * 86400.0
 _LEAST_DROP_BYTES = 64 << 10
 """Temporary files come and go in small volumes."""
+
+
+def list_protected(state: State, stack: str, newest_first: Sequence[RecoveryPoint], now_s: float) -> set[str]:
+    """Return the ids of all points that a prune must keep beyond the policy's counts."""
+    hours = 0 if state.backup_policy is None else state.backup_policy.settings.keep_hours
+    return {
+        *list_points_in_use(state),
+        *list_last_of_replaced(newest_first, now_s),
+        *list_fallback_points(state, stack, newest_first, now_s),
+        *list_recent(newest_first, hours),
+        *list_before_drops(newest_first, now_s),
+    }
 
 
 def list_last_of_replaced(newest_first: Sequence[RecoveryPoint], now_s: float) -> Iterator[str]:

@@ -20,7 +20,6 @@ from consensus.model.stack_contents import StackContents, encode_contents
 from consensus.queries import stack_backups
 from consensus.queries.architectures import find_architecture
 from consensus.queries.copy_records import find_live_copy
-from consensus.queries.deploy_points import list_fallback_points
 from consensus.queries.restores import may_prune, name_by_digest
 from consensus.queries.stack_deploys import find_newest_deploy
 from consensus.queries.volume_groups import is_in_pool
@@ -29,7 +28,7 @@ from consensus.store.state import State
 from consensus.store.tables import list_keys
 from hivemind.backups.consistency import StackCapture
 from hivemind.backups.presets import find_dump
-from hivemind.backups.retention import list_before_drops, list_last_of_replaced, list_recent, warn_of_drop
+from hivemind.backups.retention import list_protected, warn_of_drop
 from runtime.backups.opening import Repositories
 from runtime.backups.repository.repository import Repository
 from runtime.peers.nodes import Nodes
@@ -81,12 +80,9 @@ class StackRun:
             repository = self._deps.repositories.open()
             points = (await repository.list_points(stack, repository.incarnation)).points
             drop = warn_of_drop(points) if points and points[0].id == self._run.point else ""
-            if not may_prune(fsm.state, stack, clock.now_s()):
+            if repository.is_append_only or not may_prune(fsm.state, stack, clock.now_s()):
                 return drop
-            expiry_s = clock.expiry_s(began_s)
-            protect = {*list_last_of_replaced(points, expiry_s), *stack_backups.list_points_in_use(fsm.state)}
-            protect.update(list_fallback_points(fsm.state, stack, points, expiry_s))
-            protect.update(list_recent(points, policy.settings.keep_hours), list_before_drops(points, expiry_s))
+            protect = list_protected(fsm.state, stack, points, clock.expiry_s(began_s))
             await repository.prune(stack, policy.settings.keep, before_s=began_s, protect=protect)
         except StoreError as error:
             return "; ".join(filter(None, (drop, f"expired recovery points were not deleted: {error}")))

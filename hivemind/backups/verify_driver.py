@@ -16,6 +16,7 @@ from consensus.queries.clones import compute_test_due_s, has_ended, is_occupied
 from consensus.queries.previews import has_objects
 from consensus.queries.restores import find_open_restore, list_open_restores
 from consensus.queries.stack_backups import get_stack_backup
+from consensus.queries.verify_budget import compute_limit_bytes
 from consensus.replica.attempts import insist, try_command
 from consensus.replica.proposer import Proposer
 from consensus.store import lookups
@@ -71,12 +72,14 @@ class VerifyDriver:
         return None
 
     async def _test(self, stack: str) -> None:
-        wanted = get_stack_backup(self._fsm.state, stack).tests.wanted_point
+        row, now_s = get_stack_backup(self._fsm.state, stack), self._services.deps.now_s()
+        wanted, is_requested = row.tests.wanted_point, row.tests.is_requested
         await insist(self._proposer, BeginRestoreTest(stack))
         if not (name := get_stack_backup(self._fsm.state, stack).tests.namespace):
             return
         try:
-            result = await VerifyRun(self._services, Clone(namespace=name, source=stack, is_test=True)).run(wanted)
+            run = VerifyRun(self._services, self._proposer, Clone(namespace=name, source=stack, is_test=True))
+            result = await run.run(wanted, None if is_requested else compute_limit_bytes(self._fsm.state, row, now_s))
         except Exception as error:
             contain(f"restore test of stack {stack}", error)
             result = RestoreTestResult("skipped", explain(error))

@@ -1,4 +1,7 @@
-"""One restore test: restores a recovery point as a clone, waits for its services, and checks its databases."""
+"""One restore test: restores a recovery point as a clone, waits for its services, and checks its databases.
+
+What the clone does not need is read back afterwards. Without room or budget for a clone, so is the data.
+"""
 
 from __future__ import annotations
 
@@ -10,24 +13,35 @@ from api.http.errors import ApiError, NotFound, Timeout, Unavailable
 from api.restores.calls import make_system_call
 from api.restores.selection import has_same_owner
 from api.restores.submission import FoundPoint, begin_restore, make_restore, read_point
-from consensus.commands import CreateClone
+from consensus.commands import CreateClone, RequestStackBackups
 from consensus.log.features import GUARDED_BACKUPS
 from consensus.model.clone import Clone, RestoreTestResult
 from consensus.model.namespace import short
+from consensus.model.quantity import size_text
 from consensus.model.restore import Restore, RestoreStatus
 from consensus.model.task import Task, TaskState
 from consensus.queries.copy_records import is_away
 from consensus.queries.restores import find_newest_restore, find_volume_key
+from consensus.queries.stack_backups import get_stack_backup
 from consensus.queries.stack_deploys import find_row
+from consensus.replica.attempts import try_command
+from consensus.replica.proposer import Proposer
 from consensus.store.tables import list_keys
 from hivemind.backups.presets import find_dump, is_database
+from hivemind.backups.read_back import ReadBack, read_cluster_state, select_objects
 from hivemind.backups.verify_plan import MEMORY_RESERVE_BYTES, Needs, NoRoom, plan_test
+from runtime.backups.opening import Repositories
+from runtime.backups.repository.errors import RepositoryDamaged
+from runtime.backups.repository.repository import Repository
 from runtime.backups.restore.checks import CHECK_DATABASE, DatabaseCheck
 from runtime.container_access import GatewayError
 from runtime.node.node_vitals import NodeVitals
+from runtime.volumes.backups.retries import StoreUnavailable
+from runtime.volumes.backups.store import StoreError
 from runtime.volumes.results import VolumeError
 
 _WATCH_S = 2.0
+_FIRST_UPLOAD_S = 60.0
 _LONGEST_S = 86_400.0
 _LONGEST_START_S = 1800.0
 """A migration has no deadline of its own, and may wait for the internet for ever."""
@@ -36,28 +50,70 @@ _LONGEST_START_S = 1800.0
 class VerifyRun:
     """The caller deletes the clone afterwards."""
 
-    def __init__(self, services: Services, clone: Clone) -> None:
+    def __init__(self, services: Services, proposer: Proposer, clone: Clone) -> None:
+        self._proposer = proposer
         self._services = services
         self._deps = services.deps
         self._fsm = services.deps.replica
         self._clone = clone
 
-    async def run(self, wanted: str | None) -> RestoreTestResult:
-        point = ""
+    async def run(self, wanted: str | None, limit_bytes: int | None) -> RestoreTestResult:
+        """`wanted` selects the point, and `limit_bytes` is how much may be downloaded."""
         try:
             found = await read_point(make_system_call(self._services, self._clone.source), self._clone.source, wanted)
-            # Whoever has requested it, a test runs on the current owner's nodes, and that owner sees its messages.
-            if not has_same_owner(self._fsm.state, found.point):
-                advice = f"`hivemind backup run {self._clone.source}` makes a new recovery point"
-                return RestoreTestResult("skipped", f"the namespace had another owner at that time; {advice}")
-            point = found.point.id
-            obstacle = await self._begin(found)
-        except NoRoom as error:
-            return RestoreTestResult("skipped", str(error), point)
         except ApiError as error:
-            says_nothing = isinstance(error, Unavailable | Timeout) or (isinstance(error, NotFound) and wanted)
-            return RestoreTestResult("skipped" if says_nothing else "failed", error.message, point)
-        return replace(await self._judge_while_safe(obstacle), point=point)
+            return _judge_error(error, wanted)
+        # Whoever has requested it, a test runs on the current owner's nodes, and that owner sees its messages.
+        if not has_same_owner(self._fsm.state, found.point):
+            advice = f"`hivemind backup run {self._clone.source}` makes a new recovery point"
+            return RestoreTestResult("skipped", f"the namespace had another owner at that time; {advice}")
+        try:
+            result = await self._test(found, limit_bytes)
+        except ApiError as error:
+            result = _judge_error(error, wanted)
+        except StoreError as error:
+            result = RestoreTestResult("skipped" if isinstance(error, StoreUnavailable) else "failed", str(error))
+        if self._fsm.state.feature_level < GUARDED_BACKUPS:
+            result = replace(result, total_bytes=0)
+        return replace(result, point=found.point.id)
+
+    async def _test(self, found: FoundPoint, limit_bytes: int | None) -> RestoreTestResult:
+        # A repository of its own has no cached manifests or indexes.
+        repository = Repositories(lambda: self._fsm.state, self._deps.unseal, self._deps.urls).open()
+        reader, stack = ReadBack(repository, found.point), self._clone.source
+        await reader.survey(self._fsm.state)
+        total_bytes, cursor = sum(reader.sizes.values()), get_stack_backup(self._fsm.state, stack).tests.cursor
+        chosen = await trio.to_thread.run_sync(select_objects, reader.sizes, cursor, limit_bytes)
+        if chosen.cursor:
+            await reader.read_data(chosen.names)
+            message = (
+                f"not started: the download budget allows {size_text(chosen.size_bytes)} of {size_text(total_bytes)},"
+                f" and the next tests read the rest; `hivemind backup verify {stack}` tests everything now"
+            )
+            result = RestoreTestResult("data_verified", message, cursor=chosen.cursor)
+        else:
+            try:
+                result = await self._judge_while_safe(await self._begin(found))
+            except NoRoom as error:
+                await reader.read_data(chosen.names)
+                result = RestoreTestResult("data_verified", f"read as a stream, and not started: {error}")
+        if result.status in ("passed", "data_verified"):
+            await reader.read_rest(chosen.names)
+            await self._check_state(repository)
+        return replace(result, total_bytes=total_bytes)
+
+    async def _check_state(self, repository: Repository) -> None:
+        with trio.move_on_after(_FIRST_UPLOAD_S):
+            await self._fsm.watch.wait_until(self._has_tried_upload)
+        try:
+            await read_cluster_state(repository)
+        except RepositoryDamaged as error:
+            await try_command(self._proposer, RequestStackBackups((), with_state=True))
+            raise RepositoryDamaged(f"the cluster state cannot be restored, and is uploaded again: {error}") from error
+
+    def _has_tried_upload(self) -> bool:
+        policy = self._fsm.state.backup_policy
+        return policy is None or policy.uploads.stored_at_s is not None or bool(policy.uploads.error)
 
     async def _begin(self, found: FoundPoint) -> str:
         """Start the restore. Returns why it has only the data; "" if it starts the stack."""
@@ -153,3 +209,8 @@ class VerifyRun:
         """Any other service may fail because it needs the internet. A failure without replicas found no node."""
         apps = (find_row(self._fsm.state, "apps", row.stack, each.name) for each in row.failures if each.replicas)
         return any(app is not None and is_database(app.spec) for app in apps)
+
+
+def _judge_error(error: ApiError, wanted: str | None) -> RestoreTestResult:
+    says_nothing = isinstance(error, Unavailable | Timeout) or (isinstance(error, NotFound) and wanted)
+    return RestoreTestResult("skipped" if says_nothing else "failed", error.message)

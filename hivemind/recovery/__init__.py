@@ -14,6 +14,7 @@ state_order.py        the order of saved states, if a clock was wrong
 state_backups.py      uploads states and images; declared.py, pure: which changes need an upload
 incarnations.py       pure: which cluster to restore, and whether two copies of it run
 cluster_plan.py       chooses the state and the recovery points; first_state.py, pure: turns them into restores
+pruning.py            prunes a repository from outside its cluster
 unused_node.py        replaces the empty cluster of a plain install
 lost_images.py        reloads the images that no node holds
 progress.py           reports the progress of the restore

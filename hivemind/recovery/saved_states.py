@@ -2,11 +2,13 @@
 
 A state is named by its time, which may be wrong. The object `order` lists the states in the order of writing. Those
 that it lacks were written later, by an older version or an interrupted upload, and are ordered by their contents.
+A bucket that refuses deletions may refuse overwrites too. There, each list is a new `order-N`, and the highest counts.
 """
 
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
@@ -24,7 +26,7 @@ from runtime.volumes.backups.store import StoreError
 
 _FOLDER = "state"
 _LINEAGE = "lineage"
-_ORDER = "order"
+_ORDER = re.compile(r"order(-[0-9]{10})?")
 _TIME_FORMAT = "%Y%m%dT%H%M%S.%fZ"
 _MOST_BYTES = 4 << 30
 _KEPT_LAST = 10
@@ -102,11 +104,19 @@ def _name_state(at_s: float) -> str:
 async def write_state(repository: Repository, lineage: Lineage, saved: SavedState, at_s: float) -> None:
     """Raises StoreError."""
     folder = repository.open_folder(_FOLDER)
-    if all(each.name != _LINEAGE for each in await folder.stored()):
+    if _LINEAGE not in (names := await folder.list_sizes()):
         await folder.put(_LINEAGE, msgspec.json.encode(lineage))
     earlier = map(_name_state, await list_times_s(repository, repository.incarnation))
     await folder.put(name := _name_state(at_s), msgspec.msgpack.encode(saved))
-    await folder.put(_ORDER, msgspec.json.encode([name, *(each for each in earlier if each != name)]))
+    order = max(_list_orders(names), default="order")
+    if repository.is_append_only:
+        order = f"order-{int(order.partition('-')[2] or 0) + 1:010}"
+    await folder.put(order, msgspec.json.encode([name, *(each for each in earlier if each != name)]))
+
+
+def _list_orders(names: Iterable[str]) -> list[str]:
+    """The last one is the current one."""
+    return sorted(filter(_ORDER.fullmatch, names))
 
 
 async def read_state(repository: Repository, incarnation: str, at_s: float) -> tuple[SavedState, snapshot.Image]:
@@ -129,13 +139,14 @@ async def list_times_s(repository: Repository, incarnation: str, *, exact: bool 
     Unless `exact`, no state is downloaded, and those without a recorded order are sorted by time.
     """
     folder, times_s, order = repository.open_folder(_FOLDER, incarnation=incarnation), dict[str, float](), list[str]()
-    for each in await folder.stored():
-        if each.name == _ORDER:
-            # The order can be derived from the states again.
-            with suppress(RepositoryDamaged, msgspec.MsgspecError):
-                order = msgspec.json.decode(await folder.get(_ORDER), type=list[str])
+    names = await folder.list_sizes()
+    for name in _list_orders(names)[-1:]:
+        # The order can be derived from the states again.
+        with suppress(RepositoryDamaged, msgspec.MsgspecError):
+            order = msgspec.json.decode(await folder.get(name), type=list[str])
+    for name in names:
         with suppress(ValueError):
-            times_s[each.name] = datetime.strptime(each.name, _TIME_FORMAT).replace(tzinfo=UTC).timestamp()
+            times_s[name] = datetime.strptime(name, _TIME_FORMAT).replace(tzinfo=UTC).timestamp()
     ordered_s = [times_s.pop(name) for name in order if name in times_s]
     later_s = sorted(times_s.values(), reverse=True)
     if exact and len(later_s) > 1:
@@ -201,4 +212,5 @@ def is_later(times_s: Sequence[float], point_s: float, state_s: float) -> bool:
 async def prune_states(repository: Repository, points_s: Collection[float]) -> None:
     """Delete this incarnation's expired states. Raises StoreError."""
     expired = select_expired(await list_times_s(repository, repository.incarnation), points_s)
-    await repository.open_folder(_FOLDER).remove_many([_name_state(at_s) for at_s in expired])
+    folder = repository.open_folder(_FOLDER)
+    await folder.remove_many([*map(_name_state, expired), *_list_orders(await folder.list_sizes())[:-1]])

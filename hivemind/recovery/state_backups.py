@@ -4,17 +4,25 @@ from __future__ import annotations
 
 import math
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import aclosing
 from functools import partial
 
 import structlog
 import trio
 
 from consensus import clock
-from consensus.commands import RecordStateUpload
+from consensus.commands import RecordPointPresence, RecordStateUpload
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.backup_policy import StackBackup
 from consensus.queries.alerts import Problem, match_alert
-from consensus.queries.stack_backups import compute_due_s, is_covered
+from consensus.queries.stack_backups import (
+    apply_presence,
+    compute_due_s,
+    explain_exposure,
+    get_stack_backup,
+    is_covered,
+    map_expected_points,
+)
 from consensus.replica.attempts import insist, try_commands
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
@@ -24,6 +32,7 @@ from hivemind.recovery import declared, saved_states
 from hivemind.recovery.incarnations import SAVE_INTERVAL_S, describe_duplicate
 from hivemind.recovery.saved_states import Incarnation, Lineage, SavedState
 from runtime.backups.images import prune_images, store_images
+from runtime.backups.presence import check_presence
 from runtime.backups.repository.repository import Repository
 from runtime.registry.collection import is_orphaned
 from runtime.registry.content import Content
@@ -35,7 +44,7 @@ log = structlog.get_logger()
 CHECK_S = 30.0
 """Changes are collected for this time, so that a busy cluster does not upload its state continuously."""
 WATCH_S = 300.0
-"""How often the repository is checked for another copy of this cluster."""
+"""How often the repository is checked for another copy of this cluster, and for backups that have disappeared."""
 _STATE, _IMAGES = "cluster.state", "cluster.images"
 _PRUNING = "cluster.retention"
 _RESUMED_FAILURES = 7 * 24
@@ -77,6 +86,7 @@ class StateBackups:
                     nursery.start_soon(keep_running, "images", self._keep_images)
                     nursery.start_soon(keep_running, "retention", self._keep_pruning)
                     nursery.start_soon(keep_running, "other clusters", self._watch_others)
+                    nursery.start_soon(keep_running, "presence", self._watch_presence)
                 await self._fsm.watch.wait_until(partial(self._has_other_access, access))
                 nursery.cancel_scope.cancel()
 
@@ -100,7 +110,9 @@ class StateBackups:
         before, self._due_s = declared.select_declared(self._fsm.state), -math.inf
         while True:
             now, request = declared.select_declared(self._fsm.state), self._find_request()
-            if request or trio.current_time() >= self._due_s or declared.has_changed(before, now):
+            if exposure := explain_exposure(self._fsm.state):
+                await self._report_pause(exposure, request)
+            elif request or trio.current_time() >= self._due_s or declared.has_changed(before, now):
                 self._due_s = trio.current_time() + SAVE_INTERVAL_S
                 if error := await self._attempt(_STATE, "the cluster state cannot be backed up", self._save_state):
                     self._due_s = -math.inf
@@ -109,7 +121,15 @@ class StateBackups:
             with trio.move_on_after(CHECK_S):
                 await self._fsm.watch.wait_until(self._find_request)
 
+    async def _report_pause(self, reason: str, request: int) -> None:
+        self._due_s = -math.inf
+        await self._set_alert(AlertKind.BACKUP_FAILED, _STATE, Problem(Severity.WARNING, "cluster", reason))
+        if (policy := self._fsm.state.backup_policy) is not None and (request or policy.uploads.error != reason):
+            await insist(self._proposer, RecordStateUpload(request, reason))
+
     async def _save_state(self) -> None:
+        if exposure := explain_exposure(self._fsm.state):
+            raise StoreError(exposure)
         # Read together, because a rotation replaces the keys.
         encode, keys, at_s = self._fsm.image(), tuple(self._member_keys.all), clock.now_s()
         compressed = await trio.to_thread.run_sync(lambda: saved_states.compress(encode()))
@@ -136,6 +156,8 @@ class StateBackups:
 
     async def _prune(self) -> None:
         repository, backups, images = self._open(), self._fsm.state.stack_backups, self._fsm.state.cluster_images
+        if repository.is_append_only:
+            return
         listing = await repository.list_points(incarnation=repository.incarnation)
         if listing.problems:
             raise StoreError(f"an unreadable recovery point may need them: {listing.problems[0]}")
@@ -164,6 +186,24 @@ class StateBackups:
                     self._due_s = -math.inf  # A new state shows the other cluster that this one is running.
                 await self._set_alert(AlertKind.TARGET_SHARED, _STATE, problem)
             await trio.sleep(WATCH_S)
+
+    async def _watch_presence(self) -> None:
+        while True:
+            await trio.sleep(WATCH_S)
+            try:
+                await self._record_presence()
+            except StoreError as error:
+                # The uploads raise the alert about an unreachable repository.
+                log.info("backups_not_checked", reason=str(error))
+
+    async def _record_presence(self) -> None:
+        repository, expected = self._open(), map_expected_points(self._fsm.state, self._fsm.state.stack_backups)
+        async with aclosing(check_presence(repository, expected)) as results:
+            async for stack, problem in results:
+                if apply_presence(row := get_stack_backup(self._fsm.state, stack), expected[stack], problem) != row:
+                    await insist(self._proposer, RecordPointPresence(stack, expected[stack], problem))
+        if not await saved_states.list_times_s(repository, repository.incarnation, exact=False):
+            self._due_s = -math.inf
 
     async def _list_others(self) -> list[Incarnation]:
         repository = self._open()

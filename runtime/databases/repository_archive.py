@@ -15,7 +15,7 @@ from runtime.backups.repository.errors import ObjectLost, RepositoryDamaged
 from runtime.backups.repository.names import mark_owner, name_base
 from runtime.backups.repository.repository import Repository
 from runtime.databases.archive import ObjectDamaged, WalArchive
-from runtime.databases.catalog import Damage, Entry
+from runtime.databases.catalog import Damage, Entry, parse_entry
 from runtime.volumes.backups.names import BackupName
 from runtime.volumes.backups.store import BackupStore, StoreError
 from runtime.volumes.backups.volume_backups import VolumeBackups
@@ -54,6 +54,10 @@ class RepositoryArchive(WalArchive):
     async def _list_objects(self) -> list[StoredBackup]:
         owners = map(mark_owner, await self._list_incarnations())
         return [each for owner in owners for each in await self._open_store(owner).stored()]
+
+    async def measure_entries(self) -> dict[Entry, int]:
+        """Return the stored size of each object."""
+        return {entry: each.size_bytes for each in await self._list_objects() if (entry := parse_entry(each.name))}
 
     async def _list_snapshots(self) -> list[tuple[RecoveryPoint, VolumeEntry]]:
         """Newest first for each incarnation."""
@@ -94,6 +98,8 @@ class RepositoryArchive(WalArchive):
             raise BackupStoreFailed(str(error)) from error
 
     async def remove(self, objects: Iterable[Entry | Damage]) -> None:
+        if self._repository.is_append_only:
+            return
         # The WAL of a point whose manifest cannot be read only looks expired.
         if problems := (await self._repository.list_points(self._stack, self._repository.incarnation)).problems:
             raise RepositoryDamaged(problems[0])
@@ -112,8 +118,13 @@ def open_archive(
     return RepositoryArchive(repositories.open(), state.volumes[volume].namespace, volume, incarnations)
 
 
+async def list_archived_volumes(repository: Repository, stack: str) -> list[str]:
+    """Return the volumes of which this incarnation has WAL. Raises StoreError."""
+    return await repository.open_folder(_FOLDER, stack).list_folders()
+
+
 async def remove_stack_wal(repository: Repository, stack: str) -> None:
     """Delete this incarnation's WAL of a stack that has neither apps nor recovery points. Raises StoreError."""
-    for volume in await repository.open_folder(_FOLDER, stack).list_folders():
+    for volume in await list_archived_volumes(repository, stack):
         folder = repository.open_folder(_FOLDER, stack, volume)
         await folder.remove_many(list(await folder.list_sizes()))

@@ -26,9 +26,16 @@ _PROBLEMS_SHOWN = 3
 
 
 async def verify_archive(
-    archive: WalArchive, *, line: str | None, check_backup: CheckBackup, archiver: Archiver | None
+    archive: WalArchive,
+    *,
+    line: str | None,
+    check_backup: CheckBackup,
+    archiver: Archiver | None,
+    skipped: Iterable[Entry] = (),
 ) -> None:
     """Check the histories that the schedule has written. `line` is that of the volume's present data.
+
+    The `skipped` objects must exist, but are not read.
 
     Raises:
         ArchiveRefused: objects are damaged or missing. A running archiver then repairs what it can, and orders a base.
@@ -37,7 +44,7 @@ async def verify_archive(
     problems = []
     if archiver is not None:
         await _flush(archiver)
-    reader = _Reader(archive, check_backup)
+    reader = _Reader(archive, check_backup, skipped)
     try:
         catalog = await reader.read_all()
         for history in await reader.list_own(catalog):
@@ -65,11 +72,11 @@ class _Reader:
         problems: a sentence for each object that was found damaged.
     """
 
-    def __init__(self, archive: WalArchive, check_backup: CheckBackup) -> None:
+    def __init__(self, archive: WalArchive, check_backup: CheckBackup, skipped: Iterable[Entry]) -> None:
         self.problems: list[str] = []
         self._archive = archive
         self._check_backup = check_backup
-        self._done: set[Entry] = set()
+        self._done = set(skipped)
 
     async def list_own(self, catalog: Catalog) -> list[History]:
         histories = sorted({*catalog.histories, *(each.history for each in catalog.damaged)})

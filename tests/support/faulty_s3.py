@@ -26,6 +26,9 @@ class FaultyS3(ThreadingHTTPServer):
         super().__init__(("127.0.0.1", 0), _Handler)
         self.root, self.received_bytes = root, 0
         self.choose_fault: Callable[[str], str] = lambda _method: ""
+        self.is_locked = False
+        """Whether it refuses to delete and overwrite objects, like a bucket lock of Cloudflare R2."""
+        self.refused: list[str] = []
         self.page_size, self.sends_tokens, self.knows_start_after = 1000, True, True
         self.target = S3Target(bucket="backups", endpoint=f"http://127.0.0.1:{self.server_port}", access_key_id="id")
 
@@ -93,6 +96,9 @@ class _Handler(BaseHTTPRequestHandler):
             return "200", self.server.list_page(query)
         if query:
             return "501", _encode_error("NotImplemented")
+        if self.server.is_locked and self.command in ("PUT", "DELETE") and path.exists():
+            self.server.refused.append(key)
+            return "403", _encode_error("ObjectLockedByBucketPolicy")
         if self.command == "PUT":
             path.parent.mkdir(parents=True, exist_ok=True)
             (unfinished := path.with_name(f"{threading.get_ident()}~")).write_bytes(body)

@@ -28,6 +28,7 @@ class SyncBackupPolicyMethods(SyncOperations):
         keep: Mapping[str, Any] | None = None,
         verify_schedule: str | None = None,
         keep_hours: int | None = None,
+        verify_budget_bytes: int | None = None,
     ) -> models.BackupPolicyDetail:
         """Create or open a repository, test it from all nodes, and back up everything to it from now on."""
         body = given(
@@ -39,6 +40,7 @@ class SyncBackupPolicyMethods(SyncOperations):
                 "keep": keep,
                 "verify_schedule": verify_schedule,
                 "keep_hours": keep_hours,
+                "verify_budget_bytes": verify_budget_bytes,
             }
         )
         return typed(self.put("/backups/policy", body), models.BackupPolicyDetail)
@@ -51,6 +53,7 @@ class SyncBackupPolicyMethods(SyncOperations):
         keep: Mapping[str, Any] | None = None,
         verify_schedule: str | None = None,
         keep_hours: int | None = None,
+        verify_budget_bytes: int | None = None,
     ) -> models.BackupPolicyDetail:
         """Change the schedule or the retention of all backups."""
         body = given(
@@ -60,6 +63,7 @@ class SyncBackupPolicyMethods(SyncOperations):
                 "keep": keep,
                 "verify_schedule": verify_schedule,
                 "keep_hours": keep_hours,
+                "verify_budget_bytes": verify_budget_bytes,
             }
         )
         return typed(self.patch("/backups/policy", body), models.BackupPolicyDetail)

@@ -13,6 +13,10 @@ class BackupPolicyDetail(Struct, frozen=True, kw_only=True):
     """The cluster's backup policy, without its secrets.
 
     Attributes:
+        append_only: whether the credentials cannot delete, so that `hivemind backup prune` must run elsewhere.
+        verify_budget_bytes: how much scheduled restore tests may download in a month; 0 for no limit.
+        verify_monthly_bytes: an estimate of how much they download.
+        verify_cycle_days: how long they take to read all data once; 0 if none is scheduled.
         state_stored_at: when the cluster state was last uploaded.
         state_pending: whether an upload of the state that a user has requested is still to come.
         state_error: why the last upload failed; null if it succeeded.
@@ -24,7 +28,11 @@ class BackupPolicyDetail(Struct, frozen=True, kw_only=True):
     time_zone: str
     keep: dict[str, Any]
     keep_hours: int = 0
+    append_only: bool = False
     verify_schedule: str
+    verify_budget_bytes: int = 0
+    verify_monthly_bytes: int = 0
+    verify_cycle_days: int = 0
     created_at: datetime
     state_stored_at: datetime | None
     state_pending: bool

@@ -102,7 +102,7 @@ class RestoreTest(Struct, frozen=True, kw_only=True):
     """The current or last restore test of a stack.
 
     Attributes:
-        status: ``data_verified`` if all data was restored, but the stack could not be started or checked in isolation.
+        status: ``data_verified`` if the data was read back, but the stack was not started or checked in isolation.
         message: the progress, or the reason for the result.
         point: the recovery point of the last test that has ended, at `finished_at`.
         last_passed_at: when a restored copy of the stack last started and passed all checks.

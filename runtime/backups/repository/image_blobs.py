@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Iterable
 from contextlib import aclosing, suppress
 from functools import partial
 from typing import Self
@@ -181,6 +181,14 @@ class BlobFolder:
         if self._is_damaged(name):
             await self._layers.put(f"{name}.replaced-{self._marks[name, 'damaged']}", b"")
             self._marks[name, "replaced"] = self._marks[name, "damaged"]
+
+    async def remove(self, digests: Collection[str]) -> None:
+        """Delete these blobs and their unshared parts, and nothing that a running backup may have uploaded."""
+        unused = set(digests)
+        for digest in digests:
+            with suppress(RepositoryDamaged):
+                unused.update(await self._list_parts(digest))
+        await self.prune(lambda digest: digest not in unused)
 
     async def prune(self, is_needed: Callable[[str], bool]) -> None:
         """Delete unneeded blobs, the parts that no other blob has, and the remains of interrupted uploads."""

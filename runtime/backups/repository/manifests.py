@@ -148,6 +148,7 @@ class Manifests:
         if len(data) > _MOST_BYTES:
             raise StoreError(f"the manifest of {point.name} exceeds the limit of {_MOST_BYTES >> 20} MiB")
         self._decode(name, data)
+        self._store.recheck()
         await self._store.put(name, data)
 
     def _decode(self, name: str, data: bytes) -> RecoveryPoint:

@@ -11,6 +11,8 @@ from runtime.volumes.backups.store import StoreError
 
 IMAGES, LAYERS = "images", "layers"
 """The folders of image blobs; see `image_blobs`."""
+POINTS = "points"
+"""The folder of manifests."""
 
 
 def name_blob(digest: str) -> str:

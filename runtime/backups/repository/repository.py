@@ -55,11 +55,12 @@ from runtime.volumes.backups.dump_format import DumpPacker, unpack_dump
 from runtime.volumes.backups.location import Location, open_location
 from runtime.volumes.backups.retries import fail_fast
 from runtime.volumes.backups.s3_addresses import Resolve
-from runtime.volumes.backups.store import StoreError, read_start, write_bytes
+from runtime.volumes.backups.store import DeletionRefused, StoreError, read_start, write_bytes
 from runtime.volumes.results import VolumeContents
 from runtime.volumes.thread_streams import in_turn, join_pieces, open_pieces
 
 _POINTS, _DATA = "points", "data"
+PROBE_PREFIX = "hivemind-probe-"
 RESUMABLE_S = 7 * 86400.0
 """How long the uploads of failed backups are kept for the next attempt."""
 
@@ -76,6 +77,7 @@ class Repository:
 
     Attributes:
         writes_restic: False while the cluster has nodes that cannot read that format.
+        is_append_only: whether the credentials cannot delete. Callers then leave pruning to `backup prune`.
 
     Args:
         cache: a directory on disk, for what backups and prunes would otherwise download each time.
@@ -84,7 +86,7 @@ class Repository:
     def __init__(self, location: Location, key: bytes, incarnation: str = "", cache: Path | None = None) -> None:
         self.location, self.key, self.incarnation = location, key, incarnation
         self.id = key_file.identify_key(key)
-        self.writes_restic = True
+        self.writes_restic, self.is_append_only = True, False
         self._manifests: dict[str, Manifests] = {}
         self._restic = ResticStores(location, key, self.check, cache)
         self._scratch = None if cache is None else cache.parent
@@ -94,7 +96,7 @@ class Repository:
         """Test the location, and create a repository in it. Raises RepositoryExists."""
         repository = cls(location, secrets.token_bytes(key_file.KEY_BYTES), incarnation)
         await repository._refuse_existing()
-        await _probe(location)
+        repository.is_append_only = not await _probe(location)
         wrapped, passkey = await key_file.wrap_key(repository.key, passphrase), await hash_passphrase(passphrase)
         # The derivation takes long enough for another request to get ahead.
         await repository._refuse_existing()
@@ -125,10 +127,11 @@ class Repository:
             raise NoRepository(f"{self.location} has a different backup repository ({found} instead of {self.id})")
 
     async def probe(self) -> None:
-        """Also check that this machine can write, read, list and delete there."""
+        """Also check that this machine can write, read and list there. Raises DeletionRefused unless append-only."""
         with fail_fast():
             await self.check()
-            await _probe(self.location)
+            if not await _probe(self.location) and not self.is_append_only:
+                raise DeletionRefused(f"the credentials for {self.location} may not delete objects")
 
     async def change_passphrase(self, passphrase: str) -> None:
         """Encrypt the key with a new passphrase. This also replaces a lost or damaged key file."""
@@ -320,6 +323,24 @@ class Repository:
             async with self._open_blobs(point) as blobs:
                 await reading.check_files(blobs, point.snapshots)
 
+    async def list_objects(self, point: RecoveryPoint) -> dict[str, int]:
+        """Return the size of each pack and other object with data of a point, by the name for `read_objects`."""
+        if not point.snapshots:
+            return point.objects
+        async with self._open_blobs(point) as blobs:
+            return point.objects | await reading.list_packs(blobs, point.snapshots.values())
+
+    async def read_objects(self, point: RecoveryPoint, names: Collection[str]) -> None:
+        """Download objects, and raise RepositoryDamaged unless each is as it was written."""
+        store, plain = self._open_data(point), point.objects.keys() & names
+        for name in sorted(plain):
+            async with store.read(name) as pieces:
+                async for _ in pieces:
+                    pass
+        if packs := set(names) - plain:
+            async with self._open_blobs(point) as blobs:
+                await reading.verify_packs(blobs, packs)
+
     async def check_manifest(self, point: RecoveryPoint) -> None:
         """The part of `check_point` that takes a few requests."""
         await self._open_manifests(point.incarnation).read(name_manifest(point))
@@ -505,18 +526,26 @@ def open_repository(
     except CryptoError as error:
         raise StoreError("this node cannot decrypt the key of the backup repository") from error
     location = open_location(target, secret_key, resolve if is_guarded else None, has_worked=True)
-    return Repository(location, key, incarnation, cache)
+    repository = Repository(location, key, incarnation, cache)
+    repository.is_append_only = access.append_only
+    return repository
 
 
-async def _probe(location: Location) -> None:
-    store, name, data = location.open(), f"hivemind-probe-{secrets.token_hex(8)}", secrets.token_bytes(64)
+async def _probe(location: Location) -> bool:
+    """Return whether the test object could be deleted again."""
+    store, name, data = location.open(), f"{PROBE_PREFIX}{secrets.token_hex(8)}", secrets.token_bytes(64)
+    may_delete = True
     await write_bytes(store, name, data)
     try:
         is_listed = any(each.name == name for each in await store.stored())
         if not is_listed or await read_start(store, name, len(data) + 1) != data:
             raise StoreError(f"{location} does not return the test object that was just written")
     finally:
-        await store.remove(name)
+        try:
+            await store.remove(name)
+        except DeletionRefused:
+            may_delete = False
+    return may_delete
 
 
 def _pack_dump(output: Iterable[bytes]) -> Iterator[bytes]:

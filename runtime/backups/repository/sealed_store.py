@@ -119,6 +119,10 @@ class SealedStore:
         secret = hashlib.blake2b(path, key=self._key, digest_size=32, person=b"hivemind-object").digest()
         return sealing.Key(bytes(sealing.SALT_BYTES), secret)
 
+    def recheck(self) -> None:
+        """Check the location and create the folder again before the next write, for a store that is kept for long."""
+        self._is_prepared = False
+
     async def _prepare(self) -> None:
         if self._check is None:
             raise StoreError(f"{self.describe('')} is read-only for this cluster")

@@ -25,7 +25,7 @@ from consensus.model.backup import S3Target
 from runtime.outgoing_tls import provide_ca_file
 from runtime.volumes.backups.retries import Backoff, StoreUnavailable
 from runtime.volumes.backups.s3_addresses import Resolve, pin_addresses
-from runtime.volumes.backups.store import ObjectMissing, StoreError
+from runtime.volumes.backups.store import DeletionRefused, ObjectMissing, StoreError
 from runtime.volumes.results import StoredBackup
 from runtime.waiting import open_plain_nursery
 
@@ -58,7 +58,8 @@ _TRANSIENT_CODES = frozenset(
         *("ServiceUnavailable", "SlowDown", "Throttling", "ThrottlingException", "TooManyRequests"),
     }
 )
-_CANNOT_ABORT = ("AccessDenied", "MethodNotAllowed", "NotImplemented", "NoSuchUpload")
+_CANNOT_ABORT = ("AccessDenied", "Forbidden", "MethodNotAllowed", "NotImplemented", "NoSuchUpload")
+_CANNOT_DELETE = ("AccessDenied", "MethodNotAllowed", "ObjectLockedByBucketPolicy")
 _NEEDS_VIRTUAL_HOST = ("SecondLevelDomainForbidden", "PathStyleDomainForbidden", "VirtualHostDomainRequired")
 """The errors of Alibaba OSS, Tencent COS and Huawei OBS for a bucket in the path."""
 
@@ -209,6 +210,20 @@ class S3Store:
             Bucket=self._target.bucket, Prefix=self._prefix, **options
         )
         return page
+
+    async def is_versioned(self, name: str) -> bool:
+        """Return whether the bucket keeps deleted and overwritten objects. `name` is an object in this folder."""
+        return await self._in_thread(self._is_versioned, self._prefix + name)
+
+    def _is_versioned(self, key: str) -> bool:
+        from botocore.exceptions import ClientError
+
+        client, bucket = self._client(), self._target.bucket
+        try:
+            return bool(client.get_bucket_versioning(Bucket=bucket).get("Status") == "Enabled")
+        except ClientError:
+            # Keys for objects often may not read the bucket's settings.
+            return client.head_object(Bucket=bucket, Key=key).get("VersionId", "null") != "null"
 
     async def create_folder(self) -> None:
         """A folder in S3 is only a prefix of keys."""
@@ -367,6 +382,7 @@ class S3Store:
             return False
         if failed := next((each for each in response.get("Errors", ()) if each.get("Code") != "NoSuchKey"), None):
             kind = StoreUnavailable if failed.get("Code") in _TRANSIENT_CODES else StoreError
+            kind = DeletionRefused if failed.get("Code") in _CANNOT_DELETE else kind
             reason = f"{failed.get('Code', '?')}: {failed.get('Message', '')}"
             raise kind(f"{self._where}: {failed.get('Key')!r} was not deleted: {reason}")
         return True
@@ -513,6 +529,8 @@ class S3Store:
             answer, status = error.response.get("Error", {}), error.response["ResponseMetadata"]["HTTPStatusCode"]
             code = answer.get("Code", "?")
             kind = StoreUnavailable if _is_transient(status, code) else StoreError
+            if error.operation_name == "DeleteObject" and (status == _FORBIDDEN or code in _CANNOT_DELETE):
+                kind = DeletionRefused
             raise (ObjectMissing if code == "NoSuchKey" else kind)(
                 f"{where}: {error.operation_name} was answered {code}: {answer.get('Message', '')}"
             ) from error

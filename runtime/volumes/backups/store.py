@@ -19,6 +19,10 @@ class ObjectMissing(StoreError):
     """The store has responded that the object to read does not exist."""
 
 
+class DeletionRefused(StoreError):
+    """The credentials, or a lock on the bucket, forbid a deletion."""
+
+
 class BackupStore(Protocol):
     """The backups of one schedule. All methods raise StoreError."""
 

@@ -194,7 +194,7 @@ def test_scheduled_tests_start_the_stack_only_where_there_is_room(shop):
     shop.vitals = replace(ROOMY, memory_available_bytes=200 << 20)
     assert "of memory available" in shop.run("backup", "verify")
     shop.vitals = replace(ROOMY, disk_available_bytes=1 << 20)
-    assert "skipped, no node has" in shop.run("backup", "verify", fails=True)
+    assert "read as a stream, and not started: no node has" in shop.run("backup", "verify")
     shop.wait_for_cleanup()
     assert set(shop.state.tasks) == production
 

@@ -7,5 +7,6 @@ status.py   ``status``
 restore.py  ``restore``, ``undo`` and ``restores``
 clones.py   ``verify``, ``stack clone`` and ``stack rollback --with-data``
 export.py   ``hivemind backup export``
+prune.py    ``hivemind backup prune``
 options.py  the flags for a location, its passphrase and a recovery point
 """

@@ -6,6 +6,7 @@ import click
 
 from hivemind.cli.commands.backups import clones, points, policy, status
 from hivemind.cli.commands.backups.export import export
+from hivemind.cli.commands.backups.prune import prune
 from hivemind.cli.commands.backups.restore import list_restores, restore, undo
 
 
@@ -25,6 +26,7 @@ backup.add_command(points.pin)
 backup.add_command(points.unpin)
 backup.add_command(status.status)
 backup.add_command(export)
+backup.add_command(prune)
 backup.add_command(restore)
 backup.add_command(undo)
 backup.add_command(list_restores)

@@ -24,10 +24,28 @@ _PATH = "/backups/policy"
 _INIT_TIMEOUT_S = 600.0
 """Longer than a node retries a target that does not respond, so that its error arrives."""
 _PERIODS = ("last", "daily", "weekly", "monthly")
+
+
+def _parse_budget(context: click.Context, parameter: click.Parameter, text: str | None) -> int | None:
+    from consensus.model.quantity import memory_bytes
+
+    try:
+        return None if text is None else memory_bytes(text)
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from None
+
+
 _policy_options = combine_options(
     (
         click.option("--schedule", help='Cron expression such as @hourly, or off (initially: "0 3 * * *").'),
         click.option("--verify-schedule", help='Cron expression for restore tests, or off (initially: "0 5 * * 0").'),
+        click.option(
+            "--verify-budget",
+            "verify_budget_bytes",
+            metavar="SIZE",
+            callback=_parse_budget,
+            help="Monthly downloads of scheduled restore tests; 0 for no limit (initially: 50Gi).",
+        ),
         click.option("--time-zone", help="Time zone of all schedules, such as Europe/Berlin (initially: UTC)."),
         click.option("--keep-last", type=click.IntRange(min=1), help="Newest recovery points to keep (initially: 3)."),
         click.option("--keep-hours", type=click.IntRange(min=0), help="Hours to keep all points (initially: 48)."),
@@ -39,7 +57,7 @@ _policy_options = combine_options(
 
 
 async def _make_change(client: AsyncRequests, options: dict[str, Any]) -> dict[str, Any]:
-    change = pick_given(options, ("schedule", "time_zone", "verify_schedule", "keep_hours"))
+    change = pick_given(options, ("schedule", "time_zone", "verify_schedule", "verify_budget_bytes", "keep_hours"))
     if keep := pick_given(options, _PERIODS, prefix="keep_"):
         change["keep"] = (await fetch_policy(client) or {}).get("keep", {}) | keep
     return change
@@ -55,7 +73,7 @@ def init(session: Session, location: str, passphrase: str, **options: Any) -> No
     """Set up automatic backups of the whole cluster to LOCATION.
 
     LOCATION is s3://BUCKET/PREFIX, or a directory shared by all nodes. An existing repository is reused. Run it again
-    to change the location or credentials.
+    to change the location or credentials. With an S3 key that cannot delete, run `backup prune` elsewhere.
     """
     body = {"target": parse_location(location, options).body, "passphrase": passphrase}
 
@@ -116,7 +134,7 @@ def set_settings(
     if stack is None and (exclude or no_exclude or "max_freeze" in given):
         raise click.UsageError("--exclude, --no-exclude and --max-freeze need a STACK")
     if stack is not None and given - {"schedule", "max_freeze"}:
-        raise click.UsageError("--time-zone, --verify-schedule and --keep-… are cluster-wide: expected no STACK")
+        raise click.UsageError("--time-zone, --verify-… and --keep-… are cluster-wide: expected no STACK")
 
     async def change_policy(client: AsyncRequests) -> Any:
         return await client.patch(_PATH, await _make_change(client, options))

@@ -12,7 +12,7 @@ from hivemind.client import ApiError, ClientError
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.terminal.printing import show
-from hivemind.terminal.remarks import print_remark
+from hivemind.terminal.remarks import print_remark, warn
 from hivemind.terminal.terminal_text import escape_controls
 
 if TYPE_CHECKING:
@@ -48,19 +48,28 @@ def describe_policy(policy: Mapping[str, Any]) -> dict[str, Any]:
         "location": policy["location"],
         "schedule": f"{policy['schedule']} ({policy['time_zone']})",
         "verify_schedule": policy["verify_schedule"],
+        **({"verify_downloads": _describe_downloads(policy)} if policy.get("verify_cycle_days") else {}),
         "retention": ", ".join(f"{count} {period}" for period, count in policy["keep"].items()) + recent,
+        **({"pruning": "by `hivemind backup prune` on another machine"} if policy.get("append_only") else {}),
     }
+
+
+def _describe_downloads(policy: Mapping[str, Any]) -> str:
+    from consensus.model.quantity import size_text
+
+    budget, used, days = (policy[f"verify_{name}"] for name in ("budget_bytes", "monthly_bytes", "cycle_days"))
+    text = f"a budget of {size_text(budget)} a month" if budget else "no monthly budget"
+    cycle = f"{days} day{'s' * (days > 1)}"
+    return f"{text}; about {size_text(used)} a month, which reads all data in {cycle}" if used else text
 
 
 @click.command()
 @click.argument("stack", required=False)
 @pass_session
 def status(session: Session, stack: str | None) -> None:
-    """Show each stack's last successful backup, and any data without a backup."""
+    """Show each stack's last successful backup that the repository has, and any data without a backup."""
     policy = session.ask(fetch_policy)
-    if stack is None:
-        stacks = fetch_all_rows(session, "/backups/stacks", "stacks")
-    else:
+    if not (stacks := _fetch_checked(session, stack)) and stack is not None:
         stacks = [session.ask(lambda client: client.get(f"/backups/stacks/{path_part(stack)}"))]
     if session.output != "table":
         show(session.output, {"policy": policy, "stacks": stacks})
@@ -74,6 +83,21 @@ def status(session: Session, stack: str | None) -> None:
         remarks.append(f"the last upload of the cluster state failed: {policy['state_error']}")
     for remark in (*remarks, *_describe_gaps(stacks)):
         print_remark(escape_controls(remark))
+
+
+def _fetch_checked(session: Session, stack: str | None) -> list[dict[str, Any]]:
+    def print_warnings(page: Mapping[str, Any]) -> None:
+        for text in page.get("warnings", ()):
+            warn(text)
+
+    try:
+        rows = fetch_all_rows(session, "/backups/stacks", "stacks", look=print_warnings, check=True)
+    except ApiError as error:
+        if error.status != 400:
+            raise
+        # Version 0.6.0 does not know the parameter.
+        rows = fetch_all_rows(session, "/backups/stacks", "stacks")
+    return [each for each in rows if stack in (None, each["name"])]
 
 
 def _make_row(stack: Mapping[str, Any]) -> dict[str, Any]:

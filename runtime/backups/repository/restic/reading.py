@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import tarfile
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from itertools import groupby
@@ -17,7 +17,7 @@ from runtime.backups.repository.restic.blobs import BATCH_BYTES, Blobs
 from runtime.backups.repository.restic.crypto import Corrupt
 from runtime.backups.repository.restic.index import Place, run_blocking
 from runtime.backups.repository.restic.packs import MAX_DATA_BYTES, make_key
-from runtime.backups.repository.restic.store import DATA
+from runtime.backups.repository.restic.store import DATA, run_each
 from runtime.backups.repository.restic.trees import FORMATS, Node, unquote_name
 from runtime.backups.repository.restic.walk import identify_zeros
 from runtime.volumes import tar_writer
@@ -26,6 +26,7 @@ from runtime.volumes.backups.store import ObjectMissing, StoreError
 from runtime.volumes.file_headers import encode_file_headers
 from runtime.waiting import open_plain_nursery
 
+_PACKS_AT_ONCE = 2
 _BATCHES_AHEAD = 4
 _BATCH_ITEMS = 1000
 
@@ -192,6 +193,24 @@ async def check_files(blobs: Blobs, snapshots: Mapping[str, StoredData]) -> None
             await blobs.note_damage(DATA, pack.id)
     if blobs.damaged:
         raise RepositoryDamaged(f"all files can be read, but {_list_causes(blobs)}")
+
+
+async def list_packs(blobs: Blobs, snapshots: Iterable[StoredData]) -> dict[str, int]:
+    """Return the size of each pack that the snapshots need. Raises RepositoryDamaged."""
+    try:
+        for data in snapshots:
+            await run_blocking(blobs.require_tree, data.tree)
+    except Corrupt:
+        raise _report_loss(blobs) from None
+    return {each.id: each.size_bytes for each in (await run_blocking(blobs.index.survey)).weights}
+
+
+async def verify_packs(blobs: Blobs, names: Collection[str]) -> None:
+    """Raise RepositoryDamaged unless these packs match their checksums. A prune may have replaced some."""
+    packs = [each for each in blobs.index.list_packs() if each.id in names and each.stored_bytes is not None]
+    await run_each(blobs.verify_pack, packs, _PACKS_AT_ONCE)
+    if blobs.damaged:
+        raise RepositoryDamaged(_list_causes(blobs))
 
 
 @dataclass

@@ -1,6 +1,7 @@
 // The cluster's backup policy.
 
 import { del, patch, post, put } from "../../core/api.js";
+import { bytes } from "../../core/format.js";
 import { html } from "../../core/html.js";
 import { useLive } from "../../core/live.js";
 import { Action } from "../../parts/dialog.js";
@@ -11,6 +12,7 @@ import { NO_TARGET, SECRET, readTarget, targetFields } from "./target.js";
 
 const PATH = "/backups/policy";
 const PERIODS = /** @type {const} */ (["last", "daily", "weekly", "monthly"]);
+const GIB = 2 ** 30;
 const NO_PASSPHRASE = { passphrase: "", repeated: "" };
 
 export function Policy() {
@@ -29,6 +31,8 @@ export function Policy() {
       ["Schedule", html`<code>${policy.schedule}</code> ${policy.time_zone}`],
       ["Retention", PERIODS.map((period) => `${period} ${policy.keep[period]}`).join(", ") + (policy.keep_hours ? `, and all of the last ${policy.keep_hours} hours` : "")],
       ["Restore tests", html`<code>${policy.verify_schedule}</code>`],
+      ["Test downloads", policy.verify_cycle_days > 0 && `About ${bytes(policy.verify_monthly_bytes)} a month, ${policy.verify_budget_bytes ? `with a budget of ${bytes(policy.verify_budget_bytes)}` : "without a budget"}`],
+      ["Pruning", policy.append_only && html`The key cannot delete. Run <code>hivemind backup prune</code> on another machine.`],
       ["Cluster state backed up", policy.state_stored_at ? html`<${Ago} at=${policy.state_stored_at} />` : "not yet"],
       ["Last upload", policy.state_error && html`<${Status} of="failed" why=${policy.state_error} />`],
     ]} />
@@ -63,17 +67,18 @@ function Passphrase() {
 
 /** @param {{policy: any}} props */
 function Edit({ policy }) {
-  const { values: form, field, reset } = useFields({ schedule: policy.schedule, zone: policy.time_zone, verify: policy.verify_schedule, hours: policy.keep_hours, ...policy.keep });
+  const { values: form, field, reset } = useFields({ schedule: policy.schedule, zone: policy.time_zone, verify: policy.verify_schedule, budget: policy.verify_budget_bytes / GIB, hours: policy.keep_hours, ...policy.keep });
   const keep = Object.fromEntries(PERIODS.map((period) => [period, Number(form[period])]));
-  const command = ["backup", "set", "--schedule", form.schedule, "--time-zone", form.zone, "--verify-schedule", form.verify, "--keep-hours", form.hours, ...PERIODS.flatMap((period) => [`--keep-${period}`, form[period]])];
+  const command = ["backup", "set", "--schedule", form.schedule, "--time-zone", form.zone, "--verify-schedule", form.verify, "--verify-budget", `${form.budget}Gi`, "--keep-hours", form.hours, ...PERIODS.flatMap((period) => [`--keep-${period}`, form[period]])];
   return html`<${Action} needs="PATCH /backups/policy" label="Edit" title="Edit the backup policy" wide opened=${() => reset()} command=${command} done="Policy saved"
-    run=${() => patch(PATH, { schedule: form.schedule.trim(), time_zone: form.zone.trim(), verify_schedule: form.verify.trim(), keep, keep_hours: Number(form.hours) })}>
+    run=${() => patch(PATH, { schedule: form.schedule.trim(), time_zone: form.zone.trim(), verify_schedule: form.verify.trim(), verify_budget_bytes: Math.round(Number(form.budget) * GIB), keep, keep_hours: Number(form.hours) })}>
     ${(Number(form.hours) < policy.keep_hours || PERIODS.some((period) => keep[period] < policy.keep[period])) && html`<p class="caution" role="note">The next backup deletes the recovery points beyond the shorter retention.</p>`}
     <div class="pair">
       ${field("schedule", "Schedule", { required: true, hint: "A cron expression such as @hourly, or off." })} ${field("zone", "Time zone", { required: true })}
       ${PERIODS.map((period) => field(period, `Keep ${period}`, { type: "number", required: true, more: { min: 0 } }))}
       ${field("hours", "Hours to keep all", { type: "number", required: true, more: { min: 0 } })}
       ${field("verify", "Restore tests", { required: true, hint: "A cron expression, or off." })}
+      ${field("budget", "Monthly test downloads (GiB)", { type: "number", required: true, hint: "0 for no limit.", more: { min: 0, step: "any" } })}
     </div>
   <//>`;
 }

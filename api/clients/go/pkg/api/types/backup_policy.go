@@ -6,14 +6,22 @@ import "time"
 
 // BackupPolicyDetail is the cluster's backup policy, without its secrets.
 type BackupPolicyDetail struct {
-	Location       string         `json:"location"`
-	Target         BackupTarget   `json:"target"`
-	Schedule       string         `json:"schedule"`
-	TimeZone       string         `json:"time_zone"`
-	Keep           PointRetention `json:"keep"`
-	KeepHours      int            `json:"keep_hours"`
-	VerifySchedule string         `json:"verify_schedule"`
-	CreatedAt      time.Time      `json:"created_at"`
+	Location  string         `json:"location"`
+	Target    BackupTarget   `json:"target"`
+	Schedule  string         `json:"schedule"`
+	TimeZone  string         `json:"time_zone"`
+	Keep      PointRetention `json:"keep"`
+	KeepHours int            `json:"keep_hours"`
+	// AppendOnly: whether the credentials cannot delete, so that hivemind backup prune must run elsewhere.
+	AppendOnly     bool   `json:"append_only"`
+	VerifySchedule string `json:"verify_schedule"`
+	// VerifyBudgetBytes: how much scheduled restore tests may download in a month; 0 for no limit.
+	VerifyBudgetBytes int `json:"verify_budget_bytes"`
+	// VerifyMonthlyBytes: an estimate of how much they download.
+	VerifyMonthlyBytes int `json:"verify_monthly_bytes"`
+	// VerifyCycleDays: how long they take to read all data once; 0 if none is scheduled.
+	VerifyCycleDays int       `json:"verify_cycle_days"`
+	CreatedAt       time.Time `json:"created_at"`
 	// StateStoredAt: when the cluster state was last uploaded.
 	StateStoredAt *time.Time `json:"state_stored_at"`
 	// StatePending: whether an upload of the state that a user has requested is still to come.
@@ -41,13 +49,14 @@ type PointRetention struct {
 // BackupPolicy is the repository for all backups. Passphrase protects a new one, or opens an existing one; it is not
 // stored.
 type BackupPolicy struct {
-	Schedule       string          `json:"schedule,omitempty"`
-	TimeZone       string          `json:"time_zone,omitempty"`
-	Keep           *PointRetention `json:"keep,omitempty"`
-	VerifySchedule string          `json:"verify_schedule,omitempty"`
-	KeepHours      *int            `json:"keep_hours,omitempty"`
-	Target         BackupTarget    `json:"target"`
-	Passphrase     string          `json:"passphrase"`
+	Schedule          string          `json:"schedule,omitempty"`
+	TimeZone          string          `json:"time_zone,omitempty"`
+	Keep              *PointRetention `json:"keep,omitempty"`
+	VerifySchedule    string          `json:"verify_schedule,omitempty"`
+	KeepHours         *int            `json:"keep_hours,omitempty"`
+	VerifyBudgetBytes *int            `json:"verify_budget_bytes,omitempty"`
+	Target            BackupTarget    `json:"target"`
+	Passphrase        string          `json:"passphrase"`
 }
 
 // BackupPolicyChange is the body of PATCH /backups/policy. Settings of the backup policy. Those that are left out stay
@@ -62,4 +71,6 @@ type BackupPolicyChange struct {
 	VerifySchedule string `json:"verify_schedule,omitempty"`
 	// KeepHours: for how many hours all recovery points are kept, in addition to those of Keep; at first 48.
 	KeepHours *int `json:"keep_hours,omitempty"`
+	// VerifyBudgetBytes: how much scheduled restore tests download in a month; 0 for no limit, at first 50 GiB.
+	VerifyBudgetBytes *int `json:"verify_budget_bytes,omitempty"`
 }

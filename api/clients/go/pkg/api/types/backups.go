@@ -187,7 +187,7 @@ type StackBackupResult struct {
 
 // RestoreTest is the current or last restore test of a stack.
 type RestoreTest struct {
-	// Status: data_verified if all data was restored, but the stack could not be started or checked in isolation.
+	// Status: data_verified if the data was read back, but the stack was not started or checked in isolation.
 	Status string `json:"status"`
 	// Message: the progress, or the reason for the result.
 	Message string `json:"message"`

@@ -1,0 +1,158 @@
+"""Reads back what an empty server needs for a recovery point: its data, its images, the WAL and the cluster state.
+
+Nothing comes from a node's disk or cache. The objects are ordered by the hash of their names, so successive tests
+under a budget go round all of them, however the newest point changes meanwhile.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from bisect import bisect_right
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import contextmanager
+
+import trio
+from msgspec import Struct
+
+from consensus.model.database import ARCHIVE_PERIOD_S
+from consensus.model.namespace import qualified
+from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
+from consensus.queries.stack_backups import archives_wal
+from consensus.store.state import State
+from hivemind.recovery import saved_states
+from runtime.backups.repository.errors import RepositoryDamaged
+from runtime.backups.repository.image_blobs import ImageBlobs
+from runtime.backups.repository.repository import Repository
+from runtime.databases.catalog import Catalog, Chunk, Entry
+from runtime.databases.repository_archive import RepositoryArchive
+from runtime.databases.verification import verify_archive
+from runtime.volumes.results import VolumeError
+
+_POLL_S = 5.0
+
+
+class Selection(Struct, frozen=True):
+    """The objects that one test reads. `cursor` is where the next one continues; "" if these are all."""
+
+    names: frozenset[str]
+    size_bytes: int
+    cursor: str = ""
+
+
+def select_objects(sizes: Mapping[str, int], cursor: str, limit_bytes: int | None) -> Selection:
+    """Take the objects after `cursor` that fit into the limit, and at least one."""
+    if limit_bytes is None or sum(sizes.values()) <= limit_bytes or not sizes:
+        return Selection(frozenset(sizes), sum(sizes.values()))
+    names = {hashlib.sha256(name.encode()).hexdigest()[:16]: name for name in sizes}
+    keys, chosen, size_bytes = sorted(names), list[str](), 0
+    start = bisect_right(keys, cursor)
+    for key in (*keys[start:], *keys[:start]):
+        if chosen and size_bytes + sizes[names[key]] > limit_bytes:
+            break
+        chosen.append(key)
+        size_bytes += sizes[names[key]]
+    return Selection(frozenset(names[key] for key in chosen), size_bytes, chosen[-1])
+
+
+class ReadBack:
+    """Methods raise RepositoryDamaged for what a recovery would lack, and StoreError.
+
+    Attributes:
+        sizes: of all objects, once `survey` has returned.
+    """
+
+    def __init__(self, repository: Repository, point: RecoveryPoint) -> None:
+        self.sizes: dict[str, int] = {}
+        self._repository, self._point = repository, point
+        self._images = ImageBlobs(repository)
+        self._data: Collection[str] = ()
+        self._wal: list[tuple[VolumeEntry, RepositoryArchive, list[Entry]]] = []
+
+    async def survey(self, state: State) -> None:
+        """List the objects, and check that the point's data exists."""
+        repository, point = self._repository, self._point
+        await repository.check_point(point)
+        self._data = await repository.list_objects(point)
+        self.sizes = dict(self._data)
+        for digest in sorted(point.image_blobs):
+            with self._name_image(digest):
+                self.sizes[digest] = await self._images.measure(digest)
+        for volume in point.volumes:
+            is_archived = volume.app and archives_wal(state, qualified(point.name, volume.name))
+            if is_archived and volume.consistency == "snapshot" and point.incarnation == repository.incarnation:
+                archive = RepositoryArchive(repository, point.name, volume.name, [point.incarnation])
+                is_running = any(each.serving for each in state.list_app_tasks(qualified(point.name, volume.app)))
+                chunks = await _wait_for_wal(archive, volume.name) if is_running else await _list_wal(archive)
+                sizes = await archive.measure_entries()
+                self._wal.append((volume, archive, [*sizes]))
+                self.sizes |= {each.name: sizes[each] for each in chunks if each in sizes}
+
+    async def read_data(self, names: Collection[str]) -> None:
+        """Read those of these objects that have the point's volumes."""
+        await self._repository.read_objects(self._point, [each for each in self._data if each in names])
+
+    async def read_rest(self, names: Collection[str]) -> None:
+        """Read those of these objects that a restore into a running cluster does without."""
+        await self._repository.check_for_restic(self._point)
+        await self._read_images(self._point.image_blobs.intersection(names))
+        for volume, archive, entries in self._wal:
+            skipped = [each for each in entries if isinstance(each, Chunk) and each.name not in names]
+            # A database that was stopped during the backup has no base from it, and has lost nothing.
+            catalog = await archive.read_catalog()
+            is_base = any(self._point.id in catalog.map_bases(each).values() for each in catalog.histories)
+            try:
+                await verify_archive(
+                    archive, line=volume.line if is_base else None, check_backup=_skip, archiver=None, skipped=skipped
+                )
+            except VolumeError as error:
+                raise RepositoryDamaged(f"volume {volume.name}: {error}") from error
+
+    async def _read_images(self, digests: Collection[str]) -> None:
+        """Go on after damage, so that the next backup replaces all of it."""
+        failures = []
+        for digest in sorted(digests):
+            try:
+                with self._name_image(digest):
+                    await self._images.check(digest)
+            except RepositoryDamaged as error:
+                failures.append(error)
+        if failures:
+            raise failures[0]
+
+    @contextmanager
+    def _name_image(self, digest: str) -> Iterator[None]:
+        try:
+            yield
+        except RepositoryDamaged as error:
+            names = (each.name for each in self._point.images if not isinstance(each, str) and digest in each.blobs)
+            raise RepositoryDamaged(f"image {next(names, 'of the stack').partition('@')[0]}: {error}") from error
+
+
+async def _skip(_point: str) -> None:
+    """Each base backup is a recovery point, and has its own test."""
+
+
+async def _list_wal(archive: RepositoryArchive) -> set[Chunk]:
+    """Return the WAL that follows a base backup."""
+
+    def list_replayed(catalog: Catalog) -> set[Chunk]:
+        return {chunk for each in catalog.histories for chain in catalog.list_chains(each) for chunk, _ in chain.chunks}
+
+    return await trio.to_thread.run_sync(list_replayed, await archive.read_catalog())
+
+
+async def _wait_for_wal(archive: RepositoryArchive, volume: str) -> set[Chunk]:
+    """A running server uploads its first WAL shortly after its first backup."""
+    deadline_s = trio.current_time() + 3 * ARCHIVE_PERIOD_S
+    while not (chunks := await _list_wal(archive)):
+        if trio.current_time() >= deadline_s:
+            raise RepositoryDamaged(f"volume {volume}: the repository has no WAL that follows a backup of it")
+        await trio.sleep(_POLL_S)
+    return chunks
+
+
+async def read_cluster_state(repository: Repository) -> None:
+    """Read the state that a disaster recovery would choose. Raises RepositoryDamaged and StoreError."""
+    if (found := await saved_states.read_incarnation(repository, repository.incarnation)) is None:
+        raise RepositoryDamaged(f"{repository.location} has no cluster state")
+    await saved_states.read_state(repository, repository.incarnation, found.times_s[0])

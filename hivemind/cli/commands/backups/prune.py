@@ -1,0 +1,67 @@
+"""``hivemind backup prune``, which needs no daemon."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import aclosing
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from hivemind.cli.commands.backups.options import location_options, parse_location, passphrase_option
+from hivemind.terminal.printing import show
+from hivemind.terminal.remarks import print_remark
+from hivemind.terminal.terminal_text import escape_controls
+
+if TYPE_CHECKING:
+    from hivemind.recovery.pruning import PruneResult
+
+
+@click.command()
+@click.argument("location")
+@passphrase_option(required=True)
+@click.option("--delete", multiple=True, metavar="POINT", help="Also delete the recovery point with this ID.")
+@click.option("--dry-run", is_flag=True, help="Only show which recovery points would be deleted.")
+@location_options
+@click.option("--output", "-o", type=click.Choice(["table", "json", "yaml"]), default="table", show_default=True)
+def prune(location: str, passphrase: str, delete: Sequence[str], dry_run: bool, output: str, **s3: Any) -> None:
+    """Delete expired backups in LOCATION, without a daemon, for a cluster whose S3 key cannot delete.
+
+    It applies the cluster's retention, and may run during backups. Exits 1 if a stack cannot be pruned.
+    """
+    from msgspec import to_builtins
+
+    from consensus.model.quantity import size_text
+    from hivemind.interruptible import run_interruptible
+    from hivemind.recovery.pruning import prune_repository
+    from runtime.backups.repository.repository import Repository
+    from runtime.volumes.backups.store import StoreError
+
+    given = parse_location(location, s3)
+    results: list[PruneResult] = []
+
+    async def work() -> None:
+        repository = await Repository.unlock(given.open(), passphrase)
+        async with aclosing(prune_repository(repository, delete=delete, dry_run=dry_run)) as pruned:
+            async for each in pruned:
+                results.append(each)
+
+    errors = []
+    try:
+        run_interruptible(work)
+    except (StoreError, ValueError) as error:
+        errors.append(str(error))
+    rows = [to_builtins(each) for each in results if each.stack]
+    if output == "table":
+        rows = [row | {"deleted": len(row["deleted"]), "freed": size_text(row["freed_bytes"])} for row in rows]
+    if rows or not errors:
+        deleted = {"WOULD DELETE": "deleted"} if dry_run else {"DELETED": "deleted", "FREED": "freed"}
+        show(output, rows, {"STACK": "stack", "KEPT": "kept", **deleted})
+    for each in results:
+        text = escape_controls(f"{each.stack}: {each.message}" if each.stack else each.message)
+        if each.has_failed:
+            errors.append(text)
+        elif each.message:
+            print_remark(text)
+    if errors:
+        raise click.ClickException("\n".join(errors))

@@ -1,0 +1,194 @@
+"""Prunes a repository from outside its cluster, whose own S3 key cannot delete.
+
+The cluster keeps running meanwhile. Its newest saved state says what to keep, and stands for the present: whatever was
+begun after it stays. The packs are safe for the same reason as under a former leader's prune.
+"""
+
+from __future__ import annotations
+
+import math
+import sys
+from collections.abc import AsyncGenerator, Collection, Sequence
+
+import trio
+from msgspec import Struct
+
+from consensus.model.namespace import qualified
+from consensus.model.recovery_point import PointRetention, RecoveryPoint, list_expired
+from consensus.queries.copy_records import list_live_copies
+from consensus.queries.restores import may_prune
+from consensus.queries.stack_backups import get_stack_backup, is_covered, list_points_in_use, list_workloads
+from consensus.store.state import State
+from hivemind.backups.retention import list_protected
+from hivemind.recovery import saved_states
+from hivemind.recovery.incarnations import ALIVE_S, format_time
+from runtime.backups.repository.errors import PointPinned, RepositoryDamaged
+from runtime.backups.repository.image_blobs import BlobFolder
+from runtime.backups.repository.manifests import PointListing
+from runtime.backups.repository.repository import PROBE_PREFIX, Repository
+from runtime.databases.catalog import Catalog, Chunk, Damage, Entry, History
+from runtime.databases.repository_archive import RepositoryArchive, list_archived_volumes, remove_stack_wal
+from runtime.volumes.backups.store import StoreError
+
+_KEEP_ALL = PointRetention(last=sys.maxsize)
+
+
+class PruneResult(Struct, frozen=True, kw_only=True):
+    """What was pruned of one stack, or without a `stack`, of the cluster's states and images."""
+
+    cluster: str
+    stack: str = ""
+    kept: int = 0
+    deleted: list[str] = []
+    freed_bytes: int = 0
+    message: str = ""
+    has_failed: bool = False
+
+
+async def prune_repository(
+    repository: Repository, *, delete: Collection[str] = (), dry_run: bool = False
+) -> AsyncGenerator[PruneResult, None]:
+    """Prune each cluster that no other was restored from. An error in one stack does not stop the others.
+
+    Args:
+        delete: the ids of recovery points to delete even if they have not expired.
+
+    Raises:
+        StoreError: also if the credentials cannot delete.
+        ValueError: `delete` has an unknown point.
+    """
+    listing = await repository.list_points() if delete else PointListing([], {})
+    points = listing.points
+    if pinned := next((each for each in points if each.id in delete and each.id in listing.pinned), None):
+        raise PointPinned(pinned)
+    if unknown := set(delete).difference(each.id for each in points):
+        raise ValueError(f"--delete: expected the ID of a recovery point, got {min(unknown)!r:.80}")
+    if not dry_run:
+        await repository.probe()
+    found = [await saved_states.read_incarnation(repository, each) for each in await repository.list_incarnations()]
+    replaced = {earlier for each in found if each is not None for earlier in each.lineage.earlier_ids}
+    prunes = []
+    for cluster in (each for each in found if each is not None and each.lineage.id not in replaced):
+        _, image = await saved_states.read_state(repository, cluster.lineage.id, cluster.times_s[0])
+        own = Repository(repository.location, repository.key, cluster.lineage.id)
+        prunes.append(_ClusterPrune(own, image.state, cluster.times_s[0], delete, dry_run=dry_run))
+    if not prunes:
+        raise StoreError(f"{repository.location} has no cluster state, which says what to keep")
+    if busy := set(delete).intersection(point for each in prunes for point in list_points_in_use(each.state)):
+        raise ValueError(f"--delete: recovery point {min(busy)} is being restored")
+    current = {each.repository.incarnation for each in prunes}
+    for point in (each for each in points if each.id in delete and each.incarnation not in current):
+        if not dry_run:
+            await repository.remove_point(point)
+        yield PruneResult(cluster=point.incarnation, stack=point.name, deleted=[point.id])
+    for prune in prunes:
+        listing = await prune.repository.list_points(incarnation=prune.repository.incarnation)
+        for stack in sorted({*(each.name for each in listing.points), *prune.state.stack_backups}):
+            yield await prune.prune_stack(stack)
+        if not dry_run:
+            yield await prune.prune_shared(listing.points)
+    if not dry_run:
+        top = repository.location.open()
+        await top.remove_many([each.name for each in await top.stored() if each.name.startswith(PROBE_PREFIX)])
+
+
+class _ClusterPrune:
+    def __init__(
+        self, repository: Repository, state: State, saved_s: float, delete: Collection[str], *, dry_run: bool
+    ) -> None:
+        self.repository, self.state = repository, state
+        self._saved_s, self._delete, self._is_dry = saved_s, delete, dry_run
+
+    async def prune_stack(self, stack: str) -> PruneResult:
+        try:
+            return await self._prune_stack(stack)
+        except StoreError as error:
+            return PruneResult(cluster=self.repository.incarnation, stack=stack, message=str(error), has_failed=True)
+
+    async def _prune_stack(self, stack: str) -> PruneResult:
+        repository, state, saved_s = self.repository, self.state, self._saved_s
+        listing = await repository.list_points(stack, repository.incarnation)
+        if listing.problems:
+            raise RepositoryDamaged(f"{listing.problems[0]}; nothing is deleted until that object is removed")
+        if any(each.at_s > saved_s + ALIVE_S for each in listing.points):
+            raise StoreError(
+                f"the cluster has not saved its state since {format_time(saved_s)}, so it may keep more now"
+            )
+        named = [each for each in listing.points if each.id in self._delete]
+        points = [each for each in listing.points if each.id not in self._delete]
+        keep, message = self._choose_retention(stack)
+        protect = list_protected(state, stack, points, saved_s) | {each.id for each in points if each.at_s >= saved_s}
+        protect |= listing.pinned
+        expired, freed_bytes = [each.id for each in list_expired(points, keep) if each.id not in protect], 0
+        if not self._is_dry:
+            for point in named:
+                await repository.remove_point(point)
+            running = get_stack_backup(state, stack).running
+            before_s = saved_s if running is None else min(saved_s, running.started_at_s)
+            # A point that is completed meanwhile must not expire others: nothing has compared it with them.
+            protect.update(each.id for each in points if each.id not in expired)
+            pruned = await repository.prune(stack, keep, before_s=before_s, protect=protect)
+            expired, freed_bytes = pruned.points, pruned.freed_bytes
+            if named and not points and not list_workloads(state, stack):
+                await remove_stack_wal(repository, stack)
+            elif points:
+                await self._prune_wal(stack)
+        return PruneResult(
+            cluster=repository.incarnation,
+            stack=stack,
+            kept=len(points) - len(expired),
+            deleted=[*(each.id for each in named), *expired],
+            freed_bytes=freed_bytes,
+            message=message,
+        )
+
+    def _choose_retention(self, stack: str) -> tuple[PointRetention, str]:
+        """Return why nothing expires, too."""
+        if (policy := self.state.backup_policy) is None or not is_covered(self.state, stack):
+            return (
+                _KEEP_ALL,
+                "the stack was deleted, or is newer than the saved state; only --delete deletes its points",
+            )
+        if not may_prune(self.state, stack, self._saved_s):
+            return _KEEP_ALL, "nothing expires during a restore, and for a day afterwards"
+        return policy.settings.keep, ""
+
+    async def _prune_wal(self, stack: str) -> None:
+        for volume in await list_archived_volumes(self.repository, stack):
+            archive = RepositoryArchive(self.repository, stack, volume, [self.repository.incarnation])
+            lines = {each.line for each in list_live_copies(self.state, qualified(stack, volume))}
+            catalog = await archive.read_catalog()
+            await archive.remove(await trio.to_thread.run_sync(_list_expired_wal, catalog, lines, self._saved_s))
+
+    async def prune_shared(self, earlier: Sequence[RecoveryPoint]) -> PruneResult:
+        """`earlier` are the recovery points from before this prune."""
+        repository = self.repository
+        try:
+            listing = await repository.list_points(incarnation=repository.incarnation)
+            if listing.problems:
+                raise RepositoryDamaged(f"an unreadable recovery point may need them: {listing.problems[0]}")
+            # A blob that no point has ever had may be one that a running backup has just uploaded.
+            unused = {digest for point in earlier for digest in point.image_blobs}
+            unused.difference_update(digest for point in listing.points for digest in point.image_blobs)
+            versions = (each for row in self.state.cluster_images.values() for each in row.versions)
+            unused.difference_update(digest for each in versions for digest in each.blobs)
+            await (await BlobFolder.open(repository)).remove(unused)
+            await saved_states.prune_states(repository, [point.at_s for point in listing.points])
+        except StoreError as error:
+            message = f"old cluster states and images were not deleted: {error}"
+            return PruneResult(cluster=repository.incarnation, message=message, has_failed=True)
+        return PruneResult(cluster=repository.incarnation)
+
+
+def _list_expired_wal(catalog: Catalog, lines: Collection[str], saved_s: float) -> list[Entry | Damage]:
+    """A history that may be the present one keeps its WAL even without a base backup, which may be on its way."""
+    expired: list[Entry | Damage] = []
+    for history in catalog.histories:
+        chunks = (each for each in catalog.list_entries(history) if isinstance(each, Chunk))
+        has_ended = (
+            history.line not in lines
+            and (max((each.until_ms for each in chunks), default=0) or math.inf) < saved_s * 1000
+        )
+        listed = catalog.list_expired(History(history.owner, "", "") if has_ended else history)
+        expired += (each for each in listed if (each.entry if isinstance(each, Damage) else each).history == history)
+    return expired

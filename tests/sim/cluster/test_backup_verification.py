@@ -1,0 +1,94 @@
+"""Restore tests and the status describe what the repository has, on whole daemons."""
+
+from __future__ import annotations
+
+import random
+import shutil
+
+import pytest
+from msgspec.structs import replace
+
+from hivemind.recovery.state_backups import WATCH_S
+from runtime.backups.repository.restic import packs
+from tests.sim.cluster import test_clones
+from tests.sim.cluster.test_backup_policy import Owner
+from tests.sim.cluster.test_clones import ROOMY
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.slow
+shop = test_clones.shop
+
+
+def damage(path):
+    data = path.read_bytes()
+    path.write_bytes(data[:70] + bytes([data[70] ^ 1]) + data[71:])
+
+
+def list_packs(shop):
+    return sorted(shop.target.glob("*/*/restic/shop/data/*/*"), key=lambda path: -path.stat().st_size)
+
+
+def test_without_room_a_test_finds_damage_in_the_data_and_in_the_cluster_state(shop):
+    shop.find_rows().write_bytes(random.Random(0).randbytes(50_000))
+    shop.back_up()
+    shop.vitals = replace(ROOMY, disk_available_bytes=1 << 20)
+    damage(pack := list_packs(shop)[0])
+    assert f"{pack.name} is damaged" in shop.run("backup", "verify", fails=True)
+    shop.run("backup", "run")
+    assert "read as a stream" in shop.run("backup", "verify")
+
+    for path in shop.target.glob("*/*/state/2*"):
+        damage(path)
+    assert "the cluster state cannot be restored" in shop.run("backup", "verify", fails=True)
+    wait_until(lambda: not shop.read("backup", "status")["policy"]["state_pending"], 60)
+    shop.run("backup", "verify")
+
+
+def test_scheduled_tests_stay_within_the_budget_and_reach_all_data(shop, monkeypatch):
+    monkeypatch.setattr(packs, "PACK_BYTES", 50_000)
+    for number in range(4):
+        shop.find_rows().with_name(f"part{number}").write_bytes(random.Random(number).randbytes(60_000))
+    assert "a budget of 50 GiB a month" in shop.init()
+    shop.run("backup", "run")
+    assert "reads all data in 7 days" in shop.run("backup", "status")
+    rounds = 31 * 24 * 60
+    shop.run("backup", "set", "--verify-schedule", "* * * * *", "--verify-budget", rounds * 70_000)
+    assert shop.read("backup", "status")["policy"]["verify_monthly_bytes"] == rounds * 70_000
+
+    def get_tests():
+        return shop.state.stack_backups["shop"].tests
+
+    wait_until(lambda: get_tests().last, 200, poll_s=2)
+    assert (get_tests().last.status, "the download budget allows" in get_tests().last.message) == (
+        "data_verified",
+        True,
+    )
+    damage(pack := list_packs(shop)[2])
+    wait_until(lambda: get_tests().last.status == "failed", 6 * 60, poll_s=2)
+    assert pack.name in get_tests().last.message
+
+
+def test_the_status_shows_backups_that_have_left_the_repository(simulate, tmp_path):
+    owner = Owner(simulate(nodes=1), tmp_path)
+    owner.deploy("shop", uploads=1)
+    (owner.locate("uploads") / "logo").write_bytes(b"x" * 1000)
+    owner.init()
+    owner.run("backup", "set", "shop", "--schedule", "off")
+    (made,) = owner.read("backup", "run", "shop")
+    away = tmp_path / "away"
+    for pattern in ("hivemind-repository.json", "clusters", "*/*/points/shop.*", "*/*/restic/shop/data", "*/*/data"):
+        (path,) = owner.target.glob(pattern)
+        shutil.move(path, away)
+        status = owner.get_status("shop")
+        assert (status["status"], status["last_good_point"]) == ("failed", None), pattern
+        assert [each["name"] for each in status["unprotected"]] == ["uploads"]
+        shutil.move(away, path)
+        assert owner.get_status("shop")["last_good_point"] == made["point"]
+
+    # Nobody has to ask.
+    shutil.move(owner.target / "clusters", away)
+    wait_until(owner.list_alerts, WATCH_S + 60, poll_s=60)
+    wait_until(lambda: list(owner.target.glob("*/*/state/2*")), 60, poll_s=10)
+    assert "shop: no backup of uploads" in owner.run("status")
+    owner.run("backup", "run", "shop")
+    assert not owner.list_alerts()
