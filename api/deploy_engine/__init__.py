@@ -22,6 +22,7 @@ secret_rows.py the secrets in which stacks and releases keep their own data
 reverts.py    warnings about the domains, guards and manual changes that a deploy removes
 route_guards.py  finds the route that serves a path, and compares guards
 settings_merge.py  merges a stack's settings into its specs; settings_store.py: reads and writes them
+added_databases.py the password, volume and image of added databases; database_specs.py: their specs and URLs
 settings_patch.py  the request that changes the settings
 stack_jobs.py stops and starts a stack's scheduled jobs with the stack
 stages.py     the changes that a deploy defers until its new services are healthy

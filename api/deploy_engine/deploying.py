@@ -8,6 +8,7 @@ from contextlib import suppress
 import trio
 from msgspec.structs import replace
 
+from api.deploy_engine.added_databases import list_missing_databases, provide_databases
 from api.deploy_engine.changes import DISMISS, Misplaced, Planned, note_volume_differences, plan_changes, plan_deletions
 from api.deploy_engine.ciphertext import note_ciphertext
 from api.deploy_engine.clones import adapt_to_clone
@@ -182,7 +183,11 @@ async def prepare(
 
     wanted = await conceal_variables(call, namespace, wanted, secret_variables)
     if wanted.from_files:
-        wanted = await trio.to_thread.run_sync(merge_values, namespace, wanted)
+        missing = list_missing_databases(call.state, namespace, wanted)
+        wanted = await trio.to_thread.run_sync(merge_values, namespace, wanted, missing)
+        if wanted.refusals:
+            raise InvalidRequest("; ".join(map(str, wanted.refusals)))
+    wanted = await trio.to_thread.run_sync(provide_databases, call.state, namespace, wanted)
     if _is_of_stack(call, owner):
         wanted = wanted.label_contents({STACK_LABEL: namespace})
     await trio.to_thread.run_sync(refuse_unresolved, call.state, namespace, wanted)

@@ -11,17 +11,22 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from api.deploy_engine.database_specs import make_url, mount_password
 from api.deploy_engine.notes import Note
 from api.deploy_engine.route_guards import find_serving, inherit_guards, list_missing_guards, name_route
 from api.deploy_engine.substitutions import name_secret
 from api.deploy_engine.wanted import ComposeContent, Wanted
 from consensus.model.app_spec import STACK_LABEL, AppSpec, Port
+from consensus.model.database import POSTGRES_IMAGES
+from consensus.model.dependency import Dependency
+from consensus.model.image import repository
 from consensus.model.job import JobSpec
 from consensus.model.mounts import DataMount
-from consensus.model.stack_settings import FileValues, ServiceSettings, StackSettings
+from consensus.model.stack_settings import AddedDatabase, Connection, FileValues, ServiceSettings, StackSettings
 from consensus.model.volume import Volume
 
 _PLAIN_NAME = re.compile(r"[\w.-]+")
+_SERVER_IMAGES = re.compile(f"{POSTGRES_IMAGES.pattern}|mysql|mariadb|redis|valkey|mongo(db)?|memcached")
 
 
 class SettingsMerge:
@@ -147,6 +152,71 @@ class SettingsMerge:
         rest = _without_variables(rest, applied.get_service(name).variables)
         self._set(name, rest, env=hidden.env, secrets=hidden.secrets, configs=hidden.configs)
 
+    def add_connections(self, names: Collection[str], missing: Collection[str] = ()) -> None:
+        """Give those of `names` that are clients the URLs of the added databases, except for the `missing` ones."""
+        for name in names:
+            self._hide(name, connections={})
+        for database, added in self._settings.databases.items():
+            for name in (
+                sorted(self._find_clients(database, added).intersection(names)) if database not in missing else ()
+            ):
+                connections = self.hidden[name].connections
+                if added.variable in self._settings.get_service(name).variables:
+                    self.notes.append(Note(name, f"the setting of {added.variable} overrides the URL of {database}"))
+                elif other := next((key for key, each in connections.items() if each.variable == added.variable), ""):
+                    message = f"{added.variable} cannot be the URL of both {other} and {database}"
+                    advice = "choose another variable or other services with `hivemind database add`"
+                    self.notes.append(Note(name, f"{message}; {advice}", refused=True))
+                else:
+                    self._hide(name, connections={**connections, database: self._connect(name, database, added)})
+
+    def _find_clients(self, database: str, added: AddedDatabase) -> set[str]:
+        """Return the services that the database was added for, and the migrations that they wait for."""
+        others, found = self.specs.keys() - self._settings.databases.keys(), set[str]()
+        if added.services is None:
+            unvisited = [name for name in others if not _is_database_server(self.specs[name])]
+        elif others.issuperset(added.services):
+            unvisited = list(added.services)
+        else:
+            # A deploy of a migration alone does not show who waits for it.
+            unvisited = [
+                *added.services,
+                *(name for name in others if database in self._settings.list_connections(name)),
+            ]
+        while unvisited:
+            if (name := unvisited.pop()) in others and name not in found:
+                found.add(name)
+                unvisited += (each.app for each in self.specs[name].depends_on if each.condition == "completed")
+        return found
+
+    def _connect(self, name: str, database: str, added: AddedDatabase) -> Connection:
+        spec, variable, password = self.specs[name], added.variable, mount_password(database)
+        url = make_url(database, added.engine)
+        may_wait = isinstance(spec, AppSpec) or spec.schedule is not None
+        connection = Connection(
+            variable=variable,
+            adds_dependency=may_wait and all(each.app != database for each in spec.depends_on),
+            text=None if spec.env.get(variable) == url else spec.env.get(variable),
+            secrets=tuple(each for each in spec.secrets if each.env == variable),
+            configs=tuple(each for each in spec.configs if each.env == variable),
+        )
+        if connection.text or connection.secrets or connection.configs:
+            self.notes.append(Note(name, f"the URL of database {database} overrides {variable} in the files"))
+        if connection.adds_dependency:
+            spec = replace(spec, depends_on=[*spec.depends_on, Dependency(app=database)])
+        self._set(
+            name, _without_variables(spec, (variable, password.env or "")), env={variable: url}, secrets=[password]
+        )
+        return connection
+
+    def remove_connections(self, name: str, applied: StackSettings) -> None:
+        for database, each in applied.list_connections(name).items():
+            spec = _without_variables(self.specs[name], (each.variable, mount_password(database).env or ""))
+            if each.adds_dependency:
+                spec = replace(spec, depends_on=[one for one in spec.depends_on if one.app != database])
+            env = {} if each.text is None else {each.variable: each.text}
+            self._set(name, spec, env=env, secrets=each.secrets, configs=each.configs)
+
     def add_resources(self, name: str) -> None:
         amounts, container = self._settings.get_service(name).resources, self._get(name)
         given = {key: getattr(container.resources, key) for key in amounts}
@@ -183,6 +253,11 @@ class SettingsMerge:
             if not self.has_service(name) and name not in spared:
                 unused = ", ".join(describe_settings(each))
                 self.notes.append(Note(name, f"the stack has no such service, so its settings are unused: {unused}"))
+            for client in each.database.services or () if each.database else ():
+                if client not in self.specs and client not in spared:
+                    self.notes.append(
+                        Note(name, f"its service {client} is gone; `hivemind database add` chooses others")
+                    )
 
     def _get(self, name: str) -> Any:
         if name in self.specs:
@@ -222,6 +297,10 @@ class SettingsMerge:
             self.notes.append(Note(name, f"{what} overrides the value in the files"))
 
 
+def _is_database_server(spec: AppSpec | JobSpec) -> bool:
+    return isinstance(spec, AppSpec) and bool(_SERVER_IMAGES.fullmatch(repository(spec.image).rpartition("/")[2]))
+
+
 def _without_variables(container: Any, names: Collection[str]) -> Any:
     return replace(
         container,
@@ -254,7 +333,7 @@ def merge_services_and_routes(stack: str, wanted: Wanted, labels: Mapping[str, s
     return merge.finish()
 
 
-def merge_values(stack: str, wanted: Wanted) -> Wanted:
+def merge_values(stack: str, wanted: Wanted, missing_databases: Collection[str]) -> Wanted:
     """Merge the other settings. Secret variables must be concealed by now, so that no hidden value contains one."""
     if (settings := wanted.settings) is None or not settings.services:
         return wanted
@@ -263,4 +342,5 @@ def merge_values(stack: str, wanted: Wanted) -> Wanted:
         merge.add_variables(name)
         merge.add_resources(name)
         merge.add_replicas(name)
+    merge.add_connections(list(merge.specs), missing_databases)
     return merge.finish()

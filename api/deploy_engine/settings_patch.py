@@ -16,10 +16,12 @@ from consensus.model.container import env_problems
 from consensus.model.http_route import HttpRoute, matches_route
 from consensus.model.namespace import Name
 from consensus.model.resources import Resources
-from consensus.model.stack_settings import Amount, ServiceSettings, StackSettings, Variable
+from consensus.model.secret_references import PREFIX
+from consensus.model.stack_settings import AddedDatabase, Amount, Engine, ServiceSettings, StackSettings, Variable
 
 _STACK_VARIABLE = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]*")
 _SECRET_VARIABLE = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
+_DATABASE = re.compile(r"[a-z]([a-z0-9-]{0,38}[a-z0-9])?")
 
 
 class VariableChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -36,6 +38,22 @@ class VariableChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
 VariableChanges = dict[str, str | VariableChange | None]
 
 
+class DatabaseChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
+    """A database with a generated password and a volume. If it exists, omitted fields stay as they are.
+
+    Attributes:
+        services: get the connection URL, as do their migrations, and start after the database. Null, the default,
+            means all but database servers, including later ones.
+        variable: for the URL; by default ``DATABASE_URL``, or ``REDIS_URL`` for Redis.
+        image: by default the cluster setting ``databases.ENGINE_image``.
+    """
+
+    engine: Engine
+    services: tuple[Name, ...] | UnsetType | None = UNSET
+    variable: str | None = None
+    image: Annotated[str, Meta(min_length=1, max_length=512)] | None = None
+
+
 class ServiceChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
     """Changes to the settings of one service. Null removes a setting, so that the value in the files applies again.
 
@@ -45,6 +63,7 @@ class ServiceChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         remove_routes: as ``DOMAIN/PATH``, or as ``DOMAIN`` for all its paths.
         resources: `cpu`, `memory`, `cpu_limit` and `memory_limit`, as in an app.
         spec: adds the service to the stack, or replaces an added one. Null deletes it, and keeps its volumes.
+        database: adds the service as a database, in place of `spec`. Adding a deleted one again finds its data.
     """
 
     variables: VariableChanges = {}
@@ -53,6 +72,7 @@ class ServiceChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     resources: dict[str, Amount | None] = {}
     replicas: Annotated[int, Meta(ge=0)] | UnsetType | None = UNSET
     spec: AppSpec | UnsetType | None = UNSET
+    database: DatabaseChange | None = None
 
     def removes(self, route: HttpRoute) -> bool:
         return any(matches_route(text, route.domain, route.path) for text in self.remove_routes)
@@ -103,6 +123,14 @@ def _list_problems(name: str, change: ServiceChange) -> Iterator[tuple[str, str]
             yield from ((f"resources.{field}", text) for field, text in given.problems())
     if isinstance(change.spec, AppSpec) and change.spec.name != name:
         yield "spec.name", f"expected {name!r}, got {change.spec.name!r}"
+    if change.database is not None:
+        if change.spec is not UNSET:
+            yield "database", "expected either this or `spec`"
+        if not _DATABASE.fullmatch(name):
+            yield "database", "expected a name of at most 40 lowercase letters, digits and dashes, as it is a host name"
+        variable = change.database.variable
+        if variable is not None and (not _SECRET_VARIABLE.fullmatch(variable) or variable.startswith(PREFIX)):
+            yield "database.variable", f"expected a name such as DATABASE_URL, got {variable[:80]!r}"
 
 
 def _map_values(changes: VariableChanges) -> dict[str, str]:
@@ -138,7 +166,15 @@ def _patch_service(settings: ServiceSettings, change: ServiceChange) -> ServiceS
         resources=resources,
         replicas=settings.replicas if change.replicas is UNSET else change.replicas,
         spec=settings.spec if change.spec is UNSET else replace(change.spec, routes=[]),
+        database=settings.database if change.database is None else _convert_database(change.database),
     )
+
+
+def _convert_database(change: DatabaseChange) -> AddedDatabase:
+    """`complete_databases` has filled in the defaults."""
+    assert change.variable is not None
+    assert change.services is not UNSET
+    return AddedDatabase(engine=change.engine, variable=change.variable, services=change.services)
 
 
 def _patch_variables(variables: Mapping[str, Variable], changes: VariableChanges) -> dict[str, Variable]:
@@ -157,7 +193,7 @@ def describe_changes(body: StackSettingsChange) -> Iterator[str]:
     """Yield the changed settings for the stack's history, without values."""
     yield from (f"variable {name}" for name in body.variables)
     for service, change in body.services.items():
-        yield from [f"service {service}"] * (change.spec is not UNSET)
+        yield from [f"{'database' if change.database else 'service'} {service}"] * (change.spec is not UNSET)
         yield from (f"variable {name} of {service}" for name in change.variables)
         yield from (f"domain {name}" for name in (*(each.domain for each in change.routes), *change.remove_routes))
         yield from (f"{name} of {service}" for name in change.resources)

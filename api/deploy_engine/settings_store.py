@@ -12,18 +12,20 @@ from collections.abc import Collection
 import msgspec
 from msgspec.structs import replace
 
+from api.deploy_engine.database_specs import make_spec
 from api.deploy_engine.secret_rows import find_secret, plan_write
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.http.errors import Conflict, InvalidRequest, Unavailable
 from api.specs.stored_inputs import rely_on
 from consensus.log.features import STACK_SETTINGS
-from consensus.model.app_spec import STACK_LABEL
+from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.ownership import AuthorRights
 from consensus.model.pipeline_stack import PipelineStack
 from consensus.model.secret import SecretUnavailable
 from consensus.model.stack_settings import (
     SETTINGS_SECRET,
+    AddedDatabase,
     ServiceSettings,
     StackSettings,
     Variable,
@@ -87,11 +89,19 @@ def _select_for_preview(production: StackSettings) -> StackSettings:
         name: ServiceSettings(
             routes=tuple(route for route in each.routes if route.basic_auth is None),
             resources=each.resources,
-            spec=each.spec and replace(each.spec, env={}, secrets=[], configs=[]),
+            spec=each.spec and _select_spec(each.spec, each.database),
+            database=each.database,
         )
         for name, each in production.services.items()
     }
     return StackSettings(services=services).compact()
+
+
+def _select_spec(spec: AppSpec, database: AddedDatabase | None) -> AppSpec:
+    """A database gets a new password, because the preview's namespace has none."""
+    if database is None:
+        return replace(spec, env={}, secrets=[], configs=[])
+    return make_spec(spec.name, database.engine, spec.image)
 
 
 def rely_on_settings(call: Call, stack: str, settings: StackSettings, version: int = 0) -> None:

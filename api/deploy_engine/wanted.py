@@ -137,6 +137,9 @@ class Wanted(Struct, frozen=True, kw_only=True):
 
         return replace(self, secrets=changed(self.secrets), configs=changed(self.configs))
 
+    def has_service(self, name: str) -> bool:
+        return any(each.name == name for spec in self.workloads for each in (spec, *spec.sidecars))
+
     @property
     def workloads(self) -> list[AppSpec | JobSpec]:
         return [*self.apps.values(), *self.jobs.values()]

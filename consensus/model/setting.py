@@ -15,6 +15,7 @@ import msgspec
 from msgspec import Struct, inspect
 
 from consensus.model.build_settings import BuildSettings
+from consensus.model.database_settings import DatabaseSettings
 from consensus.model.domain_settings import API_DOMAIN, DomainSettings
 from consensus.model.image_settings import ImageSettings
 from consensus.model.network import OverlaySettings
@@ -38,6 +39,7 @@ SECTIONS: Mapping[str, type[Struct]] = types.MappingProxyType(
         "logging": LoggingSettings,
         "domains": DomainSettings,
         "volumes": VolumeSettings,
+        "databases": DatabaseSettings,
         "auth": AuthSettings,
         "tls": TlsSettings,
     }
@@ -53,6 +55,7 @@ _LEVELS = {
     "volumes": 4,
     "volumes.undo_s": 5,
     "volumes.scrub_interval_s": 7,
+    "databases": 7,
     "auth": 4,
     "tls": 5,
     "logging.tenant_id": 4,

@@ -6,6 +6,8 @@ author's permissions. A deploy names the version that it used in `ReplacedObject
 
 from __future__ import annotations
 
+from typing import Literal
+
 import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
@@ -17,11 +19,20 @@ from consensus.model.secret_references import PREFIX, SHORTEST
 
 SETTINGS_SECRET = "hivemind.settings"
 Amount = int | float | str
+Engine = Literal["postgres", "mariadb", "redis"]
 
 
 class Variable(Struct, frozen=True, omit_defaults=True):
     value: str
     is_secret: bool = False
+
+
+class AddedDatabase(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """`services` get the connection URL as `variable`. None means all but database servers, including later ones."""
+
+    engine: Engine
+    variable: str
+    services: tuple[str, ...] | None = None
 
 
 class ServiceSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -32,6 +43,21 @@ class ServiceSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
     resources: dict[str, Amount] = {}
     replicas: int | None = None
     spec: AppSpec | None = None
+    database: AddedDatabase | None = None
+
+
+class Connection(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """What a service has got for an added database, and what it had as `variable` before.
+
+    Attributes:
+        adds_dependency: false if it had the database in `depends_on` already, or cannot wait for it.
+    """
+
+    variable: str
+    adds_dependency: bool = False
+    text: str | None = None
+    secrets: tuple[DataMount, ...] = ()
+    configs: tuple[DataMount, ...] = ()
 
 
 class FileValues(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -41,6 +67,7 @@ class FileValues(Struct, frozen=True, kw_only=True, omit_defaults=True):
         secrets, configs: the mounts that set one of the replaced variables.
         routes: those that settings replace, or to which they add a guard.
         added_ports: the container ports that only the routes of the settings need.
+        connections: by database.
     """
 
     env: dict[str, str] = {}
@@ -50,6 +77,7 @@ class FileValues(Struct, frozen=True, kw_only=True, omit_defaults=True):
     added_ports: tuple[int, ...] = ()
     resources: dict[str, Amount | None] = {}
     replicas: int | None = None
+    connections: dict[str, Connection] = {}
 
 
 class StackSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -59,12 +87,18 @@ class StackSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
         variables: fill ``${NAME}`` in the files, and stand in for ``.env``.
         hidden: by service.
         first_git_variables: those of a git stack when it got its first settings. Earlier deploys name no version.
+        retained_images: those of removed databases, whose data may need them again.
     """
 
     variables: dict[str, Variable] = {}
     services: dict[str, ServiceSettings] = {}
     hidden: dict[str, FileValues] = {}
     first_git_variables: dict[str, str] = {}
+    retained_images: dict[str, str] = {}
+
+    @property
+    def databases(self) -> dict[str, AddedDatabase]:
+        return {name: each.database for name, each in sorted(self.services.items()) if each.database is not None}
 
     @property
     def plain_variables(self) -> dict[str, str]:
@@ -89,6 +123,9 @@ class StackSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     def get_service(self, name: str) -> ServiceSettings:
         return self.services.get(name, _NO_SETTINGS)
+
+    def list_connections(self, service: str) -> dict[str, Connection]:
+        return self.hidden[service].connections if service in self.hidden else {}
 
     def without_routes(self) -> StackSettings:
         return replace(

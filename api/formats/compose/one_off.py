@@ -16,6 +16,7 @@ from api.deploy_engine.decrypted import DecryptedValues
 from api.deploy_engine.deploying import prepare
 from api.deploy_engine.execution import DeployedObject, execute
 from api.deploy_engine.second_writers import check_writers
+from api.deploy_engine.settings_store import load_settings
 from api.deploy_engine.stages import Plan
 from api.deploy_engine.substitutions import Variables
 from api.deploy_engine.wanted import Owner, Wanted
@@ -90,7 +91,7 @@ async def prepare_one_off(call: Call, stack: str, body: OneOffBody, secret_varia
     whole = await trio.to_thread.run_sync(translate_stack, call.state, body.compose, stack)
     if whole.refusals:
         raise InvalidRequest("; ".join(map(str, whole.refusals)))
-    whole, _ = spare_strangers(call.state, stack, whole, is_asked=True)
+    whole, _ = spare_strangers(call.state, stack, replace(whole, settings=load_settings(call, stack)), is_asked=True)
     service = body.service.lower()
     own = next((spec for spec in whole.workloads if service in (each.name for _, each in spec.containers)), None)
     if own is None:

@@ -11,7 +11,9 @@ import trio
 from msgspec import UNSET
 from msgspec.structs import asdict, replace
 
+from api.deploy_engine.added_databases import complete_databases
 from api.deploy_engine.changes import name_old_versions
+from api.deploy_engine.database_specs import name_volume
 from api.deploy_engine.deploying import conceal_variables, deploy
 from api.deploy_engine.execution import Deployed, execute, rehearse_plan
 from api.deploy_engine.route_guards import name_route
@@ -49,9 +51,10 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.http_route import matches_route
 from consensus.model.job import JobSpec
 from consensus.model.mounts import DataMount
+from consensus.model.namespace import in_command
 from consensus.model.secret_references import SHORTEST
 from consensus.model.stack_deploy import DeploySource, StackDeployStatus
-from consensus.model.stack_settings import StackSettings
+from consensus.model.stack_settings import ServiceSettings, StackSettings
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import refuse_level
 from consensus.queries import data_uses
@@ -108,10 +111,12 @@ async def _change_once(call: Call, stack: str, body: StackSettingsChange) -> Dep
     running = await trio.to_thread.run_sync(describe_running, state, stack)
     config = find_git_config(state, stack)
     _check_removals("variables", body.variables, {*present.variables, *(config.secret_variables if config else ())})
+    body = complete_databases(state, stack, body, present, running)
     _check_services(stack, body, present, running)
     # Git variables whose run has failed or is yet to come stay undeployed.
     named = {name: present.variables[name] for name in body.variables if name in present.variables}
     settings = patch_settings(replace(applied, variables=applied.variables | named), body)
+    settings = _retain_images(applied, settings, running)
     more = plan_git_variables(state, stack, settings, body.variables)
     warnings = list(_warn_of_short_secrets(settings, body.variables))
     if not (running.workloads or any(isinstance(each.spec, AppSpec) for each in body.services.values())):
@@ -119,6 +124,8 @@ async def _change_once(call: Call, stack: str, body: StackSettingsChange) -> Dep
         await (rehearse_plan if body.dry_run else execute)(call, [], operations)
         return Deployed([], [*warnings, f"stack {stack} has no services yet; its first deploy gets the settings"])
 
+    if any(each.database for each in body.services.values()) and not _has_own_services(running, settings):
+        warnings.append(f"stack {stack} has no other services yet; they get the URL at its first deploy")
     before = after = _select(running, ())
     if settings.variables != applied.variables or more:
         before, after, notes = await _reinterpolate(call, stack, applied, settings, body.variables)
@@ -144,6 +151,13 @@ async def _change_once(call: Call, stack: str, body: StackSettingsChange) -> Dep
         more=more,
     )
     return replace(done, warnings=[*warnings, *notes, *done.warnings])
+
+
+def _retain_images(applied: StackSettings, settings: StackSettings, running: Wanted) -> StackSettings:
+    removed = applied.databases.keys() - settings.databases.keys()
+    specs = filter(None, (running.apps.get(name) or applied.services[name].spec for name in sorted(removed)))
+    images = {name: image for name, image in settings.retained_images.items() if name not in settings.databases}
+    return replace(settings, retained_images=images | {spec.name: spec.image for spec in specs})
 
 
 def _refuse_unfinished_deploy(state: State, stack: str) -> None:
@@ -177,10 +191,14 @@ def _check_services(stack: str, body: StackSettingsChange, settings: StackSettin
         if isinstance(change.spec, AppSpec) and own.spec is None and merge.has_service(name):
             raise Conflict(f"{place}.spec: stack {stack!r} already has a service {name!r}; choose another name")
         is_known = merge.has_service(name) or name in settings.services or isinstance(change.spec, AppSpec)
-        if running.workloads and not is_known:
+        if _has_own_services(running, settings) and not is_known:
             known = ", ".join(sorted(merge.specs)[:20])
             raise NotFound(f"{place}: stack {stack!r} has no service {name!r}; its services are {known}")
         _check_removals(f"{place}.variables", change.variables, own.variables)
+        if change.database is not None and isinstance(clients := change.database.services, tuple):
+            _check_clients(f"{place}.database.services", clients, own, settings, running)
+        if (change.database or own.database) and isinstance(change.replicas, int) and change.replicas > 1:
+            raise InvalidRequest(f"{place}.replicas: expected 0 or 1, because two servers would damage the database")
         is_sized = isinstance(change.replicas, int)
         if (change.routes or is_sized) and merge.has_service(name) and name not in running.apps:
             raise InvalidRequest(f"{place}: {name} is a job or a sidecar, which has no domains or replicas of its own")
@@ -192,6 +210,21 @@ def _check_services(stack: str, body: StackSettingsChange, settings: StackSettin
                 matches_route(text, route.domain, route.path) for route in (*own.routes, *(app.routes if app else ()))
             ):
                 raise NotFound(f"{place}.remove_routes: {name} has no domain {text[:300]!r}")
+
+
+def _has_own_services(running: Wanted, settings: StackSettings) -> bool:
+    """A database may be added before the first deploy of the files."""
+    return any(spec.name not in settings.databases for spec in running.workloads)
+
+
+def _check_clients(
+    place: str, clients: Iterable[str], own: ServiceSettings, settings: StackSettings, running: Wanted
+) -> None:
+    """Before the first deploy of the files, the services are not known."""
+    known = sorted({*running.apps, *running.jobs} - settings.databases.keys())
+    chosen = own.database.services or () if own.database else ()
+    for name in (name for name in clients if known and name not in known and name not in chosen):
+        raise NotFound(f"{place}: expected some of {', '.join(known[:20])}, got {name!r}")
 
 
 def _warn_of_short_secrets(settings: StackSettings, names: Collection[str]) -> Iterator[str]:
@@ -276,6 +309,11 @@ def _merge(
         (replicas, merge.remove_replicas, merge.add_replicas),
     )
 
+    respecified = {name for name, each in body.services.items() if each.spec is not UNSET}
+    # Which services are migrations of which may change with any of them.
+    reconnected = set(merge.specs) if respecified or reinterpolated else variables & merge.specs.keys()
+    for name in reconnected:
+        merge.remove_connections(name, applied)
     for names, remove, _ in parts:
         for name in filter(merge.has_service, sorted(names)):
             remove(name, applied)
@@ -304,9 +342,25 @@ def _merge(
     for names, _, add in parts:
         for name in filter(merge.has_service, sorted(names)):
             add(name)
+    merge.add_connections((reconnected | respecified) & merge.specs.keys())
     merge.hidden = {name: each for name, each in merge.hidden.items() if merge.has_service(name)}
     merge.note_unused()
-    return merge.finish(), warnings
+    wanted = merge.finish()
+    assert wanted.settings is not None
+    return wanted, [*warnings, *_warn_of_disconnections(stack, applied, wanted.settings, merge.specs)]
+
+
+def _warn_of_disconnections(stack: str, old: StackSettings, new: StackSettings, names: Iterable[str]) -> Iterator[str]:
+    for name in sorted(names):
+        for database, each in old.list_connections(name).items():
+            if database not in new.list_connections(name):
+                yield f"{name} no longer gets the URL of {database} as {each.variable}"
+    for name in sorted(old.databases.keys() - new.databases.keys()):
+        volume = name_volume(name)
+        yield (
+            f"volume {volume} keeps the data of {name}, and adding the database again finds it;"
+            f" `hivemind volume delete {in_command(volume, stack)}` deletes it"
+        )
 
 
 def _apply_difference(spec: AppSpec | JobSpec, old: WorkloadSpec, new: WorkloadSpec) -> AppSpec | JobSpec:

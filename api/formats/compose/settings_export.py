@@ -8,12 +8,14 @@ import msgspec
 import yaml
 from msgspec.structs import replace
 
+from api.deploy_engine.database_specs import make_url, mount_password
 from api.deploy_engine.wanted import Wanted
 from api.formats.compose.files import ComposeFiles, LocalFile
 from api.formats.compose.stored_variables import write_variables
 from api.formats.text_files import decode_file
 from consensus.model.app_spec import AppSpec
 from consensus.model.quantity import memory_bytes
+from consensus.model.secret_references import PREFIX
 from consensus.model.stack_settings import ServiceSettings, StackSettings
 from runtime.tasks.container_spec import command_line
 
@@ -27,6 +29,8 @@ _SHORT_KEYS = {"cpu_limit": "cpus", "memory_limit": "mem_limit", "memory": "mem_
 """Docker Compose refuses a service whose short key differs from the one in `deploy`."""
 _TRANSLATED = {"name", "namespace", "image", "entrypoint", "command", "args", "env", "resources", "replicas", "volumes"}
 _TRANSLATED |= {"ports", "restart", "user", "working_dir", "labels"}
+_OF_DATABASES = {"secrets", "image_volumes"}
+"""A variable replaces the secret with the password."""
 
 
 class _Reset:
@@ -52,6 +56,8 @@ def add_settings(files: ComposeFiles, settings: StackSettings, running: Wanted) 
         files = replace(files, variables=text + write_variables(variables), environment=environment)
     known = {each.name for spec in running.workloads for _, each in spec.containers}
     services = {name: each for name, each in settings.services.items() if name in known}
+    clients = {name: settings.get_service(name) for name in sorted(known) if settings.list_connections(name)}
+    services = clients | services
     if not services:
         return files
     last = files.overrides[-1] if files.overrides else None
@@ -60,18 +66,35 @@ def add_settings(files: ComposeFiles, settings: StackSettings, running: Wanted) 
     document: dict[str, Any] = {
         "services": {name: _write_service(each, running.apps.get(name), texts) for name, each in services.items()}
     }
+    for name in clients:
+        _add_connections(document["services"][name], name, settings, running)
     added = [each.spec for each in services.values() if each.spec is not None]
     if volumes := [mount.name for spec in added for mount in spec.volumes]:
         document["volumes"] = {name: {} for name in volumes}
     remarks = ["The settings of the stack. A secret variable has no value here: set it in the shell or in .env."]
     for spec in added:
-        if lost := sorted(msgspec.to_builtins(spec).keys() - _TRANSLATED):
+        known_fields = _TRANSLATED | _OF_DATABASES if spec.name in settings.databases else _TRANSLATED
+        if lost := sorted(msgspec.to_builtins(spec).keys() - known_fields):
             remarks.append(f"{spec.name}: not exported: {', '.join(lost)}.")
     text += "\n" * (not text.endswith("\n")) + "---\n" + "".join(f"# {line}\n" for line in remarks)
-    text += yaml.dump(_escape(document), Dumper=_Dumper, sort_keys=False, allow_unicode=True, width=1 << 30)
+    written = yaml.dump(_escape(document), Dumper=_Dumper, sort_keys=False, allow_unicode=True, width=1 << 30)
+    for password in map(mount_password, settings.databases):
+        variable = (password.env or "").removeprefix(PREFIX)
+        written = written.replace(f"$$({password.env})", f"${{{variable}:-}}")
+        text += f"# Set {variable} to the password in the secret {password.name}.\n"
+    text += written
     if last is None:
         return replace(files, file=text)
     return replace(files, files={**files.files, last: LocalFile(content=text)})
+
+
+def _add_connections(service: dict[str, Any], name: str, settings: StackSettings, running: Wanted) -> None:
+    for database, each in settings.list_connections(name).items():
+        if database in running.apps:
+            service.setdefault("environment", {})[each.variable] = make_url(
+                database, settings.databases[database].engine
+            )
+            service.setdefault("depends_on", {})[database] = {"condition": "service_started"}
 
 
 def _write_service(settings: ServiceSettings, app: AppSpec | None, texts: str) -> dict[str, Any]:

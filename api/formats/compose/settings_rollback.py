@@ -124,7 +124,7 @@ async def _restore_all(
 def _keep_additions(
     state: State, stack: str, objects: ReplacedObjects, applied: StackSettings, earlier: StackSettings
 ) -> tuple[ReplacedObjects, StackSettings, list[str]]:
-    """Return `objects` and the `earlier` settings with the routes and the added services of today, and warnings."""
+    """Return `objects` and the `earlier` settings with today's routes, added services and databases, and warnings."""
     added = {name for name, each in applied.services.items() if each.spec is not None}
     removed = {name for name, each in earlier.services.items() if each.spec is not None} - added
     services = {
@@ -134,19 +134,25 @@ def _keep_additions(
         for name in sorted({*earlier.services, *applied.services} - removed)
     }
     hidden = earlier.hidden | {name: each for name, each in applied.hidden.items() if name in added}
-    settings = replace(earlier, services=services, hidden=hidden)
+    settings = replace(earlier, services=services, hidden=hidden, retained_images=applied.retained_images)
     running = describe_running(state, stack)
     restored = {name: spec for name, spec in objects.apps.items() if name not in added | removed}
     apps = {name: spec for name, spec in {**running.apps, **restored}.items() if spec is not None}
-    merge = SettingsMerge(stack, replace(running, apps=apps), settings)
+    jobs = {name: spec for name, spec in {**running.jobs, **objects.jobs}.items() if spec is not None}
+    merge = SettingsMerge(stack, replace(running, apps=apps, jobs=jobs), settings)
     for name in apps:
         merge.remove_routes(name, earlier if name in restored else applied)
     merge.add_routes()
+    for name in list(merge.specs):
+        merge.remove_connections(name, earlier if name in restored or name in objects.jobs else applied)
+    merge.add_connections(list(merge.specs))
     merge.note_unused()
     wanted = merge.finish()
     assert wanted.settings is not None
     rerouted = {name: spec for name, spec in wanted.apps.items() if spec != apps[name]}
-    return replace(objects, apps=restored | rerouted), wanted.settings, list(map(str, merge.notes))
+    reconnected = {name: spec for name, spec in wanted.jobs.items() if spec != jobs[name]}
+    objects = replace(objects, apps=restored | rerouted, jobs=objects.jobs | reconnected)
+    return objects, wanted.settings, list(map(str, merge.notes))
 
 
 def _list_changed(old: Mapping[str, Variable], new: Mapping[str, Variable]) -> list[str]:

@@ -10,6 +10,7 @@ import msgspec
 import trio
 from msgspec import Struct
 
+from api.deploy_engine.database_specs import mount_password, name_volume
 from api.deploy_engine.reverts import map_deployed_apps
 from api.deploy_engine.settings_merge import SettingsMerge
 from api.deploy_engine.settings_store import find_git_config, load_settings
@@ -28,11 +29,11 @@ from consensus.model.expansion import TooLarge
 from consensus.model.http_route import HttpRoute
 from consensus.model.secret_references import PREFIX, REFERENCE, SHORTEST
 from consensus.model.side_container import SideContainer
-from consensus.model.stack_settings import Amount, FileValues, StackSettings, Variable
+from consensus.model.stack_settings import Amount, Engine, FileValues, StackSettings, Variable
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.stack_deploys import find_row
 
-Source = Literal["setting", "files", "template", "secret", "manual"]
+Source = Literal["setting", "files", "template", "secret", "manual", "database"]
 
 
 class StackVariable(Struct, frozen=True, kw_only=True):
@@ -42,6 +43,7 @@ class StackVariable(Struct, frozen=True, kw_only=True):
         service: null for a stack variable, which fills ``${NAME}`` in the files.
         value: null if it is secret.
         source: `secret` is a secret that the git settings name. The next deploy of the files reverts a `manual` one.
+            `database` is the URL of an added database, or a variable of its server.
         overrides: whether the setting hides a value in the files.
         unused: whether its service is gone, or the files do not use it.
     """
@@ -80,6 +82,22 @@ class StackServiceSettings(Struct, frozen=True, kw_only=True):
     unused: bool
 
 
+class StackDatabase(Struct, frozen=True, kw_only=True):
+    """An added database.
+
+    Attributes:
+        services: those that have its URL as `variable`.
+        password_secret: the secret with its password.
+    """
+
+    name: str
+    engine: Engine
+    variable: str
+    services: list[str]
+    volume: str
+    password_secret: str
+
+
 class StackSettingsAnswer(Struct, frozen=True, kw_only=True):
     """The variables and routes of a stack, whatever their source, and its other settings."""
 
@@ -87,6 +105,7 @@ class StackSettingsAnswer(Struct, frozen=True, kw_only=True):
     variables: list[StackVariable]
     routes: list[StackRoute]
     services: list[StackServiceSettings]
+    databases: list[StackDatabase]
 
 
 async def describe_settings(call: Call, stack: str) -> StackSettingsAnswer:
@@ -119,6 +138,19 @@ async def describe_settings(call: Call, stack: str) -> StackSettingsAnswer:
                     unused=not has_service(name),
                 )
                 for name, each in sorted(settings.services.items())
+            ],
+            databases=[
+                StackDatabase(
+                    name=name,
+                    engine=each.engine,
+                    variable=each.variable,
+                    services=sorted(
+                        one.name for one in running.workloads if name in settings.list_connections(one.name)
+                    ),
+                    volume=name_volume(name),
+                    password_secret=mount_password(name).name,
+                )
+                for name, each in settings.databases.items()
             ],
         )
 
@@ -170,7 +202,8 @@ def _describe_service_variables(
     for service in sorted({*settings.services, *containers}):
         container = containers.get(service)
         own, hidden = settings.get_service(service), settings.hidden.get(service, FileValues())
-        source: Source = origin if own.spec is None else "setting"
+        source: Source = "database" if own.database else origin if own.spec is None else "setting"
+        urls = {each.variable: each for each in hidden.connections.values()}
         replaced = {*hidden.env, *(each.env for each in (*hidden.secrets, *hidden.configs))}
         found = {
             name: _describe_setting(name, service, each, overrides=name in replaced, unused=container is None)
@@ -190,7 +223,8 @@ def _describe_service_variables(
                     service=service,
                     value=None if is_secret else text,
                     secret=is_secret,
-                    source="manual" if is_manual else source,
+                    source="manual" if is_manual else "database" if name in urls else source,
+                    overrides=name in urls and bool(urls[name].text or urls[name].secrets or urls[name].configs),
                 )
         yield from (found[name] for name in sorted(found))
 

@@ -24,6 +24,9 @@ def spare_strangers(state: State, stack: str, wanted: Wanted, *, is_asked: bool)
     rows = [row for table in ("apps", "jobs") for row in list_labelled(state, table, stack, LABEL, stack)]
     numbers = {short(row.name): row.spec.labels.get(PROJECT_LABEL, "") for row in rows}
     known = {*wanted.apps, *wanted.jobs, *(name for kind, name in wanted.spared if kind in _KINDS)}
+    # Added services belong to no project, and may be older than the first one.
+    services = {} if wanted.settings is None else wanted.settings.services
+    numbers = {name: number for name, number in numbers.items() if name not in services or services[name].spec is None}
     own = {number for name, number in numbers.items() if name in known}
     if not own and numbers and is_asked:
         own = {next(number for number in map(str, count(2)) if number not in numbers.values())}

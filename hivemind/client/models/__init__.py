@@ -356,6 +356,7 @@ from hivemind.client.models.stack_runs import (
 )
 from hivemind.client.models.stack_settings import (
     BuildSettings,
+    StackDatabase,
     StackRoute,
     StackServiceSettings,
     StackSettings,
@@ -616,6 +617,7 @@ __all__ = [
     "Stack",
     "StackBackup",
     "StackBackupResult",
+    "StackDatabase",
     "StackDeploy",
     "StackDeployAdoption",
     "StackDeployChange",

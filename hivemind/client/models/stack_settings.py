@@ -8,6 +8,22 @@ from typing import Any
 from msgspec import Struct
 
 
+class StackDatabase(Struct, frozen=True, kw_only=True):
+    """An added database.
+
+    Attributes:
+        services: those that have its URL as `variable`.
+        password_secret: the secret with its password.
+    """
+
+    name: str
+    engine: str
+    variable: str
+    services: list[str]
+    volume: str
+    password_secret: str
+
+
 class StackRoute(Struct, frozen=True, kw_only=True):
     """A route of a service. `source` and `unused` are as for a variable."""
 
@@ -40,6 +56,7 @@ class StackVariable(Struct, frozen=True, kw_only=True):
         service: null for a stack variable, which fills ``${NAME}`` in the files.
         value: null if it is secret.
         source: `secret` is a secret that the git settings name. The next deploy of the files reverts a `manual` one.
+            `database` is the URL of an added database, or a variable of its server.
         overrides: whether the setting hides a value in the files.
         unused: whether its service is gone, or the files do not use it.
     """
@@ -60,6 +77,7 @@ class StackSettings(Struct, frozen=True, kw_only=True):
     variables: list[StackVariable]
     routes: list[StackRoute]
     services: list[StackServiceSettings]
+    databases: list[StackDatabase]
 
 
 class BuildSettings(Struct, frozen=True, kw_only=True):

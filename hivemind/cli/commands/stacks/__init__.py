@@ -3,6 +3,7 @@
 apply.py     ``hivemind apply`` and ``hivemind delete``: Kubernetes manifests
 catalog.py   ``hivemind catalog …``: stacks from templates
 deploys.py   ``hivemind stack wait``, ``cancel``, ``history`` and ``rollback``
+databases.py ``hivemind database add`` and ``rm``
 env.py       ``hivemind env …``: the variables in a stack's settings
 git.py       the flags and commands for stacks that follow a git repository
 previews.py  ``hivemind stack previews …``: copies of a stack for pull requests

@@ -9,16 +9,15 @@ from typing import Any
 import click
 
 from hivemind.cli.commands.stacks.deploys import make_timeout_option
-from hivemind.cli.commands.stacks.settings import change_settings, fetch_settings
+from hivemind.cli.commands.stacks.settings import STACK_OPTION, change_settings, choose_stack, fetch_settings
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
 from hivemind.cli.templates.rows import Row, list_options
-from hivemind.deploying.compose_files import has_project, resolve_stack
 from hivemind.terminal.remarks import warn
 
 _COLUMNS = {"NAME": "name", "SERVICE": "service", "VALUE": "value", "SOURCE": "source", "NOTE": "note"}
 _TARGET = (
-    click.option("--stack", metavar="NAME", help="Stack (default: --namespace, or the current compose project)."),
+    STACK_OPTION,
     click.option("--service", metavar="NAME", help="Only this service's environment."),
 )
 _add_change_options = combine_options(
@@ -42,16 +41,6 @@ def env() -> None:
     """
 
 
-def _choose_stack(session: Session, stack: str | None) -> str:
-    if stack is not None:
-        return resolve_stack(stack)
-    if not session.namespace_by_flag and has_project():
-        return resolve_stack(".")
-    if session.namespace is None:
-        raise click.UsageError("this directory has no compose file; name the stack with --stack")
-    return session.namespace
-
-
 def _make_readable(row: Row) -> Row:
     note = "unused" if row["unused"] else "overrides the files" if row["overrides"] else None
     return {**row, "value": "(secret)" if row["secret"] else row["value"].replace("\n", "\\n"), "note": note}
@@ -62,7 +51,7 @@ def _make_readable(row: Row) -> Row:
 @list_options(_COLUMNS, readable=_make_readable, optional=("NOTE",))
 def ls(session: Session, stack: str | None, service: str | None) -> list[Row]:
     """List the variables of a stack and its services, with their sources."""
-    rows = fetch_settings(session, _choose_stack(session, stack))["variables"]
+    rows = fetch_settings(session, choose_stack(session, stack))["variables"]
     return [row for row in rows if service is None or row["service"] == service.lower()]
 
 
@@ -71,7 +60,7 @@ def _change(
 ) -> None:
     changes = {"variables": variables}
     body = changes if service is None else {"services": {service.lower(): changes}}
-    change_settings(session, _choose_stack(session, stack), body, **options)
+    change_settings(session, choose_stack(session, stack), body, **options)
 
 
 def _set(session: Session, values: Mapping[str, str], secret: bool | None, options: Mapping[str, Any]) -> None:

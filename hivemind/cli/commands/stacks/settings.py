@@ -5,13 +5,30 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+import click
+
 from hivemind.cli.commands.stacks import deploys
 from hivemind.cli.connection.session import Session
 from hivemind.client.address import path_part
 from hivemind.client.errors import ApiError
+from hivemind.deploying.compose_files import has_project, resolve_stack
 from hivemind.deploying.submission import DeployMode, Submission
 from hivemind.terminal.remarks import print_remark, warn
 from hivemind.watching.changes import show_changes
+
+STACK_OPTION = click.option(
+    "--stack", metavar="NAME", help="Stack (default: --namespace, or the current compose project)."
+)
+
+
+def choose_stack(session: Session, stack: str | None) -> str:
+    if stack is not None:
+        return resolve_stack(stack)
+    if not session.namespace_by_flag and has_project():
+        return resolve_stack(".")
+    if session.namespace is None:
+        raise click.UsageError("this directory has no compose file; name the stack with --stack")
+    return session.namespace
 
 
 def fetch_settings(session: Session, stack: str) -> dict[str, Any]:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 import click
 from msgspec.structs import replace
 
+from hivemind.cli.commands.stacks.databases import add, rm
 from hivemind.cli.commands.volumes.losses import add_yes_option, announce_loss, confirm, may_ask
 from hivemind.cli.commands.volumes.requests import copy_data
 from hivemind.cli.connection.own_namespace import change_own
@@ -47,7 +48,11 @@ _STAGES = {
 
 @click.group()
 def database() -> None:
-    """Manage PostgreSQL databases: see `hivemind help postgres`."""
+    """Add databases to stacks, and manage PostgreSQL: see `hivemind help postgres`."""
+
+
+database.add_command(add)
+database.add_command(rm)
 
 
 def _format_row(row: Row) -> Row:

@@ -142,6 +142,7 @@ class Record:
     projects: dict[int, Project] = field(default_factory=dict)
     operations: list[Operation] = field(default_factory=list)
     containers: list[Container] = field(default_factory=list)
+    database_passwords: dict[str, str] = field(default_factory=dict)
     violation: Violation | None = None
     lines: list[str] = field(default_factory=list)
     closing_s: float = math.inf

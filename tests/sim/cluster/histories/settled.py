@@ -9,7 +9,7 @@ import trio
 
 from tests.sim.cluster.histories.project import STACK, Project
 from tests.sim.cluster.histories.record import Container, Effect, Operation, Record
-from tests.sim.cluster.histories.settings import find_lost_setting
+from tests.sim.cluster.histories.settings import DATABASE, find_lost_setting
 from tests.sim.cluster.histories.user import User
 from tests.sim.cluster.histories.versions import list_possible_versions, may_be_mixed
 
@@ -52,7 +52,11 @@ async def find_untruth(user: User) -> Complaint | None:
 
 async def _map_stored_versions(user: User) -> dict[str, int]:
     """Return the version in the spec of each service. A one-shot's version is what the next start would run."""
-    return {each["name"]: int(each["image"].rpartition(":")[2]) for each in await user.list("/apps")}
+    return {
+        each["name"]: int(each["image"].rpartition(":")[2])
+        for each in await user.list("/apps")
+        if each["name"] != DATABASE
+    }
 
 
 def _map_versions(project: Project) -> dict[str, int]:

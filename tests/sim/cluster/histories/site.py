@@ -14,6 +14,7 @@ from tests.sim.cluster.histories.availability import Availability
 from tests.sim.cluster.histories.data import Ledger, check_writers
 from tests.sim.cluster.histories.project import STACK
 from tests.sim.cluster.histories.record import Container, Record
+from tests.sim.cluster.histories.settings import DATABASE_PASSWORD, read_secrets
 from tests.support.simulated.programs import Process, Program
 
 _SHUTDOWN_S = 1.0
@@ -34,7 +35,12 @@ class Site:
 
     @property
     def programs(self) -> dict[str, Program]:
-        return {"db": self._run_db, "web": self._run_web, "migrate": self._run_migration}
+        return {
+            "db": self._run_db,
+            "web": self._run_web,
+            "migrate": self._run_migration,
+            "redis-server": self._run_added,
+        }
 
     async def keep_writing(self) -> None:
         while True:
@@ -62,6 +68,14 @@ class Site:
             db.is_serving = True
             await trio.sleep_forever()
         return 0
+
+    async def _run_added(self, process: Process) -> int:
+        """An added database. As PostgreSQL does, it keeps the password of its first start in its data."""
+        (folder,) = process.volumes.values()
+        if not (file := folder / "password").exists():
+            file.write_text(read_secrets(process)[DATABASE_PASSWORD])
+        self._record.database_passwords[process.spec.labels[labels.APP].partition("/")[0]] = file.read_text()
+        return await process.serve()
 
     async def _run_web(self, process: Process) -> int:
         async with self._track(process) as web:

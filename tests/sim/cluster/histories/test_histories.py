@@ -12,6 +12,7 @@ from tests.sim.cluster.histories.runner import Result, run_history
 pytestmark = pytest.mark.slow
 
 REGRESSIONS = [
+    "1 plain+; set database; settle; redeploy first; settle; restore; settle; set database",
     "1 pooled+; set variable; settle; deploy; settle; set domain; settle; rollback-data; settle; restore",
     "1 plain+; deploy bad-migration; settle; backup; restore",
     "1 plain+; deploy; until migrating; rollback",

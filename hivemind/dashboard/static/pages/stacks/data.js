@@ -13,12 +13,10 @@ import { columnsOf } from "../volumes.js";
 import { FOLLOW_LAGS } from "../volumes/copies.js";
 import { FOLLOW_DATABASES, Protection as DatabaseProtection } from "../volumes/databases.js";
 import { Schedules } from "../volumes/schedules.js";
+import { AddDatabase, ENGINES, RemoveDatabase } from "./add-database.js";
 import { StackTable, locateRows } from "./contents.js";
 import { StackDurability } from "./durability.js";
 import { Protection, Survival } from "./protection.js";
-
-/** @type {Record<string, string>} */
-const ENGINES = { postgres: "PostgreSQL", mariadb: "MariaDB", redis: "Redis" };
 
 /** @param {{stack: any}} props */
 export function Data({ stack }) {
@@ -46,7 +44,7 @@ function Databases({ stack }) {
   const isLoading = !error && ((seesSettings && !settings.data) || (seesManaged && !managed.rows));
   const [added, states] = [settings.data?.databases, managed.rows].map((rows) => new Map((rows ?? []).map((/** @type {any} */ one) => [one.name, one])));
   const names = [...new Set([...added.keys(), ...states.keys()])].sort();
-  return html`<${Panel} title="Databases">
+  return html`<${Panel} title="Databases" actions=${seesSettings && html`<${AddDatabase} stack=${stack} databases=${names} />`}>
     <${Problem} error=${error} />
     ${isLoading
       ? html`<${Loading} />`
@@ -66,5 +64,6 @@ function Database({ stack, name, added, state }) {
       <p class="states"><${Status} of=${service?.status ?? "not deployed"} />${state && html`<${DatabaseProtection} database=${state} />`}</p>
       <p class="faint">${!added ? "from the files" : added.services.length ? html`<code>${added.variable}</code> in ${added.services.join(", ")}` : "not connected to a service"}</p>
     </div>
+    ${added && html`<${RemoveDatabase} stack=${stack} database=${added} />`}
   </li>`;
 }

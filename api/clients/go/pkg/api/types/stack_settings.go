@@ -8,6 +8,7 @@ type StackSettings struct {
 	Variables []StackVariable        `json:"variables"`
 	Routes    []StackRoute           `json:"routes"`
 	Services  []StackServiceSettings `json:"services"`
+	Databases []StackDatabase        `json:"databases"`
 }
 
 // StackVariable is a variable of a stack or of one of its services.
@@ -19,6 +20,7 @@ type StackVariable struct {
 	Value  string `json:"value"`
 	Secret bool   `json:"secret"`
 	// Source: Secret is a secret that the git settings name. The next deploy of the files reverts a manual one.
+	// database is the URL of an added database, or a variable of its server.
 	Source string `json:"source"`
 	// Overrides: whether the setting hides a value in the files.
 	Overrides bool `json:"overrides"`
@@ -44,6 +46,18 @@ type StackServiceSettings struct {
 	// Spec: the spec of an added service; null for a service in the files.
 	Spec   map[string]any `json:"spec"`
 	Unused bool           `json:"unused"`
+}
+
+// StackDatabase is an added database.
+type StackDatabase struct {
+	Name     string `json:"name"`
+	Engine   string `json:"engine"`
+	Variable string `json:"variable"`
+	// Services: those that have its URL as Variable.
+	Services []string `json:"services"`
+	Volume   string   `json:"volume"`
+	// PasswordSecret: the secret with its password.
+	PasswordSecret string `json:"password_secret"`
 }
 
 // StackSettingsChange is the body of PATCH /stacks/{stack_name}/settings. Changes to the settings of a stack. Settings
@@ -80,6 +94,20 @@ type ServiceChange struct {
 	Replicas  *int                `json:"replicas,omitempty"`
 	// Spec: adds the service to the stack, or replaces an added one. Null deletes it, and keeps its volumes.
 	Spec *Deployment `json:"spec,omitempty"`
+	// Database: adds the service as a database, in place of Spec. Adding a deleted one again finds its data.
+	Database *DatabaseChange `json:"database,omitempty"`
+}
+
+// DatabaseChange is a database with a generated password and a volume. If it exists, omitted fields stay as they are.
+type DatabaseChange struct {
+	Engine string `json:"engine"`
+	// Services: get the connection URL, as do their migrations, and start after the database. Null, the default, means
+	// all but database servers, including later ones.
+	Services []string `json:"services,omitempty"`
+	// Variable: for the URL; by default DATABASE_URL, or REDIS_URL for Redis.
+	Variable string `json:"variable,omitempty"`
+	// Image: by default the cluster setting databases.ENGINE_image.
+	Image string `json:"image,omitempty"`
 }
 
 // StackVariables is the values with which a client fills in a stack's files. Secret ones are references, which nodes

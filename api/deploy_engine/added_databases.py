@@ -1,0 +1,142 @@
+"""The parts of a stack's added databases that depend on the cluster: image, password, volume and networks."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Iterable
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from api.deploy_engine.database_specs import ENGINE_LABEL, get_default_variable, make_spec, mount_password, name_volume
+from api.deploy_engine.settings_patch import DatabaseChange, StackSettingsChange
+from api.deploy_engine.wanted import ComposeContent, Wanted
+from api.http.errors import Conflict
+from consensus.model.app_spec import STACK_LABEL, AppSpec
+from consensus.model.database import guess_major
+from consensus.model.database_settings import DatabaseSettings
+from consensus.model.namespace import in_command
+from consensus.model.setting import section_of
+from consensus.model.stack_settings import StackSettings
+from consensus.model.volume_group import PolicyRequest
+from consensus.model.workload import WorkloadSpec
+from consensus.queries.namespaces import map_namespaces
+from consensus.queries.stack_deploys import find_row
+from consensus.queries.volume_groups import count_pool_hosts, make_database_policy
+from consensus.store.names import find_or_make_key
+from consensus.store.state import State
+
+_PASSWORD_BYTES = 24
+
+
+def complete_databases(
+    state: State, stack: str, body: StackSettingsChange, settings: StackSettings, running: Wanted
+) -> StackSettingsChange:
+    """Return `body` with the spec and all fields of each database that it adds or changes. Raises Conflict."""
+    services = dict(body.services)
+    for name, change in body.services.items():
+        if (given := change.database) is None:
+            continue
+        own, app = settings.get_service(name), running.apps.get(name)
+        if own.database is None or own.spec is None:
+            _check_new(state, stack, name, given, is_taken=own.spec is not None or running.has_service(name))
+            default = getattr(section_of(state.settings, DatabaseSettings), f"{given.engine}_image")
+            has_data = find_row(state, "volumes", stack, name_volume(name)) is not None
+            image = given.image or (has_data and settings.retained_images.get(name)) or default
+            spec, variable, clients = make_spec(name, given.engine, image), get_default_variable(given.engine), None
+        elif own.database.engine != given.engine:
+            raise Conflict(f"services.{name}.database.engine: {name} is {own.database.engine}; choose another name")
+        else:
+            spec = _keep_image(own.spec, app)
+            spec = _change_image(stack, spec, given.image or spec.image)
+            variable, clients = own.database.variable, own.database.services
+        clients = clients if given.services is UNSET else given.services
+        database = replace(given, variable=given.variable or variable, services=clients)
+        services[name] = replace(change, spec=spec, database=database)
+    return replace(body, services=services)
+
+
+def _check_new(state: State, stack: str, name: str, given: DatabaseChange, *, is_taken: bool) -> None:
+    if is_taken:
+        raise Conflict(f"services.{name}: stack {stack!r} already has a service {name!r}; choose another name")
+    volume = find_row(state, "volumes", stack, name_volume(name))
+    if volume is not None and volume.labels.get(ENGINE_LABEL) != given.engine:
+        raise Conflict(
+            f"services.{name}: volume {name_volume(name)} exists, and is not from an added {given.engine} database;"
+            " choose another name"
+        )
+
+
+def _change_image(stack: str, spec: AppSpec, image: str) -> AppSpec:
+    majors = {guess_major(spec.image), guess_major(image)} - {None}
+    if spec.database is not None and len(majors) > 1:
+        raise Conflict(
+            f"services.{spec.name}.database.image: another major version cannot read the data; convert it with"
+            f" `hivemind database upgrade {in_command(spec.name, stack)} --image {image}`"
+        )
+    return replace(spec, image=image)
+
+
+def _keep_image(spec: AppSpec, running: AppSpec | None) -> AppSpec:
+    """The data may need the running image, as after `database upgrade`."""
+    return spec if running is None else replace(spec, image=running.image)
+
+
+def list_missing_databases(state: State, stack: str, wanted: Wanted) -> list[str]:
+    """Return the added databases that neither run nor are wanted, as for a one-off command after `stack rm`."""
+    names = () if wanted.settings is None else wanted.settings.databases
+    return [name for name in names if name not in wanted.apps and find_row(state, "apps", stack, name) is None]
+
+
+def provide_databases(state: State, stack: str, wanted: Wanted) -> Wanted:
+    """Return `wanted` with what its added databases need. Raises Conflict."""
+    if (settings := wanted.settings) is None or not (names := sorted(settings.databases.keys() & wanted.apps.keys())):
+        return wanted
+    apps, volumes, contents = dict(wanted.apps), dict(wanted.volumes), dict(wanted.secrets)
+    policies, services = dict(wanted.volume_policies), dict(settings.services)
+    for name in names:
+        app, own = find_row(state, "apps", stack, name), settings.services[name]
+        running = None if app is None else app.spec
+        if wanted.from_files and own.spec is not None:
+            apps[name] = _keep_image(apps[name], running)
+            services[name] = replace(own, spec=_keep_image(own.spec, running))
+        clients = (spec for spec in wanted.workloads if name in settings.list_connections(spec.name))
+        networks = _choose_networks(stack, () if running is None else running.networks, clients)
+        apps[name] = replace(apps[name], networks=networks)
+        volume, password = name_volume(name), mount_password(name).name
+        has_volume = find_row(state, "volumes", stack, volume) is not None
+        if volume in volumes and not has_volume:
+            labels = {**volumes[volume].labels, ENGINE_LABEL: settings.databases[name].engine}
+            volumes[volume] = replace(volumes[volume], labels=labels)
+            # The cluster does this by itself for a managed PostgreSQL.
+            if apps[name].database is None and (request := _request_protection(state, stack, volume)):
+                policies.setdefault(volume, request)
+        if find_row(state, "secrets", stack, password) is None:
+            if has_volume:
+                raise Conflict(
+                    f"database {name}: volume {volume} exists, but the secret with its password was deleted. Create it"
+                    f" again with `hivemind secret create {in_command(password, stack)}`, or choose another name"
+                )
+            contents[password] = ComposeContent(content=secrets.token_hex(_PASSWORD_BYTES), labels={STACK_LABEL: stack})
+    settings = replace(settings, services=services)
+    return replace(wanted, apps=apps, volumes=volumes, secrets=contents, volume_policies=policies, settings=settings)
+
+
+def _choose_networks(stack: str, present: Iterable[str], clients: Iterable[WorkloadSpec]) -> list[str]:
+    """A database stays in its networks, because a deploy may have only some of its clients."""
+    joined = {f"{stack}_default", *present}
+    for client in clients:
+        if client.networks and joined.isdisjoint(client.networks):
+            # An external network would let other stacks connect.
+            joined.add(min(client.networks, key=lambda each: not each.startswith(f"{stack}_")))
+    return sorted(joined)
+
+
+def _request_protection(state: State, stack: str, volume: str) -> PolicyRequest | None:
+    if not (hosts := count_pool_hosts(state, stack)):
+        return None
+    copies = make_database_policy(
+        state, find_or_make_key(map_namespaces(state, "volumes"), stack, volume), hosts
+    ).copies
+    # Without a number, a replica is added when the cluster grows.
+    return PolicyRequest(pooled=True, copies=copies if copies > 1 else None)

@@ -1,0 +1,19 @@
+"""The images of the databases that are added to stacks: `databases.*`."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from msgspec import Meta, Struct
+
+_Image = Annotated[
+    str, Meta(pattern=r"\A[^\s]+\Z", max_length=512, extra_json_schema={"expected": "an image such as postgres:17"})
+]
+
+
+class DatabaseSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Each field is a separate setting, whose description is for users. Existing databases keep their images."""
+
+    postgres_image: Annotated[_Image, Meta(description="the image for `database add postgres`")] = "postgres:17"
+    mariadb_image: Annotated[_Image, Meta(description="the image for `database add mariadb`")] = "mariadb:11.4"
+    redis_image: Annotated[_Image, Meta(description="the image for `database add redis`")] = "redis:7.4"
