@@ -16,6 +16,7 @@ IGNORING_KEYS = frozenset(
         "POST /images/build",
         "POST /images/check-login",
         "POST /stacks/{stack_name}/compose",
+        "POST /stacks/{stack_name}/inspect",
         "POST /variables/parse",
     }
 )

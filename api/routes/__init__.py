@@ -8,6 +8,7 @@ tenant_contents.py   the operations that delete everything in a tenant's namespa
 top_level_domains.py  detects namespace names that would shadow public or local domains in containers
 
 apps.py              apps; deployments.py: their changes and history; app_requests.py: their access logs
+new_stacks.py        free names, offered domains, and reading a repository before a deploy
 stacks.py            compose projects; git_stacks.py: their repositories; manifests.py: Kubernetes manifests
 stack_deploys.py     a stack's deploys; stack_history.py: one list of them, its builds and its restores
 variables.py         parses the text of a .env file

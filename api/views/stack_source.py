@@ -8,7 +8,7 @@ from api.views.owner import name_owner
 from api.views.pipeline_run import message_of
 from consensus.apply.pipeline_run import runs_of
 from consensus.encoding.timestamp import format_utc
-from consensus.model.pipeline import PipelineSpec
+from consensus.model.pipeline import FIRST_POLL_INTERVAL, PipelineSpec
 from consensus.model.pipeline_run import PipelineRun, PipelineRunStatus
 from consensus.model.pipeline_stack import PipelineStack
 from consensus.model.quantity import Duration
@@ -106,7 +106,7 @@ def describe_source(state: State, stack: str) -> StackSource | None:
         path=pipeline.spec.stack_config.path,
         owner=name_owner(state, "pipeline", pipeline.name),
         has_webhook=bool(pipeline.hook),
-        poll_interval=pipeline.spec.poll_interval,
+        poll_interval=pipeline.spec.poll_interval or (FIRST_POLL_INTERVAL if pipeline.is_waiting_for_webhook else None),
         commit_hash=None if deployed is None else deployed.commit.hash or None,
         commit_message=None if deployed is None or not deployed.commit.hash else deployed.commit.message,
         deployed_at=None if deployed is None else format_utc(deployed.at_s),

@@ -796,6 +796,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (VolumePolicy, "sync_interval_s"): SYNC_INTERVALS,
     (PolicyRequest, "sync_interval"): SYNC_INTERVALS,
     (Pipeline, "installed"): STACK_STATES,
+    (PipelineStack, "poll_until_webhook"): 7,
     **{(kind, "position"): STACK_STATES for kind in (PipelineRun, Restore)},
     (VolumePolicy, "auto_copies"): GROWING_PROTECTION,
     (VolumePolicy, "growth_problem"): GROWING_PROTECTION,

@@ -99,6 +99,8 @@ class PipelineRuns(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     history: Annotated[int, Meta(ge=1, le=200)] = 50
 
 
+FIRST_POLL_INTERVAL = "1m"
+"""Of a stack that polls until it has a webhook."""
 BACKUP_POLL_S = 300.0
 
 
@@ -332,7 +334,13 @@ class Pipeline(Struct, frozen=True, kw_only=True, omit_defaults=True):
         """The seconds between polls; None if there are none. Stacks poll beside a webhook, whose calls get lost."""
         if self.spec.poll_interval is not None:
             return duration_s(self.spec.poll_interval)
+        if self.is_waiting_for_webhook:
+            return duration_s(FIRST_POLL_INTERVAL)
         return BACKUP_POLL_S if self.hook and self.spec.stack_config is not None and self.newest else None
+
+    @property
+    def is_waiting_for_webhook(self) -> bool:
+        return not self.hook and self.spec.stack_config is not None and self.spec.stack_config.poll_until_webhook
 
     def name_image(self, commit: Commit) -> str:
         """Return the name under which the image of `commit` is stored."""

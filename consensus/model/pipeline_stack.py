@@ -33,6 +33,7 @@ class PipelineStack(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         variables_secret: the name of a secret with variables in the form of a ``.env`` file.
         secret_variables: variables with the values of secrets, each with the name of its secret.
         previews: with them, each pull request gets a copy of the stack.
+        poll_until_webhook: whether to poll every minute while the stack has no webhook and no `poll_interval`.
     """
 
     path: Annotated[str, Meta(max_length=1024)] = ""
@@ -43,6 +44,7 @@ class PipelineStack(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     variables_secret: Name | None = None
     secret_variables: dict[str, Name] = field(default_factory=dict)
     previews: PreviewSettings | None = None
+    poll_until_webhook: bool = False
 
     def problems(self) -> Iterator[tuple[str, str]]:
         """Yield the errors that the types cannot catch, as pairs of field path and message."""

@@ -10,18 +10,11 @@ from hivemind.deploying.errors import InvalidInput
 from hivemind.deploying.generated_project import is_application_folder
 from hivemind.deploying.input_files import read
 
-_OVERRIDES = (
-    "compose.override.yaml",
-    "compose.override.yml",
-    "docker-compose.override.yaml",
-    "docker-compose.override.yml",
-)
-
 
 def list_default_files(environment: Mapping[str, str]) -> list[Path]:
     """Find the files as docker compose does: COMPOSE_FILE, also in .env, or else compose.yaml with its override,
     here or further up. Returns nothing if there are none."""
-    from api.formats.compose.loader.loading import read_project_variables
+    from api.formats.compose.loader.loading import find_files_in, read_project_variables
 
     variables = {**read_project_variables(Path.cwd(), environment=environment), **environment}
     if given := variables.get("COMPOSE_FILE"):
@@ -30,14 +23,6 @@ def list_default_files(environment: Mapping[str, str]) -> list[Path]:
         if found := find_files_in(folder):
             return found
     return []
-
-
-def find_files_in(folder: Path) -> list[Path]:
-    """Return the compose file in `folder` with its override; nothing if it has none."""
-    from api.formats.compose.loader.loading import FILE_NAMES
-
-    main = next((folder / name for name in FILE_NAMES if (folder / name).exists()), None)
-    return [] if main is None else [main, *[folder / name for name in _OVERRIDES if (folder / name).exists()][:1]]
 
 
 def resolve_stack(name: str) -> str:

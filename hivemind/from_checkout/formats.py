@@ -12,11 +12,10 @@ import click
 from msgspec.structs import replace
 
 from api.formats.compose.loader.errors import ComposeError
-from api.formats.compose.loader.loading import FILE_NAMES, read_project_variables
+from api.formats.compose.loader.loading import FILE_NAMES, find_files_in, read_project_variables
 from api.formats.detection.folder import DetectionError, Folder
 from api.formats.detection.formats import detect_format, list_manifests
 from consensus.model.expansion import get_allowance
-from hivemind.deploying.compose_files import find_files_in
 from hivemind.deploying.conflict_choices import ConflictChoices, make_deploy_command
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.deploying.errors import DeployError, InvalidInput

@@ -327,6 +327,18 @@ class Repository:
             raise CheckoutFailed(f"the repository has no tag that matches {', '.join(tags)}")
         raise CheckoutFailed(_describe_missing(spec.branch))
 
+    async def list_branches(self, folder: Path) -> tuple[str, list[str]]:
+        """Return the default branch, and all branches. `folder` may be any directory outside of a repository."""
+        with _limit(LOOK_TIMEOUT_S):
+            found = await self._ask(folder, _ignore, "ls-remote", "--symref", refs=("HEAD", "refs/heads/*"))
+        text = os.fsencode(found).decode(errors="replace")
+        branches = re.findall(r"^[0-9a-f]+\trefs/heads/(.+)$", text, re.MULTILINE)
+        if not branches:
+            raise CheckoutFailed("the repository has no commits yet")
+        # HEAD may name a branch that was never pushed.
+        named = re.findall(r"^ref: refs/heads/(.+)\tHEAD$", text, re.MULTILINE)
+        return next(name for name in (*named, "main", "master", *branches) if name in branches), branches
+
     async def changed_paths(self, old: str, new: str, folder: Path) -> list[str] | None:
         """The files that differ between two commits; None if the repository has `old` no longer. `folder` is empty."""
         git = partial(self._git, folder, _ignore, {})

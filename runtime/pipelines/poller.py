@@ -141,7 +141,7 @@ class PipelinePoller:
             state = self._fsm.state
             pipeline = state.pipelines.get(pipeline.name, pipeline)
             # A webhook builds the tag that was pushed last, which need not be the highest one.
-            is_watched = pipeline.spec.poll_interval is not None or not found.tag
+            is_watched = pipeline.spec.poll_interval is not None or pipeline.is_waiting_for_webhook or not found.tag
             command = command_for(state, pipeline, found) if is_watched else None
             if command is not None and await self._concerns(pipeline, found, repository):
                 if self._fsm.state.pipelines.get(pipeline.name, pipeline).newest != built:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from pathlib import Path
 from typing import Protocol
 
@@ -82,20 +82,29 @@ def repository_of(pipeline: Pipeline, tools: Tools) -> Repository:
         except (LookupError, UnicodeDecodeError) as error:
             raise CheckoutFailed(f"repository_secret: {error}") from error
     url = pipeline.spec.repository_url
-    if (address := parse_ssh_address(url)) is None:
-        if is_private_key(login):
-            raise CheckoutFailed(
-                "repository_secret: expected an access token, got an SSH key, which needs an SSH address"
-            )
-        return Repository(url, login, tools.urls)
-    if not is_private_key(login):
-        raise CheckoutFailed("repository_secret: expected a private SSH key, such as `hivemind secret keygen` makes")
 
     async def pin(host_key: str) -> None:
+        address = parse_ssh_address(url)
+        assert address is not None
         try:
             await tools.report(PinHostKey(pipeline.name, PinnedHostKey(address.server, host_key)))
         except StepFailed as error:
             raise CheckoutFailed(str(error)) from error
 
     way_out = f"`hivemind pipeline update {in_command(pipeline.name, pipeline.namespace)} --host-key KEY`"
-    return Repository(url, "", tools.urls, key=DeployKey(login, pipeline.host_keys, pin, way_out))
+    return open_repository(url, login, tools.urls, pipeline.host_keys, pin, way_out)
+
+
+def open_repository(
+    url: str, login: str, urls: UserUrls, host_keys: Sequence[str], pin: Callable[[str], Awaitable[None]], way_out: str
+) -> Repository:
+    """The last arguments are those of DeployKey. Raises CheckoutFailed if the login does not suit the URL."""
+    if parse_ssh_address(url) is None:
+        if is_private_key(login):
+            raise CheckoutFailed(
+                "repository_secret: expected an access token, got an SSH key, which needs an SSH address"
+            )
+        return Repository(url, login, urls)
+    if not is_private_key(login):
+        raise CheckoutFailed("repository_secret: expected a private SSH key, such as `hivemind secret keygen` makes")
+    return Repository(url, "", urls, key=DeployKey(login, host_keys, pin, way_out))

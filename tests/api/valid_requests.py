@@ -249,6 +249,7 @@ _CASES = {
     "PUT /stacks/{stack_name}": Case({"compose": COMPOSE}, "new"),
     "GET /stacks/{stack_name}/file": Case(name="demo"),
     "POST /stacks/{stack_name}/start": Case(before=[("POST", "/stacks/shop/stop")]),
+    "GET /stacks/{stack_name}/availability": Case(name="new"),
     "POST /variables/parse": Case({"text": "A=1"}),
     "POST /stacks/{stack_name}/compose": Case({"file": "services: {front: {image: 'web:1'}}"}, "new"),
     "POST /stacks/{stack_name}/prepare-run": Case({"compose": COMPOSE, "service": "front"}, "new"),

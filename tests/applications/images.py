@@ -47,20 +47,20 @@ def push(registry: DockerRegistry, image: str, release: int | None = None, **pro
 
 @built_once
 def _build_miniflux() -> bytes:
-    return _assemble(
+    return assemble(
         "miniflux", _select_program("miniflux"), Cmd=["miniflux"], User="65534", ExposedPorts={"8080/tcp": {}}
     )
 
 
 @built_once
 def _build_ntfy() -> bytes:
-    return _assemble("ntfy", _select_program("ntfy"), Entrypoint=["ntfy"], ExposedPorts={"80/tcp": {}})
+    return assemble("ntfy", _select_program("ntfy"), Entrypoint=["ntfy"], ExposedPorts={"80/tcp": {}})
 
 
 @built_once
 def _build_gitea() -> bytes:
     root = unpack_package("bookworm", "openssh-server", "git", "s6", "curl", "bash", "util-linux")
-    return _assemble(
+    return assemble(
         "gitea",
         {".": root, "usr/local/bin/gitea": Path(os.environ[gitea.VARIABLE]).resolve()},
         Entrypoint=["docker-entrypoint.sh"],
@@ -74,7 +74,7 @@ def _build_gitea() -> bytes:
 @built_once
 def _build_wordpress() -> bytes:
     server = ("apache2", "libapache2-mod-php", "php-curl", "php-xml", "php-mysql", "curl")
-    return _assemble(
+    return assemble(
         "wordpress",
         {".": unpack_package("bookworm", "wordpress", "wordpress-theme-twentytwentythree", *server)},
         Entrypoint=["docker-entrypoint.sh"],
@@ -92,7 +92,7 @@ def _build_python() -> bytes:
     with tempfile.TemporaryDirectory() as wheels:
         download = [sys.executable, "-m", "pip", "download", "--quiet", "--only-binary=:all:", "--python-version=3.11"]
         subprocess.run([*download, "-d", wheels, "-r", _HERE / "projects/guestbook/requirements.txt"], check=True)
-        return _assemble(
+        return assemble(
             "python",
             {".": unpack_package("bookworm", "python3-pip"), "wheels": Path(wheels)},
             Cmd=["python3"],
@@ -113,7 +113,7 @@ def _build_guestbook() -> bytes:
         compile_all = ["python3", "-m", "compileall", "-q", "-x", "/(contrib|locale)/", "/app", "/usr/lib/python3.11"]
         subprocess.run(["chroot", root, *compile_all], check=True)
         environment = [_PATH, "PYTHONPATH=/app", "DJANGO_SETTINGS_MODULE=history.settings"]
-        return _assemble("guestbook", {".": root}, Env=environment, WorkingDir="/app")
+        return assemble("guestbook", {".": root}, Env=environment, WorkingDir="/app")
 
 
 def _select_program(name: str) -> dict[str, Path]:
@@ -124,8 +124,11 @@ def _select_program(name: str) -> dict[str, Path]:
     return {str(path.relative_to(root)): path for pattern in patterns for path in root.glob(pattern)}
 
 
-def _assemble(name: str, sources: Mapping[str, Path], **process: object) -> bytes:
-    """Return an image with `sources`, its folder of `image_files`, and busybox for the tools that these lack."""
+def assemble(name: str, sources: Mapping[str, Path], *, writable: str = "", **process: object) -> bytes:
+    """Return an image with `sources`, its folder of `image_files`, and busybox for the tools that these lack.
+
+    Every user may change the directory `writable`.
+    """
     folder = _HERE / "image_files" / name
     own = {str(file.relative_to(folder)): file for file in folder.rglob("*") if file.is_file()}
     applets = subprocess.check_output([find_busybox(), "--list"], text=True).split()
@@ -136,6 +139,7 @@ def _assemble(name: str, sources: Mapping[str, Path], **process: object) -> byte
     def normalize(entry: tarfile.TarInfo) -> tarfile.TarInfo | None:
         entry.uid = entry.gid = 0
         entry.mode |= 0o555 if entry.mode & 0o100 else 0o444
+        entry.mode |= 0o222 * (entry.name.split("/")[0] == writable)
         return None if entry.name in omitted else entry
 
     layer = io.BytesIO()

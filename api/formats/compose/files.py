@@ -10,6 +10,7 @@ from typing import Annotated, Any
 
 from msgspec import Meta, Struct, field
 
+from api.formats.compose.web_ports import WebPort
 from consensus.model.mounts import Id
 from consensus.model.versions import Encoding
 
@@ -85,8 +86,10 @@ class ComposeAnswer(Struct, frozen=True):
 
     Attributes:
         source: the files without those of secrets.
+        web_ports: where a domain could lead, the likeliest first. Empty if the file has domains.
     """
 
     compose: dict[str, Any]
     source: ComposeFiles
     warnings: list[str]
+    web_ports: list[WebPort] = []

@@ -17,6 +17,7 @@ from api.formats.compose.loader.loading import GROWTH, Project, load
 from api.formats.compose.loader.local_files import embed_local_files
 from api.formats.compose.loader.mount_layout import MountLayout
 from api.formats.compose.loader.sources import write
+from api.formats.compose.web_ports import list_web_ports
 from api.http.errors import InvalidRequest
 from consensus.model.cluster_image import tagged
 from consensus.model.expansion import Allowance, TooLarge
@@ -75,7 +76,8 @@ def read_project(
         ]
         secret = {item.get("file") for item in loaded.document.get("secrets", {}).values()}
         kept = {path: file for path, file in files.files.items() if str(root / path) not in secret}
-        return ComposeAnswer(embedded.deployed_document, replace(files, files=kept), [*embedded.warnings, *notes])
+        warnings, ports = [*embedded.warnings, *notes], list_web_ports(embedded.document)
+        return ComposeAnswer(embedded.deployed_document, replace(files, files=kept), warnings, ports)
 
 
 def _add_present(project: Project, given: Collection[Path], present: Mapping[str, Collection[str]]) -> Project:

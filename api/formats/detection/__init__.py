@@ -2,6 +2,7 @@
 
 formats.py        compose project, chart, manifests, or an application to build
 generation.py     the compose file of an application
+inspection.py     what a deploy of a checkout would do, for the New stack page
 folder.py         reads the application's files
 recipe.py         the result of a detector, and the parts that all Dockerfiles share
 procfile.py       the processes in a Procfile

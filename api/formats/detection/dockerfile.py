@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 
+from api.formats.compose.web_ports import HTTP_PORTS
 from api.formats.detection.folder import Folder
 from api.formats.detection.procfile import WEB, has_only_workers
 from api.formats.detection.recipe import Inputs, Recipe, find_port_flag, parse_port
@@ -11,7 +12,6 @@ from runtime.builds.base_images import expand_variables, list_instructions
 
 NAMES = ("Dockerfile", "dockerfile", "Containerfile")
 _DEFAULT_PORT = 8080
-_WEB_PORTS = (80, 8080, 8000, 3000, 5000)
 _SERVER_ON_80 = re.compile(r"(?:^|/)(?:nginx|httpd|caddy|wordpress)(?:[:@]|$)|(?:^|/)php:\S*apache")
 
 
@@ -33,7 +33,7 @@ def describe_dockerfile(folder: Folder, name: str, inputs: Inputs) -> Recipe:
     # A Procfile that is left over from another platform must not replace the image's own command.
     starts_web = bool(command) or not (WEB in inputs.processes or has_only_workers(inputs.processes))
     own = parse_port(known.get("PORT", ""))
-    port = next((each for each in (own, *_WEB_PORTS, *exposed) if each in exposed), None) or own
+    port = next((each for each in (own, *HTTP_PORTS, *exposed) if each in exposed), None) or own
     port = port or find_port_flag(command or inputs.processes.get(WEB, ""))
     port = port or (80 if _SERVER_ON_80.search(base) else None)
     warning = f"{name} has no EXPOSE, so the service must listen on $PORT, which is {_DEFAULT_PORT} unless you set it"

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Literal
 
 from api.formats.compose.loader.errors import ComposeError
-from api.formats.compose.loader.loading import FILE_NAMES, read_project_variables
+from api.formats.compose.loader.loading import find_files_in, read_project_variables
 from api.formats.detection.folder import DetectionError, Folder
 from api.formats.detection.generation import is_application
 from api.formats.text_files import MANIFEST_ENDINGS
@@ -24,7 +24,7 @@ def detect_format(folder: Folder, files: Sequence[Path] = ()) -> Format:
 
     `dockerfile` is the last choice, so it takes no folder away from the formats that earlier versions deployed.
     """
-    if not files and (any((folder.path / name).exists() for name in FILE_NAMES) or "COMPOSE_FILE" in _read_env(folder)):
+    if not files and (find_files_in(folder.path) or "COMPOSE_FILE" in _read_env(folder)):
         return "compose"
     if (folder.path / "Chart.yaml").exists():
         return "helm"

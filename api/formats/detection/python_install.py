@@ -19,7 +19,7 @@ _REQUIREMENTS = ("requirements.txt", "requirements/production.txt", "requirement
 _MINORS = (13, 14, 12, 11, 10, 9, 8)
 """Of Python 3, in the order of preference."""
 _MANAGERS = {
-    "uv": (("pyproject.toml", "uv.lock"), "uv sync --frozen --inexact --no-dev --no-install-project --no-cache"),
+    "uv": (("pyproject.toml", "uv.lock"), "uv sync --frozen --inexact --no-dev --no-install-project"),
     "poetry": (("pyproject.toml", "poetry.lock"), "poetry install --only main --no-root --no-interaction --no-cache"),
     "pdm": (("pyproject.toml", "pdm.lock"), "pdm install --prod --frozen-lockfile --no-self"),
     "pipenv": (("Pipfile", "Pipfile.lock"), "pipenv install --deploy"),

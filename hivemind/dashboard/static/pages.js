@@ -12,6 +12,7 @@ import { Images } from "./pages/images.js";
 import { Jobs } from "./pages/jobs.js";
 import { Machines } from "./pages/machines.js";
 import { Network } from "./pages/network.js";
+import { NewStack } from "./pages/new-stack.js";
 import { Nodes } from "./pages/nodes.js";
 import { Overview } from "./pages/overview.js";
 import { Owners } from "./pages/owners.js";
@@ -39,7 +40,7 @@ export const SECTIONS = [
     title: "",
     entries: [
       { path: "stacks", name: "Stacks", icon: "stacks", needs: "GET /stacks", page: Stacks },
-      { path: "new", name: "New stack", icon: "", needs: "POST /deploy", page: Deploy, under: "stacks" },
+      { path: "new", name: "New stack", icon: "", needs: "POST /deploy", page: NewStack, under: "stacks" },
       { path: "deploy", name: "Deploy", icon: "", needs: "POST /deploy", page: Deploy, under: "stacks" },
       { path: "nodes", name: "Nodes", icon: "nodes", needs: "GET /nodes", page: Nodes },
       { path: "backups", name: "Backups", icon: "backups", needs: "GET /backup-schedules", page: Backups },

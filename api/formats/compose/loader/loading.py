@@ -23,6 +23,12 @@ from api.formats.text_files import decode_file
 from consensus.model.expansion import Allowance, TooLarge
 
 FILE_NAMES = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
+_OVERRIDES = (
+    "compose.override.yaml",
+    "compose.override.yml",
+    "docker-compose.override.yaml",
+    "docker-compose.override.yml",
+)
 _EXTENSION = "x-hivemind"
 _DEEPEST = 50
 """The longest chain of `include` or `extends`."""
@@ -176,6 +182,12 @@ def _load(
             if name not in services
         },
     )
+
+
+def find_files_in(folder: Path) -> list[Path]:
+    """Return the compose file in `folder` with its override; nothing if it has none."""
+    main = next((folder / name for name in FILE_NAMES if (folder / name).exists()), None)
+    return [] if main is None else [main, *[folder / name for name in _OVERRIDES if (folder / name).exists()][:1]]
 
 
 def find_name(

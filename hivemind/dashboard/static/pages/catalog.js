@@ -31,7 +31,7 @@ const TEMPLATES = [
   { title: "Source", value: (one) => one.source },
 ];
 
-function Templates() {
+export function Templates() {
   const { data, error } = useLive("/catalog/templates", SELDOM);
   // Hundreds of categories have one or two apps, which the search finds.
   const common = new Set(Object.keys(data?.categories ?? {}).slice(0, 30));

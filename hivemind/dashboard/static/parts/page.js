@@ -45,15 +45,15 @@ export function Page({ title, up = [], state, about, actions, tabs, command, chi
  * @property {string} needs the operation without which it has nothing to show
  * @property {any} show
  * @property {any} [add] the actions beside the title
- * @property {unknown[]} command
+ * @property {unknown[]} [command]
  */
 
-/** A page with a table in each tab. Users see the tabs that they may read. @param {{title: string, page: string, tabs: Tab[], open?: string}} props `open`: the path of the tab */
-export function TabbedPage({ title, page, tabs, open = "" }) {
+/** A page with a table in each tab. Users see the tabs that they may read. @param {{title: string, page: string, tabs: Tab[], open?: string, up?: [string, string][]}} props `open`: the path of the tab */
+export function TabbedPage({ title, page, tabs, open = "", up }) {
   const allowed = tabs.filter((one) => may(one.needs));
   const tab = allowed.find((one) => one.path === open) ?? allowed[0];
   const links = allowed.map((one) => ({ name: one.name, href: `${page}${one.path && `/${one.path}`}`, here: one === tab }));
-  return html`<${Page} title=${title} tabs=${links} command=${tab.command} actions=${tab.add && html`<${tab.add} />`}><${tab.show} /><//>`;
+  return html`<${Page} title=${title} up=${up} tabs=${links} command=${tab.command} actions=${tab.add && html`<${tab.add} />`}><${tab.show} /><//>`;
 }
 
 /** A page whose data is on its way, or cannot be read. @param {{title: string, up: [string, string][], error: Error | null}} props */

@@ -10,6 +10,7 @@ import { Field, MoreFields, PlannedAction, useAttempt, useFields, usePlan } from
 import { Facts, Page, Panel, Waiting } from "../../parts/page.js";
 import { Problem, prose } from "../../parts/state.js";
 import { Plan } from "../deploy/compose-form.js";
+import { useDomain } from "../new-stack/common.js";
 import { planAtomically } from "../stacks/atomic.js";
 import { CancelDeploy, DeployResult, useDeploy } from "../stacks/deploy-result.js";
 import { LATENCY } from "../stacks/durability.js";
@@ -57,15 +58,16 @@ function readBackups({ place: text, endpoint, keyId, key, passphrase, keep, keep
 
 /** @param {{template: any, stack: string, done: (answer: any) => void}} props `stack`: the one to update; "": a new one */
 function InstallForm({ template, stack, done }) {
-  const { values: fields, field } = useFields({ name: stack, domain: "", protect: "", durable: "", place: "", endpoint: "", keyId: "", key: "", passphrase: "", keep: "", keepAll: false });
+  const { values: fields, field } = useFields({ name: stack, protect: "", durable: "", place: "", endpoint: "", keyId: "", key: "", passphrase: "", keep: "", keepAll: false });
+  const { domain, setDomain } = useDomain(stack || !template.needs_domain ? "" : fields.name.trim() || template.name);
   const [ports, setPorts] = useState(/** @type {Record<string, string>} */ ({}));
   const [given, setGiven] = useState(/** @type {Record<string, string>} */ ({}));
-  const { plan, make } = usePlan([fields, ports, given]);
+  const { plan, make } = usePlan([fields, domain, ports, given]);
   const { attempt, busy, error } = useAttempt();
   const body = {
     template: template.id,
     name: fields.name.trim() || null,
-    domain: fields.domain.trim() || null,
+    domain: domain.trim() || null,
     values: Object.fromEntries(Object.entries(given).filter(([, value]) => value)),
     ports: Object.fromEntries(Object.entries(ports).filter(([, port]) => port).map(([old, port]) => [old, Number(port)])),
     protect: fields.protect ? fields.protect === "true" : null,
@@ -94,7 +96,7 @@ function InstallForm({ template, stack, done }) {
   const isS3 = fields.place.startsWith("s3:");
   return html`<form onSubmit=${review}>
     <${Panel} title=${stack ? `Update ${stack}` : "Install"}>
-      ${template.needs_domain && field("domain", "Domain", { required: !stack, hint: "Point its DNS records at your nodes. The certificate is ordered automatically.", more: { placeholder: stack ? "as before" : "app.example.com" } })}
+      ${template.needs_domain && html`<${Field} label="Domain" value=${domain} set=${setDomain} required=${!stack} hint="Point its DNS records at your nodes. The certificate is ordered automatically." more=${{ placeholder: stack ? "as before" : "app.example.com" }} />`}
       ${template.variables.filter((/** @type {any} */ one) => one.is_required).map(ask)}
       ${field("place", "Backups", { hint: "Where each volume is backed up daily: s3://BUCKET/PREFIX, or a directory of the nodes. Leave it empty if the cluster's backup policy is enough." })}
       ${isS3 && html`<div class="pair">${field("endpoint", "S3 endpoint", { hint: "Leave empty for AWS." })}${field("keyId", "Access key ID")}${field("key", "Secret access key", { type: "password" })}</div>`}

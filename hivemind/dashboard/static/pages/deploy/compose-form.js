@@ -10,6 +10,7 @@ import { Check, Field, PlannedAction, useAttempt, usePlan } from "../../parts/fo
 import { Panel } from "../../parts/page.js";
 import { Loading, Problem, Status, prose } from "../../parts/state.js";
 import { Changes } from "../app/revisions.js";
+import { DomainField, ServiceField, useDomain, useFirstSettings } from "../new-stack/common.js";
 import { planAtomically } from "../stacks/atomic.js";
 import { keepDraft } from "../stacks/drafts.js";
 import { NONE, SHELL, locateError, withChosen } from "./compose-files.js";
@@ -41,6 +42,9 @@ export function ComposeForm({ stack, draft }) {
   const { plan, make } = usePlan([name, source, shell, prune]);
   const { attempt, busy, error } = useAttempt();
   const [tried, setTried] = useState(NONE);
+  const { domain, setDomain, isPending } = useDomain(stack ? "" : name.trim());
+  const [target, setTarget] = useState("0");
+  const saveSettings = useFirstSettings();
   const form = useRef(/** @type {HTMLFormElement | null} */ (null));
   const path = `/stacks/${part(name.trim())}`;
 
@@ -61,13 +65,17 @@ export function ComposeForm({ stack, draft }) {
     setTried(source);
     return attempt(() =>
       make(async () => {
-        const { compose, warnings, source: kept } = await post(`${path}/compose`, { ...source, environment: await SHELL.read(shell, source.environment) });
+        const { compose, warnings, source: kept, web_ports: ports = [] } = await post(`${path}/compose`, { ...source, environment: await SHELL.read(shell, source.environment) });
         const answer = await planAtomically((fields) => put(path, { compose, prune, ...fields }));
-        return { body: { compose, prune, source: kept, atomic: answer.atomic }, objects: answer.objects, warnings: [...warnings, ...answer.warnings] };
+        // This form also deploys to a stack that exists, whose domains stay as they are.
+        const isFirst = answer.objects.every((/** @type {any} */ one) => one.kind !== "app" || one.change === "create");
+        setTarget("0");
+        return { ports: !stack && isFirst ? ports : [], body: { compose, prune, source: kept, atomic: answer.atomic }, objects: answer.objects, warnings: [...warnings, ...answer.warnings] };
       }),
     );
   };
   const submit = async () => {
+    if (plan.ports.length) await saveSettings(name.trim(), {}, domain, plan.ports[Number(target)]);
     const answer = await put(path, plan.body);
     keepDraft(name.trim(), { number: answer.deploy, source, shell });
     return answer;
@@ -102,7 +110,11 @@ export function ComposeForm({ stack, draft }) {
     <//>
     ${error && html`<p class="problem" role="alert">${prose(error.message)}${wrong && html`<button type="button" class="turn" onClick=${showLine}>Go to line ${wrong.line}</button>`}</p>`}
     ${plan && html`<${Plan} objects=${plan.objects} warnings=${plan.warnings} />`}
-    <${PlannedAction} planned=${Boolean(plan)} busy=${busy} label="Deploy" run=${deploy} />
+    ${plan?.ports.length > 0 &&
+    html`<${Panel} title="Public URL">
+      <div class="pair"><${DomainField} value=${domain} set=${setDomain} /><${ServiceField} ports=${plan.ports} value=${target} set=${setTarget} /></div>
+    <//>`}
+    <${PlannedAction} planned=${Boolean(plan)} busy=${busy || Boolean(plan && isPending)} label="Deploy" run=${deploy} />
     <${Command} words=${["stack", plan ? "deploy" : "diff", "--file", "compose.yaml", name || "NAME"]} />
   </form>`;
 }

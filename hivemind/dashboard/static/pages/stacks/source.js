@@ -2,17 +2,19 @@
 
 import { del, part, post, put } from "../../core/api.js";
 import { kindName } from "../../core/format.js";
-import { html } from "../../core/html.js";
+import { html, useState } from "../../core/html.js";
 import { useLive } from "../../core/live.js";
 import { goAfter, to } from "../../core/router.js";
 import { Action } from "../../parts/dialog.js";
 import { Facts, Panel } from "../../parts/page.js";
-import { MoreFields } from "../../parts/form.js";
+import { MoreFields, useAttempt } from "../../parts/form.js";
 import { SecretField } from "../../parts/secret-field.js";
-import { FILE, lines, text, variables } from "../../parts/settings.js";
+import { FILE, lines, text } from "../../parts/settings.js";
 import { useSpec } from "../../parts/spec.js";
 import { Ago, Problem, prose } from "../../parts/state.js";
 import { Table } from "../../parts/table.js";
+import { GeneratedDockerfile } from "../new-stack/dockerfile.js";
+import { FORMATS } from "../new-stack/git.js";
 import { specOf } from "../pipelines/form.js";
 import { Webhook } from "../pipelines/pipeline.js";
 
@@ -21,50 +23,44 @@ export const shortHash = (hash) => hash?.slice(0, 10) ?? "";
 
 /** @type {import("../../parts/settings.js").Settings} */
 const SOURCE = {
-  name: { ...text("name"), flag: (name) => [String(name) || "NAME"] },
   repository: text("repository_url", "--repository"),
   branch: text("branch", "--branch", "main"),
   path: text("stack_config.path", "--path"),
+  format: text("stack_config.format", "--type", "auto"),
   files: lines("stack_config.files", "--file"),
   secret: text("repository_secret", "--repository-secret"),
   poll: text("poll_interval", "--poll-interval"),
   status: text("status_config.type", "--commit-status"),
   variablesSecret: text("stack_config.variables_secret", "--variables-secret"),
-  variables: variables("stack_config.variables", "--variable", "Variables"),
-  secretVariables: variables("stack_config.secret_variables", "--secret-variable", "Secret variables"),
 };
 const SERVERS = [["", "None"], ["github", "GitHub"], ["gitlab", "GitLab"], ["gitea", "Gitea"], ["forgejo", "Forgejo"]];
 
 /**
- * The form that lets a stack follow a repository; other props are those of `Action`.
- * @param {{pipeline?: any} & Record<string, any>} props `pipeline`: that of a stack that follows one already
+ * The form that changes how a stack follows its repository; other props are those of `Action`.
+ * @param {{pipeline: any} & Record<string, any>} props
  */
-export function SourceAction({ pipeline, ...action }) {
-  const { values, field, form, open, read, flags } = useSpec(SOURCE);
-  const namespace = String(values.name);
+function SourceAction({ pipeline, ...action }) {
+  const { field, form, open, read, flags } = useSpec(SOURCE);
+  const namespace = pipeline.name;
   const save = async () => {
     const spec = await read();
-    const name = pipeline?.name ?? spec.name;
-    if (!name) throw new Error("The stack needs a name.");
     // A secret or an API address is left over when commit statuses are turned off.
     const body = spec.status_config?.type ? spec : { ...spec, status_config: null };
-    return goAfter(put(`/stacks/${part(name)}/source`, body), to("stacks", name));
+    return goAfter(put(`/stacks/${part(namespace)}/source`, body), to("stacks", namespace));
   };
-  const command = flags === FILE ? undefined : ["stack", "deploy", ...(pipeline ? [pipeline.name] : []), ...flags];
-  return html`<${Action} wide needs="POST /cicd/pipelines" confirm="Deploy" ...${action} opened=${() => open(pipeline ? specOf(pipeline) : {})} run=${save} command=${command}
-    about="The compose file, manifests or chart in the folder are deployed now and after each push, with your permissions.">
+  const command = flags === FILE ? undefined : ["stack", "deploy", namespace, ...flags];
+  return html`<${Action} wide needs="POST /cicd/pipelines" confirm="Deploy" ...${action} opened=${() => open(specOf(pipeline))} run=${save} command=${command}
+    about="The folder is deployed now and after each push, with your permissions.">
     ${form(html`<div class="pair">
-      ${!pipeline && field("name", "Name", { required: true, hint: "Also the stack's namespace.", more: { autofocus: true } })}
       ${field("repository", "Repository", { required: true, hint: "Such as https://github.com/user/repo." })} ${field("branch", "Branch", { required: true })}
       ${field("secret", "Secret", { as: SecretField, namespace, hint: "An access token or SSH key, for private repositories." })}
     </div>
     <${MoreFields}>
       ${field("path", "Folder", { hint: "Leave empty for the root of the repository." })}
-      ${field("poll", "Polling interval", { hint: "Such as 5m. Leave empty to rely on a webhook." })}
+      ${field("format", "Build method", { type: "choice", options: FORMATS })}
+      ${field("poll", "Polling interval", { hint: "Such as 5m. Leave empty for the default." })}
       ${field("status", "Commit statuses", { type: "choice", options: SERVERS, hint: "Shows each result next to its commit." })}
       ${field("variablesSecret", "Variables from a secret", { as: SecretField, namespace, hint: "A secret in .env format." })}
-      ${field("variables", "Variables", { type: "area", more: { rows: 3 }, hint: "KEY=VALUE, one per line." })}
-      ${field("secretVariables", "Secret variables", { type: "area", more: { rows: 3 }, hint: "KEY=SECRET, one per line." })}
       ${field("files", "Files", { type: "area", more: { rows: 2 }, hint: "Relative to the folder, one per line. Leave empty for the usual ones." })}
     <//>`)}
   <//>`;
@@ -97,6 +93,17 @@ export function Source({ stack: { name, source } }) {
   <//>`;
 }
 
+/** Reads the branch again, and shows how its next deploy is built. @param {{pipeline: any}} props */
+function BuildMethod({ pipeline: { name, repository_url, repository_secret, branch, build_config: build, stack_config: config } }) {
+  const [found, setFound] = useState(/** @type {any} */ (null));
+  const { attempt, busy, error } = useAttempt();
+  const body = { repository_url, repository_secret, branch, host_key: build?.host_key || undefined, path: config.path, format: config.format };
+  const read = () => attempt(async () => setFound(await post(`/stacks/${part(name)}/inspect`, body)));
+  if (!found) return html`<button type="button" class="turn" disabled=${busy} onClick=${read}>Show the build method and Dockerfile</button><${Problem} error=${error} />`;
+  return html`<p class=${found.problem ? "problem" : null}>${prose(found.problem || `Commit ${shortHash(found.commit_hash)} is detected as: ${found.summary}.`)}</p>
+    ${found.dockerfile && html`<${GeneratedDockerfile} found=${found} open />`}`;
+}
+
 /** The actions that change how the stack follows its repository. @param {{stack: any}} props */
 export function Deploys({ stack: { name, source } }) {
   const [path, query] = [`/cicd/pipelines/${part(name)}`, `?namespace=${part(name)}`];
@@ -109,5 +116,6 @@ export function Deploys({ stack: { name, source } }) {
   return html`<${Problem} error=${error} />
     <${Panel} title="Repository" actions=${changes}>
       <p>The files of this stack are in <code>${source.repository_url}</code>. Push to <b>${source.branch}</b> to change them. Builds are listed under <a href=${to("stacks", name, "deploys")}>Deploys</a>.</p>
+      ${pipeline && !pipeline.stack_config.files?.length && html`<${BuildMethod} pipeline=${pipeline} />`}
     <//>`;
 }

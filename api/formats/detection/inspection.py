@@ -1,0 +1,161 @@
+"""Describes what a deploy of a checkout would do, and which variables it lacks."""
+
+from __future__ import annotations
+
+import errno
+import os
+import re
+from collections.abc import Collection, Mapping
+from pathlib import Path
+from typing import Literal
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from api.formats.compose.loader.errors import ComposeError
+from api.formats.compose.loader.loading import FILE_NAMES, Project, find_files_in, load, read_project_variables
+from api.formats.compose.web_ports import WebPort, list_web_ports
+from api.formats.detection.folder import DetectionError, Folder
+from api.formats.detection.formats import detect_format
+from api.formats.detection.generation import generate_project, list_project_folders
+from api.formats.detection.recipe import IGNORED
+from consensus.model.build_settings import BuildSettings
+from consensus.model.pipeline_stack import StackFormat
+
+_EXAMPLES = (".env.example", ".env.sample", ".env.template", ".env.dist", "example.env", "env.example")
+_EXAMPLE_NAME = re.compile(r"^[ \t]*(?:export[ \t]+)?([A-Za-z_][A-Za-z0-9_]*)[ \t]*=", re.MULTILINE)
+_WITHOUT_DEFAULT = re.compile(r"\$\$|\$\{([A-Za-z_]\w*)(?:\}|:?\?)|\$([A-Za-z_]\w*)", re.ASCII)
+_PROVIDED = ("COMMIT", "BRANCH", "TAG", "PWD")
+_MAX_FILE_BYTES = 32 * 1024**2
+_MAX_VARIABLES = 200
+
+
+class ProjectDescription(Struct, frozen=True, kw_only=True):
+    """What a folder holds.
+
+    Attributes:
+        method: `dockerfile` is the project's own. `static`, `node` and `python` have a generated one. Null if unknown.
+        summary: the method for people, such as ``Node 24 with pnpm``.
+        problem: why a deploy would fail; empty if no reason is known.
+        dockerfile, dockerignore: the generated files; empty for other methods.
+        web_ports: where a domain could lead, the likeliest first. Empty if the files have domains.
+        missing_variables: those that the files use, or that ``.env.example`` lists, and that have no value.
+        folders: subfolders that look like projects.
+    """
+
+    method: Literal["compose", "helm", "kubernetes", "dockerfile", "static", "node", "python"] | None = None
+    summary: str = ""
+    problem: str = ""
+    dockerfile: str = ""
+    dockerignore: str = ""
+    services: list[str] = []
+    web_ports: list[WebPort] = []
+    missing_variables: list[str] = []
+    folders: list[str] = []
+    warnings: list[str] = []
+
+
+def describe_checkout(
+    root: Path, path: str, kind: StackFormat, images: BuildSettings, variables: Mapping[str, str]
+) -> ProjectDescription:
+    """Describe the folder `path` of the checkout `root`, which has no links in its own path. This blocks."""
+
+    def read(file: Path) -> bytes:
+        if "\0" in str(file) or not Path(os.path.realpath(file)).is_relative_to(root):
+            raise PermissionError(errno.EACCES, "leads out of the repository", str(file))
+        if file.stat().st_size > _MAX_FILE_BYTES:
+            raise OSError(errno.EFBIG, f"expected at most {_MAX_FILE_BYTES >> 20} MiB", str(file))
+        return file.read_bytes()
+
+    folder = Folder(Path(os.path.realpath(root / path)), read)
+    try:
+        if not (folder.path.is_relative_to(root) and folder.path.is_dir()):
+            raise DetectionError(f"path: the repository has no directory {path!r}")
+        found = _describe(folder, detect_format(folder) if kind == "auto" else kind, images, variables)
+    except (DetectionError, ComposeError) as error:
+        found = ProjectDescription(problem=str(error))
+    except OSError as error:
+        found = ProjectDescription(problem=f"{error.filename}: {error.strerror}")
+    problem = found.problem.replace(f"{root}/", "").replace(str(root), ".")
+    return replace(found, problem=problem, folders=list_project_folders(Folder(root, read)))
+
+
+def _describe(folder: Folder, kind: str, images: BuildSettings, variables: Mapping[str, str]) -> ProjectDescription:
+    if kind == "helm":
+        return ProjectDescription(method="helm", summary="Helm chart")
+    if kind == "kubernetes":
+        return ProjectDescription(method="kubernetes", summary="Kubernetes manifests")
+    of_file = read_project_variables(folder.path, None, folder.read, variables)
+    if kind == "compose":
+        return _describe_compose(folder, of_file, variables)
+    generated = generate_project(folder, images, variables, of_file)
+    recipe = generated.recipe
+    return ProjectDescription(
+        method=recipe.method,
+        summary=recipe.summary,
+        dockerfile=recipe.dockerfile,
+        dockerignore=f"{folder.read_source('.dockerignore')}\n{IGNORED}".lstrip() if recipe.dockerfile else "",
+        services=generated.services,
+        web_ports=[] if generated.port is None else [WebPort("web", generated.port)],
+        missing_variables=_list_missing(_read_example(folder), {*of_file, *variables, "PORT"}),
+        warnings=generated.warnings,
+    )
+
+
+def _describe_compose(folder: Folder, of_file: Mapping[str, str], variables: Mapping[str, str]) -> ProjectDescription:
+    names = of_file["COMPOSE_FILE"].split(":") if of_file.get("COMPOSE_FILE") else []
+    files = [folder.path / name for name in names] or find_files_in(folder.path)
+    if not files:
+        raise DetectionError(f"expected {FILE_NAMES[0]} in this folder")
+    known = {*of_file, *variables, *_PROVIDED}
+    project, uses_env_file = _load_with_placeholders(folder, files, known, variables)
+    used = [name for _, text in sorted(project.interpolated) for name in _find_required(text)]
+    return ProjectDescription(
+        method="compose",
+        summary=", ".join(file.name for file in files),
+        services=list(project.document["services"]),
+        web_ports=list_web_ports(project.document),
+        missing_variables=_list_missing([*used, *(_read_example(folder) if uses_env_file else ())], known),
+    )
+
+
+def _load_with_placeholders(
+    folder: Folder, files: list[Path], known: Collection[str], variables: Mapping[str, str]
+) -> tuple[Project, bool]:
+    """Return the project as if no variable were missing, and whether a service has ``.env`` as its `env_file`."""
+    wanted: set[str] = set()
+
+    def read(file: Path) -> bytes:
+        if file == folder.path / ".env" and not folder.has(".env"):
+            return b""
+        data = folder.read(file)
+        wanted.update(_find_required(data.replace(b"\0", b"").decode(errors="replace")))
+        return data
+
+    # Each attempt reaches further files. "1" is valid as a port, a tag, a path, a number and a flag.
+    marker = "HIVEMIND_INSPECTION"
+    for attempt in range(10):
+        given = {name: "1" for name in wanted if name not in known or name in _PROVIDED} | {"PWD": str(folder.path)}
+        count = len(wanted)
+        try:
+            project = load(files, read=read, environment=given, name="stack", stack_variables={**variables, marker: ""})
+        except ComposeError:
+            if len(wanted) == count or attempt == 9:
+                raise
+        else:
+            break
+    return project, any(marker in each.get("environment", ()) for each in project.document["services"].values())
+
+
+def _find_required(text: str) -> list[str]:
+    return [name for found in _WITHOUT_DEFAULT.finditer(text) if (name := found[1] or found[2])]
+
+
+def _read_example(folder: Folder) -> list[str]:
+    """Its values are often placeholders that no parser accepts, so only the names are read."""
+    name = folder.find(*_EXAMPLES)
+    return _EXAMPLE_NAME.findall(folder.read_source(name)) if name else []
+
+
+def _list_missing(names: list[str], known: Collection[str]) -> list[str]:
+    return [name for name in dict.fromkeys(names) if name not in known][:_MAX_VARIABLES]

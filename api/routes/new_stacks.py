@@ -1,0 +1,224 @@
+"""What a client asks before it creates a stack: whether the name is free, and what a repository holds."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import tempfile
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import partial
+from itertools import count
+from pathlib import Path
+from typing import Annotated
+
+import trio
+from msgspec import Meta, Struct
+from msgspec.structs import asdict
+
+from api.deploy_engine.secret_rows import find_secret
+from api.deploy_engine.settings_store import load_settings
+from api.dispatch.call import Call, refuse_problems
+from api.formats.detection.inspection import ProjectDescription, describe_checkout
+from api.http.errors import InvalidRequest, Unavailable
+from api.http.responses import Response
+from api.resources.names import get_read_need
+from api.resources.route import Route
+from api.routes.stacks import parse_stack_name
+from api.views.stack import apps_by_stack
+from consensus.log.features import STACK_SETTINGS
+from consensus.model.build_settings import BuildSettings
+from consensus.model.domain_settings import DomainSettings
+from consensus.model.namespace import Name
+from consensus.model.pipeline import PipelineBuild, PipelineSpec
+from consensus.model.pipeline_stack import PipelineStack, StackFormat
+from consensus.model.preview import make_label
+from consensus.model.secret import SecretUnavailable
+from consensus.model.setting import section_of
+from consensus.model.ssh import parse_host_keys
+from consensus.queries.domains import get_api_domain
+from consensus.queries.git_stacks import find_stack_pipeline
+from consensus.rights.access import SEE_ENV, Access, Need
+from runtime.pipelines.checkout import Extras, Repository
+from runtime.pipelines.git_urls import CheckoutFailed
+from runtime.pipelines.tools import open_repository
+
+_DEPLOY = Need(Access.OPERATE, "apps:create")
+_TIMEOUT_S = 90.0
+_MAX_CHECKOUT_BYTES = 1024**3
+_MAX_BRANCHES = 200
+_TOO_LARGE = "`hivemind stack deploy --repository` deploys it without this preview"
+_READERS = trio.lowlevel.RunVar[trio.Semaphore]("repository readers")
+_MAX_READERS = 2
+
+
+class StackNameAnswer(Struct, frozen=True, kw_only=True):
+    """Whether a name is free for a new stack.
+
+    Attributes:
+        domain: an unused name below the setting `domains.base`; null without that setting.
+        has_settings: false until all nodes have version 0.7.0.
+    """
+
+    is_taken: bool
+    domain: str | None
+    has_settings: bool
+
+
+class RepositoryInspectionBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The repository to read. The fields mean the same as for a stack's source.
+
+    Attributes:
+        branch: by default, the repository's default branch.
+    """
+
+    repository_url: Annotated[str, Meta(min_length=1, max_length=2048)]
+    repository_secret: Name | None = None
+    host_key: Annotated[str, Meta(max_length=8192)] = ""
+    branch: Annotated[str, Meta(max_length=255)] = ""
+    path: Annotated[str, Meta(max_length=1024)] = ""
+    format: StackFormat = "auto"
+
+    def problems(self) -> Iterator[tuple[str, str]]:
+        """Yield the errors that the types cannot catch, as pairs of field path and message."""
+        spec = PipelineSpec(
+            repository_url=self.repository_url,
+            repository_secret=self.repository_secret,
+            branch=self.branch or "main",
+            build_config=PipelineBuild(host_key=self.host_key),
+            stack_config=PipelineStack(path=self.path),
+        )
+        return ((field.rpartition(".")[2], text) for field, text in spec.problems())
+
+
+class RepositoryInspection(ProjectDescription, frozen=True, kw_only=True):
+    """What a deploy from a repository would do. `branches` are the first 200."""
+
+    branch: str
+    branches: list[str]
+    commit_hash: str
+    commit_message: str
+
+
+async def check_stack_name(call: Call) -> Response:
+    """Check whether a name is free for a new stack, and get the domain that the cluster offers it."""
+    name, state = parse_stack_name(call.path["stack_name"]), call.state
+    call.identity.authorise_in(_DEPLOY, name)
+    has_settings, domain = state.feature_level >= STACK_SETTINGS, None
+    if base := section_of(state.settings, DomainSettings).base:
+        names = (f"{make_label(name if number == 1 else f'{name}-{number}')}.{base}" for number in count(1))
+        domain = next(each for each in names if each not in state.apps_by_domain and each != get_api_domain(state))
+    is_taken = name in apps_by_stack(state) or find_stack_pipeline(state, name) is not None
+    return Response(StackNameAnswer(is_taken=is_taken, domain=domain, has_settings=has_settings))
+
+
+async def inspect_repository(call: Call) -> Response:
+    """Read a git repository, and get its branch, build method, ports and missing variables. Nothing is stored.
+
+    It needs the permissions of a deploy from git. Submodules and Git LFS files are not read.
+    """
+    body = await call.decode_body(RepositoryInspectionBody)
+    name = parse_stack_name(call.path["stack_name"])
+    for need in (_DEPLOY, SEE_ENV):
+        call.identity.authorise_in(need, name)
+    refuse_problems(body.problems())
+    images, variables = section_of(call.state.settings, BuildSettings), load_settings(call, name).file_variables
+    login = "" if body.repository_secret is None else _read_login(call, name, body.repository_secret)
+    host_keys = parse_host_keys(body.host_key) if body.host_key else []
+    # Each checkout takes disk space.
+    _READERS.set(readers := _READERS.get(trio.Semaphore(_MAX_READERS)))
+    with trio.move_on_after(_TIMEOUT_S):
+        async with readers:
+            folder = Path(await trio.Path(tempfile.mkdtemp(prefix="hivemind-inspection-")).resolve())
+            try:
+                repository = open_repository(
+                    body.repository_url, login, call.deps.urls, host_keys, _trust, "change `host_key`"
+                )
+                default, branches = await repository.list_branches(folder)
+                branch = body.branch or default
+                commit_hash, message = await _check_out(repository, branch, folder)
+                describe = partial(describe_checkout, folder, body.path, body.format, images, variables)
+                found = asdict(await trio.to_thread.run_sync(describe))
+            except CheckoutFailed as error:
+                reason = str(error)
+                has_field = reason.startswith("repository_secret:")
+                raise InvalidRequest(reason if has_field else f"repository_url: {reason}") from None
+            finally:
+                with trio.CancelScope(shield=True):
+                    await trio.to_thread.run_sync(shutil.rmtree, folder, True)
+        of_git = {"branch": branch, "commit_hash": commit_hash, "commit_message": message}
+        return Response(RepositoryInspection(**found, **of_git, branches=branches[:_MAX_BRANCHES]))
+    raise InvalidRequest(f"repository_url: reading it took longer than {_TIMEOUT_S:g} s; {_TOO_LARGE}")
+
+
+def _read_login(call: Call, stack: str, secret: str) -> str:
+    # Whoever names the server could read the secret there.
+    call.identity.authorise_in(get_read_need("secrets"), stack)
+    if (row := find_secret(call.state, stack, secret)) is None:
+        raise InvalidRequest(f"repository_secret: namespace {stack!r} has no secret {secret!r}")
+    try:
+        return call.deps.secret_values.open(call.state, row.name, row.version).decode("utf-8-sig").strip()
+    except SecretUnavailable as error:
+        raise Unavailable(str(error)) from None
+    except UnicodeDecodeError:
+        raise InvalidRequest(f"repository_secret: expected text in secret {secret!r}") from None
+
+
+async def _trust(_host_key: str) -> None:
+    """The first run of the stack pins the key."""
+
+
+async def _ignore(_line: str) -> None:
+    """Only the last error of git is shown."""
+
+
+async def _check_out(repository: Repository, branch: str, folder: Path) -> tuple[str, str]:
+    """Return the commit's hash and message. Raises CheckoutFailed."""
+    failure = CheckoutFailed(f"it is larger than {_MAX_CHECKOUT_BYTES >> 30} GiB; {_TOO_LARGE}")
+
+    async def watch_size(scope: trio.CancelScope) -> None:
+        while await trio.to_thread.run_sync(_measure, folder) <= _MAX_CHECKOUT_BYTES:  # noqa: ASYNC110
+            await trio.sleep(0.5)
+        scope.cancel()
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(watch_size, nursery.cancel_scope)
+        try:
+            commit = await repository.check_out(branch, None, folder, _ignore, Extras(submodules=False, lfs=False))
+            return commit.hash, commit.message
+        except (CheckoutFailed, OSError) as error:
+            failure = CheckoutFailed(str(error))
+        finally:
+            nursery.cancel_scope.cancel()
+    raise failure
+
+
+def _measure(folder: Path) -> int:
+    total = 0
+    for place, _, names in os.walk(folder):
+        for name in names:
+            # Git renames its temporary files meanwhile.
+            with suppress(FileNotFoundError):
+                total += Path(place, name).lstat().st_blocks * 512
+    return total
+
+
+ROUTES = (
+    Route(
+        method="GET",
+        path="/stacks/{stack_name}/availability",
+        access=Access.SELF,
+        handler=check_stack_name,
+        answer=StackNameAnswer,
+    ),
+    Route(
+        method="POST",
+        path="/stacks/{stack_name}/inspect",
+        access=Access.SELF,
+        handler=inspect_repository,
+        body=RepositoryInspectionBody,
+        answer=RepositoryInspection,
+        batchable=False,
+        replicated=False,
+    ),
+)

@@ -1,0 +1,151 @@
+"""Projects without a compose file deploy on a real engine, from git and from a folder."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator
+
+import pytest
+
+from tests.support.cli import command_line
+from tests.support.engine_api import EngineApi
+from tests.support.frameworks import make_node_project, make_python_project
+from tests.support.images import BUSYBOX_IMAGE
+from tests.support.program_images import NGINX_IMAGE, nginx_archive
+from tests.support.stack_site import Site, open_site, write_files
+from tests.support.waiting import wait_until
+
+pytestmark = [pytest.mark.docker, pytest.mark.needs("nginx")]
+
+_SERVER = f"FROM {BUSYBOX_IMAGE}\nARG WORD\nRUN echo $WORD > /www/index.html\nEXPOSE 3000\nSTOPSIGNAL SIGKILL\n"
+
+
+@pytest.fixture(scope="module")
+def site(docker_host, tmp_path_factory) -> Iterator[Site]:
+    EngineApi(docker_host).load_image(nginx_archive())
+    with open_site(docker_host, tmp_path_factory.mktemp("site")) as opened:
+        run(opened, "config", "set", "builds.static_image", NGINX_IMAGE)
+        yield opened
+
+
+def run(site: Site, *arguments: str) -> str:
+    done = command_line(site.cluster, 1)(*arguments)
+    assert done.exit_code == 0, done.output
+    return done.output
+
+
+def execute(site: Site, stack: str, script: str) -> str:
+    done = site.cluster.cli(1, "exec", "-n", stack, "web", "--", "sh", "-c", script)
+    return done.stdout + done.stderr
+
+
+def fetch(site: Site, stack: str, *paths: str) -> str:
+    """Ask the container's own address, which a server on loopback would not answer."""
+    return execute(site, stack, "; ".join(f"wget -qO- http://$(hostname -i):$PORT{path}" for path in paths))
+
+
+def wait_for_text(site: Site, stack: str, path: str, text: str) -> None:
+    wait_until(
+        lambda: text in fetch(site, stack, path),
+        60.0,
+        lambda: fetch(site, stack, path) + run(site, "stack", "logs", stack),
+    )
+
+
+def test_plain_html_deploys_from_git_and_serves_no_hidden_files(site):
+    hidden = {"page/.env": "PASSWORD=s3cret", "page/.env.production": "A=s3cret", "page/in/.htpasswd": "s3cret"}
+    site.follow("page")
+    assert (
+        "detected: static site"
+        in site.deploy("page", {"page/index.html": "Hello", "page/a.html": "A", **hidden})["log"]
+    )
+    wait_for_text(site, "page", "/", "Hello")
+    answers = fetch(site, "page", "/a", "/.env", "/.env.production", "/in/.htpasswd", "/.git/config", "/none")
+    assert (answers[0], answers.count("404"), "s3cret" in answers) == ("A", 5, False), answers
+    assert execute(site, "page", "id -u; ls -A /srv/site").split() == [
+        "1000",
+        ".env.production",
+        "a.html",
+        "in",
+        "index.html",
+    ]
+
+
+@pytest.mark.soak
+def test_a_dockerfile_gets_all_variables_and_its_release_is_a_migration(site):
+    site.ask("POST", "/security/secrets/create", {"name": "word", "namespace": "lone", "value": "s3cret-word"})
+    site.ask(
+        "PATCH",
+        "/stacks/lone/settings",
+        {"variables": {"WORD": "built", "KEY": {"value": "s3cret-key", "secret": True}}},
+    )
+    site.follow("lone", secret_variables={"PASSWORD": "word"})
+    procfile = "web: httpd -f -p $PORT -h /www\nrelease: test $KEY = s3cret-key && exit %d\n"
+    site.deploy("lone", {"lone/Dockerfile": _SERVER, "lone/package.json": "{}", "lone/Procfile": procfile % 0})
+    wait_for_text(site, "lone", "/", "built")
+    assert execute(site, "lone", "echo $PORT $KEY $PASSWORD").split() == ["3000", "s3cret-key", "s3cret-word"]
+    assert "s3cret-word" not in json.dumps([site.get_app("lone", "web"), site.ask("GET", "/stacks/lone/file")])
+
+    run(site, "env", "set", "-n", "lone", "NEW=1", "PORT=4000")
+    assert execute(site, "lone", "echo $NEW $PORT $PASSWORD").split() == ["1", "4000", "s3cret-word"]
+    broken = site.push(
+        "lone", {"lone/Procfile": procfile % 3, "lone/Dockerfile": f"{_SERVER}RUN echo new > /www/index.html\n"}
+    )
+    assert broken["status"] == "failed"
+    wait_for_text(site, "lone", "/", "built")
+
+
+@pytest.mark.soak
+def test_variables_stand_in_for_env_and_a_lost_compose_file_replaces_nothing(site):
+    site.ask("POST", "/security/secrets/create", {"name": "env", "namespace": "own", "value": "KEY=s3cret-key"})
+    site.follow("own", variables_secret="env")
+    compose = "services: {web: {build: ., env_file: .env, command: sleep 600}}"
+    site.deploy("own", {"own/compose.yaml": compose, "own/Dockerfile": f"{_SERVER}CMD sleep 600\n"})
+    assert execute(site, "own", "echo $KEY").strip() == "s3cret-key"
+    assert "--type dockerfile" in site.push("own", {"own/compose.yaml": None})["message"]
+    assert "detected: Dockerfile" in run(site, "stack", "deploy", "own", "--type", "dockerfile")
+
+
+@pytest.mark.soak
+def test_a_saved_dockerfile_deploys_the_same_site(site, tmp_path, monkeypatch):
+    write_files(tmp_path / "saved", {"public/index.html": "Hello", "public/.env": "A=1", ".env": "PORT=8123"})
+    monkeypatch.chdir(tmp_path / "saved")
+    assert "static site in public/" in run(site, "stack", "deploy")
+    run(site, "stack", "dockerfile", "--save")
+    assert "detected: Dockerfile" in run(site, "stack", "deploy")
+    wait_for_text(site, "saved", "/", "Hello")
+    assert execute(site, "saved", "echo $PORT; ls -A /srv/site").split() == ["8123", "index.html"]
+
+
+@pytest.mark.soak
+@pytest.mark.needs("node", "npm", "npx")
+@pytest.mark.parametrize(
+    "case",
+    ["express-npm", "express-pnpm", "express-yarn", "vite-npm", "next-npm", "django-pip", "fastapi-pip", "fastapi-uv"],
+)
+def test_a_generated_project_deploys_and_an_edit_reinstalls_nothing(site, docker_host, tmp_path, monkeypatch, case):
+    framework, manager = case.split("-")
+    project = (make_python_project if framework in ("django", "fastapi") else make_node_project)(
+        tmp_path, framework, manager
+    )
+    EngineApi(docker_host).load_image(project.image)
+    run(site, "config", "set", f"builds.{project.language}_image", project.name)
+    monkeypatch.chdir(project.folder)
+
+    assert not is_cached(run(site, "stack", "deploy", case), project.install)
+    wait_for_text(site, case, project.path, project.text)
+    assert execute(site, case, "id -u").strip() == "1000"
+
+    page = project.folder / project.page
+    page.write_text(page.read_text().replace(project.text, f"{project.text} edited"))
+    assert is_cached(run(site, "stack", "deploy", case), project.install)
+    wait_for_text(site, case, project.path, f"{project.text} edited")
+    run(site, "stack", "rm", case)
+
+
+def is_cached(log: str, instruction: str) -> bool:
+    """Return whether the builder has reused all steps with this text."""
+    steps = re.findall(rf"^(#\d+) \[.*\] RUN .*{re.escape(instruction)}", log, re.MULTILINE)
+    assert steps, log
+    return all(f"{step} CACHED" in log for step in steps)
