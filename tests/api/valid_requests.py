@@ -12,10 +12,15 @@ import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
+from ipaddress import ip_network
+from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any
 from urllib.parse import quote, urlencode
 
+import pytest
 import trio
+from msgspec.structs import force_setattr
 
 from api.interfaces.upgrade import UpgradeStatus
 from api.openapi.examples import example_of
@@ -23,6 +28,7 @@ from api.resources.route import Route
 from consensus import commands
 from consensus.model.copy_record import Comparison, unique_name
 from consensus.model.deployment import Move
+from runtime.user_urls import UserUrls
 from tests.api.conftest import NOW_S
 from tests.api.populated_world import (
     BACKUP,
@@ -38,6 +44,7 @@ from tests.api.populated_world import (
 )
 from tests.api.test_routes_route_logins import make_app, make_ticket
 from tests.support.authenticator_app import compute_code
+from tests.support.git_server import GitServer
 from tests.support.openid_provider import run_provider
 from tests.support.repositories import PASSPHRASE
 
@@ -174,6 +181,15 @@ async def _log_in_at_provider(world: PopulatedWorld) -> None:
     world.values |= provider.authorise(flow["authorization_url"])
 
 
+async def _serve_repository(world: PopulatedWorld) -> None:
+    git = world.cleanup.enter_context(GitServer(Path(world.cleanup.enter_context(TemporaryDirectory()))))
+    git.push("One", {"index.html": ""})
+    world.cleanup.enter_context(pytest.MonkeyPatch.context()).setenv("GIT_SSL_CAINFO", str(git.certificate))
+    force_setattr(world.deps, "urls", UserUrls([ip_network("127.0.0.0/8")]))
+    world.values["git"] = git.url
+    await trio.lowlevel.checkpoint()
+
+
 async def _visit_protected_route(world: PopulatedWorld) -> None:
     await world.send("PUT", "/config/domains.api", {"value": "hive.test"})
     await world.send("POST", "/deploy", make_app(login={"groups": ["demo"]}))
@@ -250,6 +266,7 @@ _CASES = {
     "GET /stacks/{stack_name}/file": Case(name="demo"),
     "POST /stacks/{stack_name}/start": Case(before=[("POST", "/stacks/shop/stop")]),
     "GET /stacks/{stack_name}/availability": Case(name="new"),
+    "POST /stacks/{stack_name}/inspect": Case({"repository_url": "$git"}, "new", before=[_serve_repository]),
     "POST /variables/parse": Case({"text": "A=1"}),
     "POST /stacks/{stack_name}/compose": Case({"file": "services: {front: {image: 'web:1'}}"}, "new"),
     "POST /stacks/{stack_name}/prepare-run": Case({"compose": COMPOSE, "service": "front"}, "new"),

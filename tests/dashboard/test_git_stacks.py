@@ -40,7 +40,7 @@ def test_a_stack_fails_follows_drifts_and_goes_back(
     options = ("--allowed-targets", "127.0.0.0/8")
     with GitServer(tmp_path) as git:
         monkeypatch.setenv("GIT_SSL_CAINFO", str(git.certificate))
-        git.push("Break it", {"deploy/compose.yaml": "services: ["})
+        git.push("Break it", {"deploy/compose.yaml": "services: {web: {build: .}}"})
         with (
             Cluster(
                 nodes=1, data_dir=tmp_path / "nodes", runtime="docker", docker_host=docker_host, options=options
@@ -49,13 +49,18 @@ def test_a_stack_fails_follows_drifts_and_goes_back(
             logged_in(browser, cluster) as context,
         ):
             page = context.new_page()
-            load(page, f"{cluster.node(1).url}/stacks")
+            load(page, f"{cluster.node(1).url}/new")
             header = page.locator("header.page")
-            fields = {"Name": "blog", "Repository": git.url, "Folder": "deploy", "Variables": "TITLE=Notes"}
-            confirm(page, "Deploy from git", fields, by="Deploy")
+            page.get_by_label("Repository URL").fill(git.url)
+            page.get_by_role("button", name="Continue").click()
+            page.get_by_label("Name", exact=True).fill("blog")
+            page.get_by_label("Folder", exact=True).fill("deploy")
+            page.get_by_role("button", name="Continue").click()
+            page.get_by_label("Variables", exact=True).fill("TITLE=Notes")
+            page.get_by_role("button", name="Deploy", exact=True).click()
             expect(header).to_contain_text("build 0.1", timeout=RUN_MS)
             page.get_by_role("link", name="View the log").click()
-            expect(page.locator(".logs")).to_contain_text("compose.yaml")
+            expect(page.locator(".logs")).to_contain_text("Dockerfile")
             open_tab(page, "Overview")
 
             first = git.push(MARKUP, {"deploy/compose.yaml": COMPOSE})

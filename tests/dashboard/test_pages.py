@@ -20,6 +20,8 @@ PAGES = [
     *re.findall(r'\bpath: "([a-z-]*)"', LIST),
     *(f"apps/web{tab}" for tab in ("", "/logs", "/terminal", "/revisions", "/settings")),
     "deploy/compose",
+    "new",
+    "new/image",
     "deploy?app=web",
     *(f"network/{tab}" for tab in ("ports", "addresses", "policies", "overlay", "services/web")),
     *(f"users/{tab}" for tab in ("groups", "roles", "keys", "providers")),

@@ -408,6 +408,7 @@ def _pipelines(scene: Scene) -> dict[str, Any]:
         "POST /cicd/webhooks/{hook_id}": [of_pipeline(push), pull_request],
         "DELETE /stacks/{stack_name}/previews/{number}": preview,
         "PUT /stacks/{stack_name}/source": lambda name: Write(source, [name]),
+        "POST /stacks/{stack_name}/inspect": lambda name: Write({"repository_url": scene.stand_ins.git}, [name]),
         "DELETE /stacks/{stack_name}/source": of_git_stack(lambda name: Write(None, [name])),
         # The repository has no commit that can be deployed.
         "POST /stacks/{stack_name}/rollback": of_git_stack(lambda name: Write({}, [name], status=409)),

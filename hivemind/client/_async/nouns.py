@@ -29,6 +29,7 @@ from hivemind.client._async.join_tokens import AsyncJoinTokenMethods
 from hivemind.client._async.manifests import AsyncManifestMethods
 from hivemind.client._async.namespaces import AsyncNamespaceMethods
 from hivemind.client._async.network_policies import AsyncNetworkPolicyMethods
+from hivemind.client._async.new_stacks import AsyncNewStackMethods
 from hivemind.client._async.nodes import AsyncNodeMethods
 from hivemind.client._async.observability import AsyncObservabilityMethods
 from hivemind.client._async.pipelines import AsyncPipelineMethods
@@ -66,6 +67,7 @@ class AsyncNounMethods(
     AsyncDeploymentMethods,
     AsyncPipelineMethods,
     AsyncGitStackMethods,
+    AsyncNewStackMethods,
     AsyncStackRunMethods,
     AsyncPreviewMethods,
     AsyncContainerMethods,

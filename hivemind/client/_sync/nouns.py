@@ -29,6 +29,7 @@ from hivemind.client._sync.join_tokens import SyncJoinTokenMethods
 from hivemind.client._sync.manifests import SyncManifestMethods
 from hivemind.client._sync.namespaces import SyncNamespaceMethods
 from hivemind.client._sync.network_policies import SyncNetworkPolicyMethods
+from hivemind.client._sync.new_stacks import SyncNewStackMethods
 from hivemind.client._sync.nodes import SyncNodeMethods
 from hivemind.client._sync.observability import SyncObservabilityMethods
 from hivemind.client._sync.pipelines import SyncPipelineMethods
@@ -66,6 +67,7 @@ class SyncNounMethods(
     SyncDeploymentMethods,
     SyncPipelineMethods,
     SyncGitStackMethods,
+    SyncNewStackMethods,
     SyncStackRunMethods,
     SyncPreviewMethods,
     SyncContainerMethods,

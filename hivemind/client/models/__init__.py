@@ -29,6 +29,7 @@ join_tokens    join tokens
 logins         logins
 manifests      manifests
 namespaces     namespaces
+new_stacks     new stacks
 nodes          nodes, services, volumes, network policies, and the health of all
 observability  exports to other systems, and receivers of alerts
 owners         owners
@@ -251,6 +252,10 @@ from hivemind.client.models.manifests import (
 from hivemind.client.models.namespaces import (
     Namespace,
 )
+from hivemind.client.models.new_stacks import (
+    RepositoryInspection,
+    StackName,
+)
 from hivemind.client.models.nodes import (
     Capability,
     Component,
@@ -377,6 +382,7 @@ from hivemind.client.models.stacks import (
     StackRun,
     StackSource,
     StackSummary,
+    WebPort,
 )
 from hivemind.client.models.survival import (
     Fate,
@@ -583,6 +589,7 @@ __all__ = [
     "ReplicaContainer",
     "Replication",
     "ReplicationProgress",
+    "RepositoryInspection",
     "RequestedBackups",
     "RequestedRestoreTests",
     "Resources",
@@ -630,6 +637,7 @@ __all__ = [
     "StackDetail",
     "StackHistoryEntry",
     "StackHistoryLog",
+    "StackName",
     "StackRoute",
     "StackRun",
     "StackServiceSettings",
@@ -677,5 +685,6 @@ __all__ = [
     "VolumeUsage",
     "Vulnerability",
     "WalArchive",
+    "WebPort",
     "Webhook",
 ]

@@ -265,13 +265,22 @@ class ComposeFiles(Struct, frozen=True, kw_only=True):
     files: dict[str, dict[str, Any]] = field(default_factory=dict)
 
 
+class WebPort(Struct, frozen=True, kw_only=True):
+    """A container port that may serve HTTP."""
+
+    service: str
+    port: int
+
+
 class Compose(Struct, frozen=True, kw_only=True):
     """The project in a compose file. `compose` and `source` are those of ``PUT /stacks/{stack_name}``.
 
     Attributes:
         source: the files without those of secrets.
+        web_ports: where a domain could lead, the likeliest first. Empty if the file has domains.
     """
 
     compose: dict[str, Any]
     source: dict[str, Any]
     warnings: list[str]
+    web_ports: list[WebPort] = field(default_factory=list)

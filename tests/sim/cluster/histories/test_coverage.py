@@ -25,6 +25,7 @@ EXEMPT = {
     "PUT /stacks/{stack_name}/source": _GIT,
     "DELETE /stacks/{stack_name}/source": _GIT,
     "POST /stacks/{stack_name}/rollback": _GIT,
+    "POST /stacks/{stack_name}/inspect": "It reads a git repository, and stores nothing.",
     "DELETE /stacks/{stack_name}/previews/{number}": _GIT,
     "POST /stacks/{stack_name}/prepare-run": "It prepares a one-off container, which needs an attached terminal.",
     "POST /security/secrets/keygen": "It creates a secret for a git server, which no container mounts.",

@@ -902,6 +902,18 @@ func (q Quotas) MarshalJSON() ([]byte, error) {
 	return marshal(plain(q), q.rest)
 }
 
+// UnmarshalJSON keeps the fields that RepositoryInspection lacks.
+func (r *RepositoryInspection) UnmarshalJSON(data []byte) error {
+	type plain RepositoryInspection
+	return unmarshal(data, (*plain)(r), &r.rest)
+}
+
+// MarshalJSON adds the fields that RepositoryInspection lacks.
+func (r RepositoryInspection) MarshalJSON() ([]byte, error) {
+	type plain RepositoryInspection
+	return marshal(plain(r), r.rest)
+}
+
 // UnmarshalJSON keeps the fields that OneOff lacks.
 func (o *OneOff) UnmarshalJSON(data []byte) error {
 	type plain OneOff

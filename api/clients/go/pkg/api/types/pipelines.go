@@ -196,6 +196,8 @@ type PipelineStack struct {
 	SecretVariables map[string]string `json:"secret_variables,omitempty"`
 	// Previews: with them, each pull request gets a copy of the stack.
 	Previews *PreviewSettings `json:"previews,omitempty"`
+	// PollUntilWebhook: whether to poll every minute while the stack has no webhook and no poll_interval.
+	PollUntilWebhook bool `json:"poll_until_webhook,omitempty"`
 
 	rest string // of a newer server
 }

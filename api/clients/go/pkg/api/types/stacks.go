@@ -303,4 +303,12 @@ type Compose struct {
 	// Source: the files without those of secrets.
 	Source   ComposeFiles `json:"source"`
 	Warnings []string     `json:"warnings"`
+	// WebPorts: where a domain could lead, the likeliest first. Empty if the file has domains.
+	WebPorts []WebPort `json:"web_ports"`
+}
+
+// WebPort is a container port that may serve HTTP.
+type WebPort struct {
+	Service string `json:"service"`
+	Port    int    `json:"port"`
 }

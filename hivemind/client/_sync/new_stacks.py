@@ -1,0 +1,44 @@
+# Made from _async by scripts/sync_client.py; change it there.
+"""The operations of new stacks."""
+
+from __future__ import annotations
+
+from hivemind.client import models
+from hivemind.client._sync.operations import SyncOperations, given
+from hivemind.client.address import path_part
+from hivemind.client.answers import typed
+
+
+class SyncNewStackMethods(SyncOperations):
+    """The operations of new stacks."""
+
+    def check_stack_name(self, name: str) -> models.StackName:
+        """Check whether a name is free for a new stack, and get the domain that the cluster offers it."""
+        return typed(self.get(f"/stacks/{path_part(name)}/availability"), models.StackName)
+
+    def inspect_repository(
+        self,
+        name: str,
+        repository_url: str,
+        *,
+        repository_secret: str | None = None,
+        host_key: str | None = None,
+        branch: str | None = None,
+        path: str | None = None,
+        format: str | None = None,
+    ) -> models.RepositoryInspection:
+        """Read a git repository, and get its branch, build method, ports and missing variables. Nothing is stored.
+
+        It needs the permissions of a deploy from git. Submodules and Git LFS files are not read.
+        """
+        body = given(
+            {
+                "repository_url": repository_url,
+                "repository_secret": repository_secret,
+                "host_key": host_key,
+                "branch": branch,
+                "path": path,
+                "format": format,
+            }
+        )
+        return typed(self.post(f"/stacks/{path_part(name)}/inspect", body), models.RepositoryInspection)

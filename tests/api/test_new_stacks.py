@@ -1,0 +1,119 @@
+"""What the New stack page asks: a repository's contents, a free name and its domain, and polling."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from ipaddress import ip_network
+
+import pytest
+
+from api.formats.detection.inspection import describe_checkout
+from consensus.commands import CreateUser
+from consensus.model.build_settings import BuildSettings
+from consensus.model.user import Role
+from runtime.user_urls import UserUrls
+from tests.api import conftest
+from tests.api.conftest import Client
+from tests.api.git_stacks import URL, get_pipeline
+from tests.support.git_server import GitServer
+from tests.support.stack_site import write_files
+
+
+@pytest.fixture
+def git(tmp_path, monkeypatch) -> Iterator[GitServer]:
+    """A private repository. Worlds that are made later may reach it."""
+    monkeypatch.setenv("GIT_SSL_CAINFO", str(tmp_path / GitServer.CERTIFICATE))
+    monkeypatch.setattr(conftest, "UserUrls", lambda: UserUrls([ip_network("127.0.0.0/8")]))
+    with GitServer(tmp_path, login="ann:secret") as server:
+        yield server
+
+
+@pytest.mark.slow
+async def test_a_tenants_operator_reads_a_private_repository_only_for_own_stacks(git, world, admin):
+    await admin.send("POST", "/tenants", {"id": "team", "namespaces": ["shop"]})
+    await world.propose(CreateUser(user=conftest.user("tom", Role.VIEWER)))
+    member = {"username": "tom", "role": "operator"}
+    assert (await admin.send("POST", "/tenants/team/members", member))[0] < 300
+    tom, vera = Client(world, await world.login("tom")), Client(world, await world.login("vera"))
+    await tom.send("POST", "/security/secrets/create", {"name": "git", "namespace": "shop", "value": "ann:secret\n"})
+    body = {"repository_url": git.url, "repository_secret": "git"}
+    for client, stack in ((tom, "other"), (vera, "shop")):
+        assert (await client.send("POST", f"/stacks/{stack}/inspect", body))[0] == 403
+    assert not git.logins
+
+    async def inspect(**more):
+        return (await tom.send("POST", "/stacks/shop/inspect", body | more))[1]
+
+    assert "has no commits yet" in (await inspect())["message"]
+    commit = git.push("One", {"README": "", "web/Dockerfile": "FROM a\nEXPOSE 81", "web/.env.example": "A=<you>\nB="})
+    found = await inspect()
+    assert (found["method"], found["branch"], found["commit_hash"], found["folders"]) == (None, "main", commit, ["web"])
+    await tom.send("PATCH", "/stacks/shop/settings", {"variables": {"B": "1"}})
+    found = await inspect(path="web")
+    assert (found["web_ports"], found["missing_variables"]) == ([{"service": "web", "port": 81}], ["A"])
+    for more, expected in (
+        ({"branch": "none"}, "has no branch none"),
+        ({"repository_secret": None}, "needs a login"),
+        ({"repository_secret": "none"}, "repository_secret: namespace 'shop' has no secret"),
+        ({"path": "../a"}, "path: "),
+        ({"repository_url": "file:///repository"}, "repository_url: expected a URL that begins with https://"),
+    ):
+        assert expected in (await inspect(**more))["message"]
+
+
+@pytest.mark.slow
+async def test_a_server_that_deploys_may_not_reach_is_not_read(admin, tmp_path):
+    with GitServer(tmp_path) as git:
+        status, error = await admin.send("POST", "/stacks/shop/inspect", {"repository_url": git.url})
+    assert (status, "allowed_targets" in error["message"], git.logins) == (400, True, []), error
+
+
+def describe(root, files, path=""):
+    write_files(root, files)
+    return describe_checkout(root.resolve(), path, "auto", BuildSettings(), {"SET": "1"})
+
+
+def test_a_compose_project_lists_its_missing_variables_and_web_ports(tmp_path):
+    compose = """
+include: [db.yaml]
+services:
+  app:
+    image: "app:${VERSION:?}"
+    env_file: .env
+    ports: ["${HOST_PORT}:9000", "8080:3000"]
+    command: echo $$NOT ${OPTIONAL:-1} $SET $COMMIT # $COMMENT
+"""
+    database = "services: {db: {image: db, expose: [5432], environment: {P: '${PASSWORD:?set it}'}}}"
+    found = describe(
+        tmp_path, {"compose.yaml": compose, "db.yaml": database, ".env.example": "# A=\nexport KEY=\nSET="}
+    )
+    assert (found.problem, sorted(found.missing_variables)) == ("", ["HOST_PORT", "KEY", "PASSWORD", "VERSION"])
+    assert [(each.service, each.port) for each in found.web_ports] == [("app", 3000), ("app", 9000)]
+
+
+@pytest.mark.parametrize("name", ["package.json", "Dockerfile", "compose.yaml", ".env", "Procfile", ".env.example"])
+def test_no_link_leads_out_of_the_checkout(tmp_path, name):
+    write_files(tmp_path, {"outside": "PRIVATE=1", "checkout/index.html": ""})
+    (tmp_path / "checkout" / name).symlink_to(tmp_path / "outside")
+    assert describe(tmp_path / "checkout", {}).problem == f"{name}: leads out of the repository"
+
+
+async def test_a_free_name_is_offered_an_unused_domain(world, admin):
+    assert await admin.get("/stacks/shop/availability") == {"is_taken": False, "domain": None, "has_settings": True}
+    assert (await admin.send("PUT", "/config/domains.base", {"value": "https://apps.test"}))[0] == 400
+    assert (await admin.send("PUT", "/config/domains.base", {"value": "*.Apps.test"}))[0] == 200
+    assert (await admin.get("/stacks/shop/availability"))["domain"] == "shop.apps.test"
+    web = {"image": "web:1", "x-hivemind": {"routes": ["shop.apps.test=80"]}}
+    assert (await admin.send("PUT", "/stacks/blog", {"compose": {"services": {"web": web}}}))[0] == 200
+    assert (await admin.get("/stacks/shop/availability"))["domain"] == "shop-2.apps.test"
+    assert (await admin.get("/stacks/blog/availability"))["is_taken"]
+    assert (await admin.get("/stacks/blog/variables"))["has_own_files"]
+
+
+async def test_a_stack_polls_until_it_has_a_webhook(world, admin):
+    await admin.send(
+        "PUT", "/stacks/shop/source", {"repository_url": URL, "stack_config": {"poll_until_webhook": True}}
+    )
+    assert (get_pipeline(world).poll_s, (await admin.get("/stacks/shop"))["source"]["poll_interval"]) == (60.0, "1m")
+    assert (await admin.send("POST", "/cicd/pipelines/shop/webhook?namespace=shop"))[0] < 300
+    assert (get_pipeline(world).poll_s, (await admin.get("/stacks/shop"))["source"]["poll_interval"]) == (None, None)
