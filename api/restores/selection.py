@@ -33,7 +33,7 @@ def has_same_owner(state: State, point: RecoveryPoint) -> bool:
 
 def explain_doubt(point: RecoveryPoint, contents: StackContents, newest_first: Sequence[RecoveryPoint]) -> str:
     """Return why a person must choose between `point` and the stack's earlier data; "" if there is no doubt."""
-    volumes = [contents.volumes[each.name] for each in point.volumes]
+    volumes = [contents.volumes[each.name] for each in point.volumes if not each.host_path]
     began_s = min((each.created_at_s for each in volumes), default=point.at_s)
     if any(each.restored_line for each in volumes) or point.at_s - began_s > FRESH_S:
         return ""

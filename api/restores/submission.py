@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from functools import partial
 
 import msgspec
@@ -68,9 +68,18 @@ def authorise_restore(call: Call, stack: str) -> None:
 
 
 async def read_point(
-    call: Call, stack: str, wanted: str | None, access: RepositoryAccess | None = None, *, salvages: bool = False
+    call: Call,
+    stack: str,
+    wanted: str | None,
+    access: RepositoryAccess | None = None,
+    *,
+    salvages: bool = False,
+    host_paths: Collection[str] = (),
 ) -> FoundPoint:
-    """Return the point that `wanted` selects, from the backup policy's repository or that of `access`."""
+    """Return the point that `wanted` selects, from the backup policy's repository or that of `access`.
+
+    A time prefers the points that have all `host_paths`.
+    """
     authorise_restore(call, stack)
     call.identity.authorise_in(_READ_BACKUPS, stack)
     try:
@@ -78,6 +87,8 @@ async def read_point(
             listing, cluster = await repository.list_points(stack), call.state.cluster
             is_by_time = access is None and find_time_limit(wanted) is not None
             points = prefer_own(cluster, listing.points) if cluster and is_by_time else listing.points
+            if host_paths and find_time_limit(wanted) is not None:
+                points = [p for p in points if {v.host_path for v in p.volumes}.issuperset(host_paths)] or points
             point = replace(listing, points=points).select(wanted)
             await repository.check_manifest(point)
             # The index of a large stack takes longer than a client waits. The download then finds what is missing.
@@ -139,7 +150,7 @@ def _require_within(contents: StackContents, stack: str) -> None:
         for name, row in rows.items():
             if (row.name, row.namespace) != (name, stack):
                 raise Conflict(f"the recovery point is invalid: {name!r} is not an object of namespace {stack!r}")
-    for field, problem in contents.backup_settings.list_problems(contents.backup_settings.exclude):
+    for field, problem in contents.backup_settings.list_problems(contents.backup_settings.named_volumes):
         raise Conflict(f"the recovery point is invalid: backup setting {field}: {problem}")
     if contents.namespace != stack:
         raise Conflict(f"the recovery point is invalid: it has the contents of namespace {contents.namespace!r}")

@@ -22,6 +22,7 @@ from api.dispatch.batch import Operation, rehearse, run_atomically
 from api.dispatch.call import Call
 from api.http.errors import Conflict, translate_refusal
 from api.restores.contents import collect_contents
+from api.restores.host_paths import authorise_host_paths
 from api.restores.objects import list_omitted, list_services, map_rows
 from api.restores.values import ValuePlan, put_settings
 from consensus.apply import apply_command
@@ -75,6 +76,8 @@ async def commit_swap(call: Call, row: Restore) -> None:
 
 
 async def _plan(call: Call, row: Restore, first: Sequence[AnyCommand]) -> SwapPlan:
+    if row.paths:
+        authorise_host_paths(call, "host_paths")
     if row.contents is None:
         return SwapPlan([], [])
     call.is_recovery = True

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import re
 import sys
-from collections.abc import Iterable
 from contextlib import aclosing
+from collections.abc import Iterable, Iterator
 
 import trio
-from msgspec import Struct
+from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from api.dispatch.call import Call, refuse_problems
@@ -19,15 +19,20 @@ from api.http.responses import Message, Response
 from api.resources.listing import Listing
 from api.resources.names import get_read_need
 from api.resources.route import Route
+from api.restores.host_paths import authorise_host_paths
 from api.restores.selection import has_same_owner
 from api.views.stack_backup import RecoveryPointItem, StackBackupItem, view_point, view_stack_backup
 from consensus.commands import ForgetRecoveryPoint, RequestStackBackups, SetStackBackupSettings
-from consensus.log.features import GUARDED_BACKUPS
+from consensus.log.features import GUARDED_BACKUPS, SELECTED_FILES
 from consensus.model.backup_policy import OFF, StackBackupSettings
+from consensus.model.backup_selection import list_patterns
 from consensus.model.namespace import NAME_PATTERN, Name, short
+from consensus.model.ownership import Person
 from consensus.model.recovery_point import NoSuchPoint, PointRetention, RecoveryPoint
 from consensus.outcomes import refuse_level
 from consensus.queries import stack_backups
+from consensus.queries.host_path_backups import map_mounted, plan_host_paths
+from consensus.queries.restores import find_volume
 from consensus.queries.stack_backups import get_stack_backup
 from consensus.rights.access import Access
 from consensus.store import lookups
@@ -100,7 +105,9 @@ async def _measure_progress(call: Call, stacks: list[str]) -> dict[str, Progress
     async with trio.open_nursery() as nursery:
         for stack in stacks:
             if (run := get_stack_backup(call.state, stack).running) is not None:
-                for node_id in {each.node_id or "" for each in stack_backups.list_captured_volumes(call.state, stack)}:
+                paths, _ = plan_host_paths(call.state, get_stack_backup(call.state, stack), call.now_s)
+                volumes = stack_backups.list_captured_volumes(call.state, stack)
+                for node_id in {*paths.values(), *(each.node_id or "" for each in volumes)}:
                     nursery.start_soon(ask, node_id, Step(stack=stack, point=run.point))
     return sums
 
@@ -152,11 +159,39 @@ async def get_backup_status(call: Call) -> Response:
 async def set_backup_settings(call: Call) -> Response:
     """Replace the backup settings of a stack."""
     stack, settings = _require_stack(call), await call.decode_body(StackBackupSettings)
+    present = get_stack_backup(call.state, stack).settings
+    # Version 0.6.0 rejects settings with this field.
+    settings = replace(settings, include=(present.include if settings.include is UNSET else settings.include) or UNSET)
+    if not set(settings.include or ()).issubset(present.include or ()):
+        authorise_host_paths(call, "include")
     # A deploy has checked the names, and may create their volumes later.
-    allowed = (settings if settings.from_file else get_stack_backup(call.state, stack).settings).exclude
+    allowed = (settings if settings.from_file else present).named_volumes
     refuse_problems(settings.list_problems({*allowed, *map(short, list_keys(call.state, "volumes", stack))}))
-    await call.propose(SetStackBackupSettings(stack, settings))
+    refuse_problems(_list_selection_problems(call.state, stack, settings, present))
+    approves = settings.include and call.author.may_change_nodes
+    await call.propose(
+        SetStackBackupSettings(stack, settings, Person(user_id=call.identity.user_id) if approves else None)
+    )
     return Response(Message(name=stack, message="Backup settings updated"))
+
+
+def _list_selection_problems(
+    state: State, stack: str, settings: StackBackupSettings, present: StackBackupSettings
+) -> Iterator[tuple[str, str]]:
+    """Check the new patterns and host paths against the stack. A deploy may add a mount after its settings."""
+    new = set(settings.exclude).difference(present.exclude)
+    for name in (name for name in settings.named_volumes if list_patterns(new, name)):
+        volume = find_volume(state, stack, name)
+        if state.feature_level < SELECTED_FILES:
+            raise translate_refusal(refuse_level(state.feature_level, SELECTED_FILES))
+        if volume is not None and stack_backups.is_managed(state, volume.name):
+            yield "exclude", f"expected no pattern for volume {name}, because its managed database needs all files"
+        elif volume is not None and volume.type == "hostpath":
+            yield "exclude", f"expected {volume.path}:PATTERN, because volume {name} is that host path"
+    added = settings.included - present.included
+    if added and not settings.from_file and (unknown := added - (mounted := map_mounted(state, stack)).keys()):
+        paths = ", ".join(sorted(mounted)[:10]) or "it has none"
+        yield "include", f"expected a host path that the stack mounts ({paths}), got {min(unknown)[:80]!r}"
 
 
 async def run_backups(call: Call) -> Response:

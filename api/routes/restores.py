@@ -6,16 +6,16 @@ import re
 from typing import Annotated, Literal
 
 from msgspec import Meta, Struct
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from api.deploy_engine.execution import DeployedObject, describe_object
-from api.dispatch.call import Call
+from api.dispatch.call import Call, refuse_problems
 from api.http.errors import Conflict, InvalidRequest, NotFound
 from api.http.responses import Response
 from api.resources.listing import Listing
 from api.resources.names import get_read_need
 from api.resources.route import Route
-from api.restores import submission
+from api.restores import host_paths, submission
 from api.restores.deploys import skip_migrations
 from api.restores.swap import SwapPlan
 from api.routes.backup_policy import read_target
@@ -23,11 +23,12 @@ from api.views.backup import S3Body
 from api.views.restore import RestoreDetail, view_restore
 from consensus.commands import AdvanceRestore, ReleaseRestore
 from consensus.model.backup import DirectoryTarget
+from consensus.model.backup_selection import HostPathChoices, list_choice_problems, split_choice
 from consensus.model.namespace import NAME_PATTERN
 from consensus.model.recovery_point import NoSuchPoint, RepositoryAccess, find_time_limit
 from consensus.model.restore import Restore, RestoreStatus, make_restore_id
 from consensus.queries import restores
-from consensus.queries.stack_backups import NO_POLICY
+from consensus.queries.stack_backups import NO_POLICY, is_covered
 from consensus.rights.access import CHANGE_NODES, Access
 from consensus.store.state import State
 from runtime.backups.repository.errors import NoRepository, WrongPassphrase
@@ -58,6 +59,9 @@ class StackRestoreBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         skip_migrations: whether to start the services without running their migrations. A recovery point of version
             0.6.0 may hold a migration that was rolled back.
         salvage: whether to restore a damaged point, with zeros in place of the lost data. The warnings name the files.
+        host_paths: the host paths to restore too, as ``/PATH`` or ``NODE:/PATH``. Needs permission ``nodes:update``.
+        only_host_paths: whether to leave the volumes, specs and secrets as they are. By default, it then uses the
+            newest point that has these paths.
     """
 
     point: PointChoice | None = None
@@ -65,6 +69,8 @@ class StackRestoreBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     dry_run: bool = False
     skip_migrations: bool = False
     salvage: bool = False
+    host_paths: HostPathChoices = ()
+    only_host_paths: bool = False
 
 
 class StackUndoBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -99,17 +105,35 @@ async def restore_stack(call: Call) -> Response:
     stack = _read_visible_stack(call)
     body = await call.decode_body(StackRestoreBody) if await call.has_body() else StackRestoreBody()
     check_point(body.point)
+    refuse_problems(("host_paths", text) for text in list_choice_problems(body.host_paths))
+    if body.only_host_paths and not body.host_paths:
+        raise InvalidRequest("only_host_paths: expected `host_paths` too")
     if body.repository is None and call.state.backup_policy is None:
         raise Conflict(f"{NO_POLICY}, or read another cluster's backups with --from (`repository` in the API)")
     submission.authorise_restore(call, stack)
+    if body.host_paths:
+        host_paths.authorise_host_paths(call, "host_paths")
     access = None if body.repository is None else await _unlock(call, body.repository)
-    found = await submission.read_point(call, stack, body.point, access, salvages=body.salvage)
+    needed = [split_choice(each)[1] for each in body.host_paths if body.only_host_paths]
+    found = await submission.read_point(call, stack, body.point, access, salvages=body.salvage, host_paths=needed)
+    paths = host_paths.plan_paths(call.state, found.point, found.contents, body.host_paths)
+    warnings = tuple(host_paths.warn_of_paths(call.state, found.point, paths))
+    if body.only_host_paths:
+        if not is_covered(call.state, stack):
+            raise Conflict(f"only_host_paths: there is no stack {stack!r}; restore it together with its host paths")
+        author = submission.name_author(call)
+        row = Restore(
+            stack=stack, author=author, source=found.source, paths=paths, has_only_paths=True, warnings=warnings
+        )
+        return describe_restore(call, *await submission.begin_restore(call, row, dry_run=body.dry_run))
     if body.point is None and found.doubt:
         raise Conflict(f"point: expected a recovery point, because {found.doubt}")
     volumes = submission.add_latest_commits(call.state, found) if body.point is None else found.volumes
+    volumes = host_paths.keep_excluded(call.state, found.point, volumes)
     row = submission.make_restore(
         call, kind="restore", source=found.source, contents=found.contents, volumes=volumes, warnings=found.warnings
     )
+    row = replace(row, paths=paths, warnings=(*row.warnings, *warnings))
     if body.skip_migrations:
         row = skip_migrations(row, found.contents)
     return describe_restore(call, *await submission.begin_restore(call, row, dry_run=body.dry_run))

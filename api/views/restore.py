@@ -38,6 +38,15 @@ class RestoreVolume(Struct, frozen=True, kw_only=True):
     data_at: str
 
 
+class RestoreHostPath(Struct, frozen=True, kw_only=True):
+    """A host path whose contents a restore replaces."""
+
+    path: str
+    node: str
+    size_bytes: int
+    done: bool
+
+
 class RestoreDetail(Struct, frozen=True, kw_only=True):
     """A restore of a stack.
 
@@ -49,6 +58,7 @@ class RestoreDetail(Struct, frozen=True, kw_only=True):
         point: the ID of the recovery point; null for local data.
         data_at: the time of the recovery point or snapshot.
         undo_until: when the replaced data expires; null if the restore cannot be undone.
+        only_host_paths: whether it leaves the volumes, specs and secrets as they are.
     """
 
     stack: str
@@ -67,6 +77,8 @@ class RestoreDetail(Struct, frozen=True, kw_only=True):
     undo_until: str | None
     volumes: list[RestoreVolume]
     warnings: list[str]
+    host_paths: list[RestoreHostPath] = []
+    only_host_paths: bool = False
 
 
 def view_restore(state: State, row: Restore) -> RestoreDetail:
@@ -88,6 +100,11 @@ def view_restore(state: State, row: Restore) -> RestoreDetail:
         undo_until=format_utc((row.swapped_at_s or 0.0) + get_undo_s(state)) if can_undo else None,
         volumes=[_view_volume(row, each) for each in row.volumes],
         warnings=list(row.warnings),
+        host_paths=[
+            RestoreHostPath(path=each.path, node=each.node_id, size_bytes=each.size_bytes, done=each.is_applied)
+            for each in row.paths
+        ],
+        only_host_paths=row.has_only_paths,
     )
 
 
@@ -105,12 +122,16 @@ def _view_volume(row: Restore, volume: VolumeRestore) -> RestoreVolume:
 
 
 def _explain_wait(state: State, row: Restore) -> str:
-    if lost := sorted({each.node_id for each in row.volumes if each.node_id and is_away(state, each.node_id)}):
+    nodes = {each.node_id for each in row.volumes} | {each.node_id for each in row.paths}
+    if lost := sorted(each for each in nodes if each and is_away(state, each)):
         return f"waiting for node {_join(lost)}"
     if row.obstacle:
         return f"waiting to stop the stack, because {row.obstacle}"
     if row.status is RestoreStatus.STOPPING:
-        return "stopping the services"
+        is_keeping = any(each.awaits_excluded for each in row.volumes) and not restores.list_running_tasks(state, row)
+        return "copying the excluded files" if is_keeping else "stopping the services"
+    if row.status is RestoreStatus.LOADING and row.awaits_paths:
+        return f"replacing {_join([each.path for each in row.paths if not each.is_applied])}"
     if row.status is RestoreStatus.LOADING:
         return f"loading the dump of {_join([each.app for each in row.volumes if each.awaits_load])}"
     if row.status is RestoreStatus.STARTING:
@@ -123,6 +144,7 @@ def _explain_wait(state: State, row: Restore) -> str:
     if not all(each.node_id for each in row.volumes):
         return "choosing nodes"
     names = [each.name for each in row.volumes if not each.is_fetched]
+    names += (each.path for each in row.paths if not each.is_fetched)
     return (
         f"fetching {_join(names)}"
         if names

@@ -106,12 +106,13 @@ class StackBackupItem(Struct, frozen=True, kw_only=True):
 
 
 class PointVolume(Struct, frozen=True):
-    """A volume in a recovery point."""
+    """A volume in a recovery point, or with `host_path` a host path."""
 
     name: str
     consistency: Consistency
     bytes: int
     warning: str
+    host_path: str | None = None
 
 
 class RecoveryPointItem(Struct, frozen=True, kw_only=True):
@@ -175,7 +176,7 @@ def view_stack_backup(state: State, stack: str, now_s: float) -> StackBackupItem
         next_backup_at=None if due_s == math.inf or row.running else format_utc(due_s),
         unprotected=[
             UnprotectedData(name, reason, reason == stack_backups.PENDING)
-            for name, reason in sorted(stack_backups.map_unprotected(state, stack).items())
+            for name, reason in sorted(stack_backups.map_unprotected(state, stack, now_s).items())
         ],
         settings=row.settings,
         restore_test=view_restore_test(state, row, now_s),
@@ -228,7 +229,9 @@ def view_point(point: RecoveryPoint, pinned: Collection[str]) -> RecoveryPointIt
         pinned=point.id in pinned,
         bytes=point.size_bytes,
         added_bytes=point.added_bytes,
-        volumes=[PointVolume(v.name, v.consistency, v.data.size_bytes, v.warning) for v in point.volumes],
+        volumes=[
+            PointVolume(v.name, v.consistency, v.data.size_bytes, v.warning, v.host_path or None) for v in point.volumes
+        ],
         uncovered=[UnprotectedData(*each) for each in sorted(point.uncovered.items())],
     )
 

@@ -395,6 +395,7 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.PlaceRestore: restore.place,
     commands.ReleaseRestore: restore.release,
     commands.ReportFetch: restore.report_fetch,
+    commands.ReportHostPath: restore.report_path,
     commands.SetStackCheckpoint: stack.set_checkpoint,
     commands.BeginStackDeploy: stack_deploy.begin,
     commands.AdvanceStackDeploy: stack_deploy.advance,

@@ -60,7 +60,9 @@ def mark_exposed(draft: Draft, command: commands.MarkRepositoryExposed) -> AnyOu
 
 def _forget_results(draft: Draft) -> None:
     for stack, row in sorted(draft.state.stack_backups.items()):
-        draft.put(StackBackup(stack=stack, settings=row.settings, next_number=row.next_number))
+        draft.put(
+            StackBackup(stack=stack, settings=row.settings, next_number=row.next_number, included_by=row.included_by)
+        )
         alert.resolve_kind(draft, AlertKind.RESTORE_TEST_FAILED, stack)
         alert.resolve_kind(draft, _FAILED, stack)
 
@@ -72,7 +74,11 @@ def forget_cluster(draft: Draft) -> None:
 
 
 def set_settings(draft: Draft, command: commands.SetStackBackupSettings) -> AnyOutcome:
-    draft.put(replace(get_stack_backup(draft.state, command.stack), settings=command.settings))
+    row, included = get_stack_backup(draft.state, command.stack), set(command.settings.include or ())
+    if command.included_by is None and not included.issubset(row.settings.include or ()):
+        return conflict(f"the included host paths of stack {row.stack} have changed meanwhile")
+    included_by = (command.included_by or row.included_by) if included else None
+    draft.put(replace(row, settings=command.settings, included_by=included_by))
     return Done()
 
 

@@ -11,10 +11,20 @@ from consensus.apply import copy_record, pipeline_run, released_conflicts
 from consensus.apply import run as runs
 from consensus.apply.draft import Draft
 from consensus.apply.stack_migrations import skip_one_shots
-from consensus.commands import AdvanceRestore, BeginFetch, BeginRestore, PlaceRestore, ReleaseRestore, ReportFetch
+from consensus.commands import (
+    AdvanceRestore,
+    BeginFetch,
+    BeginRestore,
+    PlaceRestore,
+    ReleaseRestore,
+    ReportFetch,
+    ReportHostPath,
+)
 from consensus.log.features import OPERATIONS, RESTIC_FORMAT, STACK_STATES, STARTABLE_SUCCESSORS
+from consensus.model.backup_selection import overlaps
 from consensus.model.namespace import short
 from consensus.model.operation import Activity, Step
+from consensus.model.recovery_point import make_point_id
 from consensus.model.restore import KEPT_RESTORES, Restore, RestoreStatus, VolumeRestore
 from consensus.model.run import JobRunStatus
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict
@@ -51,6 +61,8 @@ def begin(draft: Draft, command: BeginRestore) -> AnyOutcome:
     scope = Scope(volumes=make_restore_scope(state, row).volumes, apps=databases)
     if reason := explain_refusal(state, Step.RESTORE, row.stack, scope):
         return conflict(reason)
+    if row.has_only_paths and row.kind != "undo" and (reason := restores.explain_restoring(state, row.stack)):
+        return conflict(reason)
     if row.lacks_data:
         row = replace(row, spared=restores.list_spared(state, replace(row, contents=None)))
     if last is not None and last.lacks_data:
@@ -59,6 +71,8 @@ def begin(draft: Draft, command: BeginRestore) -> AnyOutcome:
     if last is not None and is_open:
         _end(draft, last, RestoreStatus.CANCELLED, f"undone by restore {number}")
     row = replace(row, number=number, version=0, created_at_s=draft.time_s, step_at_s=draft.time_s)
+    tokens = (make_point_id(draft.time_s, f"{row.id} {draft.index} {each.path}") for each in row.paths)
+    row = replace(row, paths=tuple(replace(each, token=token) for each, token in zip(row.paths, tokens, strict=True)))
     if state.feature_level >= STACK_STATES:
         row = replace(row, position=choose_position(state, row.stack))
     draft.put(row)
@@ -82,6 +96,9 @@ def explain_obstacle(state: State, row: Restore) -> str:
             return f"volume {each.name!r} is no longer a writable local volume: delete it first"
         if loading := released_conflicts.explain_loading(state, volume):
             return f"{loading}: wait for its end"
+    for other in (each for each in restores.list_open_restores(state) if each.stack != row.stack) if row.paths else ():
+        if shared := [own.path for own in row.paths for each in other.paths if overlaps(own.path, each.path)]:
+            return f"host path {shared[0]} is being restored for stack {other.stack!r}: wait for its end"
     upgrades = (released_conflicts.explain_upgrading(state, app) for app in list_keys(state, "databases", row.stack))
     return next(filter(None, upgrades), "")
 
@@ -137,7 +154,7 @@ def advance(draft: Draft, command: AdvanceRestore) -> AnyOutcome:
     if isinstance(row := find_open(draft, command.id, command.version), Refusal):
         return row
     match row.status, command.status:
-        case RestoreStatus.FETCHING, RestoreStatus.STOPPING if all(each.is_fetched for each in row.volumes):
+        case RestoreStatus.FETCHING, RestoreStatus.STOPPING if row.is_fetched:
             if (claim := find_restore_conflict(draft.state, row)) is not None:
                 return conflict(describe_wait(claim))
             _stop(draft, row)
@@ -178,6 +195,9 @@ def _warn_of_interruptions(state: State, row: Restore) -> Iterator[str]:
 
 def start_services(draft: Draft, row: Restore) -> None:
     """Let the stack run; or, while dumps are left to load, only their databases and what those depend on."""
+    if row.awaits_paths:
+        update(draft, row, status=RestoreStatus.LOADING, lacks_data=True, loaders=())
+        return
     if not any(each.awaits_load for each in row.volumes):
         update(draft, row, status=RestoreStatus.STARTING, lacks_data=False, loaders=())
         skip_one_shots(draft, row.stack, row.completed)
@@ -243,13 +263,36 @@ def report_fetch(draft: Draft, command: ReportFetch) -> AnyOutcome:
         return conflict(_CHANGED)
     is_loading = row.status is RestoreStatus.LOADING and volume.awaits_load
     row = replace(row, warnings=tuple(dict.fromkeys((*row.warnings, *command.warnings))))
-    if command.problem and (is_loading or not volume.is_fetched):
+    is_keeping = row.status is RestoreStatus.STOPPING and volume.awaits_excluded
+    if command.problem and (is_loading or is_keeping or not volume.is_fetched):
         _fail(draft, row, f"volume {volume.name}: {command.problem}")
+    elif is_keeping and command.has_kept:
+        draft.put(row.with_volume(replace(volume, has_kept=True)))
     elif is_loading and command.is_loaded:
         start_services(draft, row.with_volume(replace(volume, is_loaded=True)))
     elif not volume.is_fetched:
         done = replace(volume, fetched_bytes=command.fetched_bytes, is_fetched=command.is_fetched)
         draft.put(row.with_volume(replace(done, until_s=command.until_s)))
+    return Done()
+
+
+def report_path(draft: Draft, command: ReportHostPath) -> AnyOutcome:
+    if isinstance(row := find_open(draft, command.id), Refusal):
+        return row
+    path = next((each for each in row.paths if each.token == command.token), None)
+    stage = RestoreStatus.LOADING if command.is_applied else RestoreStatus.FETCHING
+    if path is None or row.status is not stage or (path.is_applied if command.is_applied else path.is_fetched):
+        return conflict(_CHANGED)
+    if command.problem:
+        _fail(draft, row, command.problem)
+        return Done()
+    done = replace(path, is_fetched=True, is_applied=command.is_applied)
+    paths = tuple(done if each is path else each for each in row.paths)
+    row = replace(row, paths=paths, warnings=tuple(dict.fromkeys((*row.warnings, *command.warnings))))
+    if command.is_applied:
+        start_services(draft, row)
+    else:
+        draft.put(row)
     return Done()
 
 

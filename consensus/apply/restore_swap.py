@@ -5,6 +5,7 @@ Between `BeginSwap` and `FinishSwap` are the ordinary commands for secrets, volu
 
 from __future__ import annotations
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from consensus.apply import cluster_image, database, restore, rollout, stack_deploy, stack_state, volume_data
@@ -15,8 +16,10 @@ from consensus.log.features import STACK_STATES
 from consensus.model.anonymous_volume import AnonymousMount, AppVolumes
 from consensus.model.app import App, StoppedApp
 from consensus.model.backup_policy import StackBackup, StackBackupSettings
+from consensus.model.backup_selection import split_choice
 from consensus.model.copy_record import Undo, copy_id
 from consensus.model.namespace import short
+from consensus.model.ownership import Person
 from consensus.model.restore import Restore, RestoreStatus, VolumeRestore
 from consensus.model.stack_checkpoint import StackCheckpoint
 from consensus.model.stack_contents import StackContents
@@ -77,6 +80,7 @@ def finish(draft: Draft, command: FinishSwap) -> AnyOutcome:
     volumes = tuple(_swap_volume(draft, row, each) for each in row.volumes)
     if row.contents is not None:
         _restore_records(draft, row.contents.objects)
+        _restore_backup_settings(draft, row, row.contents.objects)
         _restore_restrictions(draft, row.contents.objects)
     for key in list_keys(draft.state, "apps", row.stack):
         _move_global_slots(draft, key)
@@ -130,6 +134,8 @@ def _explain_unusable(state: State, row: Restore, new: VolumeRestore) -> str:
         return f"volume {new.name!r} was deleted"
     if is_away(state, new.node_id):
         return f"node {new.node_id}, which has the restored data of volume {new.name!r}, is unreachable"
+    if new.awaits_excluded:
+        return f"the restored data of volume {new.name!r} still lacks the excluded files"
     key = copy_id(new.engine_name)
     if key in state.discarded_copies or (new.source == "kept" and key not in state.kept_copies):
         return f"the restored data of volume {new.name!r} was deleted"
@@ -148,8 +154,18 @@ def _swap_volume(draft: Draft, row: Restore, new: VolumeRestore) -> VolumeRestor
     return replace(new, kept_copy=copy_id(live.engine_name) if live and had_data else "", is_loaded=is_loaded)
 
 
+def _restore_backup_settings(draft: Draft, row: Restore, wanted: StackContents) -> None:
+    """Only for a stack that has none. The restore of a host path approves its backups; a recovery point cannot."""
+    restored = {each.path for each in row.paths if row.author is not None}
+    include = tuple(each for each in wanted.backup_settings.include or () if split_choice(each)[1] in restored)
+    settings = replace(wanted.backup_settings, include=include or UNSET)
+    if wanted.namespace not in draft.state.stack_backups and settings != StackBackupSettings():
+        person = Person(user_id=row.author.person.user_id) if include and row.author is not None else None
+        draft.put(StackBackup(stack=wanted.namespace, settings=settings, included_by=person))
+
+
 def _restore_records(draft: Draft, wanted: StackContents) -> None:
-    """Restore what no request can set, and the backup settings of a stack that has none."""
+    """Restore what no request can set."""
     for name in sorted(wanted.apps):
         if (app := find_row(draft.state, "apps", wanted.namespace, name)) is None:
             continue
@@ -162,8 +178,6 @@ def _restore_records(draft: Draft, wanted: StackContents) -> None:
             draft.delete(StoppedApp, app.name)
         if name in wanted.anonymous_volumes:
             _restore_slots(draft, app, wanted)
-    if wanted.namespace not in draft.state.stack_backups and wanted.backup_settings != StackBackupSettings():
-        draft.put(StackBackup(stack=wanted.namespace, settings=wanted.backup_settings))
     for name, saved in sorted(wanted.volume_policies.items()):
         policy = draft.state.volume_policies.get(restores.find_volume_key(draft.state, wanted.namespace, name))
         if policy is not None and policy.volume not in draft.before.volumes:

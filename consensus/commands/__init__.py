@@ -245,6 +245,7 @@ from consensus.commands.restore import (
     PlaceRestore,
     ReleaseRestore,
     ReportFetch,
+    ReportHostPath,
 )
 from consensus.commands.second_factor import (
     BeginSecondFactor,
@@ -587,6 +588,7 @@ AnyCommand = (
     | PlaceRestore
     | ReleaseRestore
     | ReportFetch
+    | ReportHostPath
     | BeginStackDeploy
     | AdvanceStackDeploy
     | SetOwnership

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from consensus.commands.base import Command
 from consensus.model.backup_policy import PointReport, PolicySettings, StackBackupSettings
+from consensus.model.ownership import Person
 from consensus.model.recovery_point import RepositoryAccess
 
 
@@ -30,8 +31,11 @@ class MarkRepositoryExposed(Command, frozen=True):
 
 
 class SetStackBackupSettings(Command, frozen=True):
+    """`included_by` approves the host paths. Without one, the earlier approval stays."""
+
     stack: str
     settings: StackBackupSettings
+    included_by: Person | None = None
 
 
 class RequestStackBackups(Command, frozen=True):

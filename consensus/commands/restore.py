@@ -75,6 +75,17 @@ class ReportFetch(Command, frozen=True):
     fetched_bytes: int = 0
     is_fetched: bool = False
     is_loaded: bool = False
+    has_kept: bool = False
     until_s: float = 0.0
+    warnings: tuple[str, ...] = ()
+    problem: str = ""
+
+
+class ReportHostPath(Command, frozen=True):
+    """A node has fetched the new contents of a host path, or applied them. A `problem` fails the restore."""
+
+    id: str
+    token: str
+    is_applied: bool = False
     warnings: tuple[str, ...] = ()
     problem: str = ""

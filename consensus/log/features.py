@@ -155,6 +155,7 @@ from consensus.commands.restore import (
     PlaceRestore,
     ReleaseRestore,
     ReportFetch,
+    ReportHostPath,
 )
 from consensus.commands.second_factor import (
     BeginSecondFactor,
@@ -226,7 +227,7 @@ from consensus.model.alert_receiver import AlertReceiver, EmailTarget, Silence
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.audit import AuditNote
 from consensus.model.backup import BackupSpec, S3Target
-from consensus.model.backup_policy import PolicySettings
+from consensus.model.backup_policy import PointReport, PolicySettings, StackBackupSettings
 from consensus.model.certificate import Certificate
 from consensus.model.clone import Clone, RestoreTestResult
 from consensus.model.cloud_machine import CloudMachine
@@ -255,7 +256,7 @@ from consensus.model.pipeline_run import PipelineRun
 from consensus.model.pipeline_stack import PipelineStack
 from consensus.model.pipeline_trigger import PipelineTriggers
 from consensus.model.recovery_point import RepositoryAccess
-from consensus.model.restore import Restore, RestoreSource
+from consensus.model.restore import Restore, RestoreSource, VolumeRestore
 from consensus.model.schedule import has_added_form
 from consensus.model.service import ServiceCheck, ServicePort
 from consensus.model.side_container import SideContainer
@@ -421,6 +422,8 @@ STARTABLE_SUCCESSORS = 7
 """From this level on, no operation stops a serving replica whose successor could not start."""
 GUARDED_BACKUPS = 7
 """From this level on, a policy keeps all recent points, and restore tests that prove nothing raise an alert."""
+SELECTED_FILES = 7
+"""From this level on, backups can include host paths, and exclude files by patterns."""
 CORRECTED_TIMES = 7
 """From this level on, the leader corrects the timestamps that a wrong clock has dated in the future."""
 SAFE_RESTARTS = 7
@@ -569,6 +572,7 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     PlaceRestore: RESTORES,
     ReleaseRestore: RESTORES,
     ReportFetch: RESTORES,
+    ReportHostPath: SELECTED_FILES,
     BeginStackDeploy: STACK_DEPLOYS,
     AdvanceStackDeploy: STACK_DEPLOYS,
     RequestDeployPoint: STACK_DEPLOYS,
@@ -650,6 +654,12 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (RestoreTestResult, "total_bytes"): GUARDED_BACKUPS,
     (RestoreTestResult, "cursor"): GUARDED_BACKUPS,
     (RestoreTestResult, "has_failed_start"): GUARDED_BACKUPS,
+    (StackBackupSettings, "include"): SELECTED_FILES,
+    (SetStackBackupSettings, "included_by"): SELECTED_FILES,
+    (PointReport, "host_paths"): SELECTED_FILES,
+    (ReportFetch, "has_kept"): SELECTED_FILES,
+    **{(VolumeRestore, name): SELECTED_FILES for name in ("keeps", "has_kept")},
+    **{(Restore, name): SELECTED_FILES for name in ("paths", "has_only_paths")},
     (RestoreSource, "salvages"): RESTIC_FORMAT,
     (Restore, "obstacle"): STARTABLE_SUCCESSORS,
     (StackDeploy, "follows_restore"): OPERATIONS,

@@ -8,9 +8,18 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 from typing import Annotated
 
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
+from consensus.model.backup_selection import (
+    HostPathChoices,
+    list_choice_problems,
+    list_patterns,
+    make_filter,
+    split_choice,
+)
 from consensus.model.clone import RestoreTests
+from consensus.model.ownership import Person
+from consensus.model.path_patterns import PatternError
 from consensus.model.quantity import Duration, duration_problems, duration_s
 from consensus.model.recovery_point import Consistency, PointRetention, RepositoryAccess
 from consensus.model.schedule import schedule_problems
@@ -87,7 +96,10 @@ class StackBackupSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fiel
 
     Attributes:
         schedule: a cron expression, or ``off``; by default the policy's schedule.
-        exclude: the names of volumes, and the host paths, that need no backup.
+        exclude: the names of volumes, and the host paths, that need no backup. ``NAME:PATTERN`` excludes only the
+            matching files of one, as ``uploads:*.tmp`` does.
+        include: the host paths to back up, as ``/PATH`` or ``NODE:/PATH``. Adding one needs permission
+            ``nodes:update``. A request without this field keeps them.
         max_freeze: how long the stack's containers may be frozen, so that all volumes are captured at one instant.
         from_file: whether the compose file declares these settings, so that a deploy without them resets them.
     """
@@ -96,12 +108,29 @@ class StackBackupSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     exclude: Exclusions = ()
     max_freeze: Duration = "2s"
     from_file: bool = False
+    include: HostPathChoices | UnsetType = UNSET
+
+    @property
+    def included(self) -> frozenset[str]:
+        return frozenset(split_choice(each)[1] for each in self.include or ())
+
+    @property
+    def named_volumes(self) -> list[str]:
+        return [each.partition(":")[0] for each in self.exclude if not each.startswith("/")]
 
     def list_problems(self, volumes: Collection[str]) -> Iterator[tuple[str, str]]:
         """`volumes` are the bare names that may be excluded."""
-        if unknown := [name for name in self.exclude if name not in volumes and not name.startswith("/")]:
+        if unknown := [name for name in self.named_volumes if name not in volumes]:
             names = ", ".join(sorted(volumes)[:10]) or "it has none"
             yield "exclude", f"expected a host path or a volume of the stack ({names}), got {unknown[0][:80]!r}"
+        yield from (("include", text) for text in list_choice_problems(self.include or ()))
+        if both := sorted(self.included.intersection(self.exclude)):
+            yield "include", f"expected a host path that is not also excluded, got {both[0][:80]!r}"
+        for name in sorted({*self.named_volumes, *self.included}):
+            try:
+                make_filter(list_patterns(self.exclude, name))
+            except PatternError as error:
+                yield "exclude", f"{name[:80]}: {error}"
         if self.schedule is not None and self.schedule != OFF:
             yield from schedule_problems(self.schedule, "UTC")
         if found := list(duration_problems(self, ("max_freeze",), positive=("max_freeze",))):
@@ -127,6 +156,7 @@ class PointReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
         is_stored: whether a recovery point was written. With an error it is incomplete.
         volumes: how each volume was captured, by its bare name.
         has_workloads: whether the stack had apps or jobs.
+        host_paths: the node on which each host path was read.
     """
 
     error: str = ""
@@ -135,6 +165,7 @@ class PointReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
     warning: str = ""
     volumes: dict[str, Consistency] = {}
     has_workloads: bool = False
+    host_paths: dict[str, str] = {}
     size_bytes: int = 0
     added_bytes: int = 0
 
@@ -161,6 +192,7 @@ class StackBackup(Struct, frozen=True, kw_only=True, omit_defaults=True):
         is_requested: whether backup `next_number` should begin as soon as possible.
         last_good: the latest result without an error, unless that is `lost`.
         failures: the number of consecutive failures.
+        included_by: the user with whose permissions the included host paths are read.
     """
 
     stack: str
@@ -171,5 +203,6 @@ class StackBackup(Struct, frozen=True, kw_only=True, omit_defaults=True):
     last: PointResult | None = None
     last_good: PointResult | None = None
     failures: int = 0
+    included_by: Person | None = None
     tests: RestoreTests = RestoreTests()
     lost: LostBackup | None = None

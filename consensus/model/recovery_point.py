@@ -108,6 +108,9 @@ class VolumeEntry(Struct, frozen=True, kw_only=True, omit_defaults=True):
         node, line: where the data was read, and its `LiveCopy.line`.
         architecture: that node's CPU architecture; "" if it was not recorded.
         sync_base: for a project folder, the record by which the next deploy tells its edits from those of containers.
+        host_path: if this is no volume, but a host path. `name` is then derived from it.
+        is_file: whether that path is a file, which is stored as the only one of a directory.
+        excludes: the patterns of the files that were left out.
     """
 
     name: Reference
@@ -120,6 +123,13 @@ class VolumeEntry(Struct, frozen=True, kw_only=True, omit_defaults=True):
     architecture: str = ""
     sync_base: StoredData | None = None
     warning: str = ""
+    host_path: str = ""
+    is_file: bool = False
+    excludes: tuple[str, ...] = ()
+
+    @property
+    def title(self) -> str:
+        return f"host path {self.host_path}" if self.host_path else f"volume {self.name}"
 
 
 class SavedImage(Struct, frozen=True, kw_only=True, omit_defaults=True):

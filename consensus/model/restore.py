@@ -24,8 +24,9 @@ VolumeSource = Literal["archive", "dump", "snapshot", "kept", "empty"]
 class RestoreStatus(enum.StrEnum):
     """The stage of a restore, or its result.
 
-    `fetching`: data is copied while the stack keeps serving. `stopping`: its containers stop. `loading`: only databases
-    run, and load their dumps. `starting`: all services start, and domains show the maintenance page.
+    `fetching`: data is copied while the stack keeps serving. `stopping`: its containers stop. `loading`: host paths are
+    replaced, then only databases run, and load their dumps. `starting`: all services start, and domains show the
+    maintenance page.
     """
 
     FETCHING = "fetching"
@@ -73,6 +74,8 @@ class VolumeRestore(Struct, frozen=True, kw_only=True, omit_defaults=True):
         engine_name: the new copy. An attempt that cannot resume has its own, so an outdated node overwrites nothing.
         until_s: up to when the WAL was replayed; 0 if none was.
         kept_copy: the id of the copy that the swap has replaced; "" if the volume had no data.
+        keeps: lists of patterns. The live files that one of them excludes are added to the new copy.
+        has_kept: whether that has happened, once the stack had stopped.
     """
 
     name: str
@@ -90,10 +93,36 @@ class VolumeRestore(Struct, frozen=True, kw_only=True, omit_defaults=True):
     is_loaded: bool = False
     until_s: float = 0.0
     kept_copy: str = ""
+    keeps: tuple[tuple[str, ...], ...] = ()
+    has_kept: bool = False
+
+    @property
+    def awaits_excluded(self) -> bool:
+        return bool(self.keeps) and not self.has_kept
 
     @property
     def awaits_load(self) -> bool:
         return self.source == "dump" and not self.is_loaded
+
+
+class PathRestore(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The new contents of a host path. Its node applies them after the swap, before the stack starts.
+
+    Attributes:
+        token: names the folders with the download and with the previous contents.
+        origin: for an undo, the `token` of the restore whose previous contents return.
+        keeps: as for a volume.
+    """
+
+    path: str
+    node_id: str
+    is_file: bool = False
+    size_bytes: int = 0
+    token: str = ""
+    origin: str = ""
+    keeps: tuple[tuple[str, ...], ...] = ()
+    is_fetched: bool = False
+    is_applied: bool = False
 
 
 class Restore(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -119,6 +148,8 @@ class Restore(Struct, frozen=True, kw_only=True, omit_defaults=True):
         failures: the services that did not start on the restored data.
         position: in the stack's history.
         completed: the one-shots that do not run when the services start; see `StackContents`.
+        paths: the host paths that a person has named.
+        has_only_paths: whether it replaces nothing else, so that neither does its undo.
     """
 
     stack: str
@@ -150,6 +181,16 @@ class Restore(Struct, frozen=True, kw_only=True, omit_defaults=True):
     warnings: tuple[str, ...] = ()
     position: HistoryPosition | None = None
     completed: tuple[str, ...] = ()
+    paths: tuple[PathRestore, ...] = ()
+    has_only_paths: bool = False
+
+    @property
+    def is_fetched(self) -> bool:
+        return all(each.is_fetched for each in self.volumes) and all(each.is_fetched for each in self.paths)
+
+    @property
+    def awaits_paths(self) -> bool:
+        return not all(each.is_applied for each in self.paths)
 
     @property
     def id(self) -> str:

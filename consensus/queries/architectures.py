@@ -51,7 +51,7 @@ def warn_of_restore(point: RecoveryPoint, list_targets: Callable[[str], Iterable
     """`list_targets` returns the architectures on which a volume may be restored. Dumps are portable."""
     changes: dict[tuple[str, str], set[str]] = defaultdict(set)
     for entry in point.volumes:
-        for target in list_targets(entry.name) if entry.architecture and not entry.dump else ():
+        for target in list_targets(entry.name) if entry.architecture and not (entry.dump or entry.host_path) else ():
             if target and target != entry.architecture:
                 changes[entry.architecture, target].add(entry.name)
     for (written, target), names in sorted(changes.items()):

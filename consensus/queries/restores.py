@@ -7,7 +7,9 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from consensus.model.app_spec import HOOK_LABEL, RELEASE_LABEL, STACK_LABEL
+from consensus.model.backup_selection import overlaps
 from consensus.model.cluster_image import ClusterImage, ImageVersion
+from consensus.model.mounts import normal
 from consensus.model.namespace import short
 from consensus.model.recovery_point import RecoveryPoint
 from consensus.model.restore import Restore, RestoreSource, VolumeRestore, make_restore_id
@@ -129,6 +131,7 @@ def list_spared(state: State, row: Restore) -> tuple[str, ...]:
 
     def is_spared(spec: WorkloadSpec) -> bool:
         mounts = any(mount.may_mean(volume) for mount in spec.all_volumes for volume in volumes)
+        mounts |= any(overlaps(normal(path), each.path) for path in spec.host_paths for each in row.paths)
         return is_finished(state, spec) or not (mounts or short(spec.name) in touched)
 
     return tuple(short(spec.name) for spec in list_workloads(state, row.stack) if is_spared(spec))
@@ -194,6 +197,7 @@ def list_point_volumes(point: RecoveryPoint, *, replays_wal: bool = False) -> tu
             replays_wal=replays_wal and bool(entry.app) and not entry.dump,
         )
         for entry in point.volumes
+        if not entry.host_path
     )
 
 
@@ -212,6 +216,8 @@ def explain_no_undo(state: State, row: Restore) -> str:
             return f"the earlier data of volume {each.name} has expired, was deleted, or is in use again"
         if copy is not None and (not copy.found or is_away(state, copy.node_id)):
             return f"the earlier data of volume {each.name} is on node {copy.node_id}, which is unreachable"
+    for path in (each for each in row.paths if is_away(state, each.node_id)):
+        return f"the previous contents of {path.path} are on node {path.node_id}, which is unreachable"
     return ""
 
 
@@ -236,7 +242,13 @@ def make_undo(state: State, row: Restore, author: DeployAuthor | None) -> Restor
         author=author,
         source=RestoreSource(stack=row.stack, at_s=row.swapped_at_s or 0.0, undoes=row.number),
         volumes=tuple(volumes),
-        contents=row.previous,
+        contents=None if row.has_only_paths else row.previous,
+        paths=tuple(
+            # One that was not applied may have no previous contents to check.
+            replace(each, origin=each.token, keeps=(), is_fetched=not each.is_applied, is_applied=False)
+            for each in row.paths
+        ),
+        has_only_paths=row.has_only_paths,
         removes=row.created,
         warnings=tuple(f"volume {name} had no data before, and keeps the restored data" for name in others),
     )

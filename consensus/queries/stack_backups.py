@@ -9,12 +9,15 @@ from msgspec.structs import replace
 
 from consensus.model.app import App
 from consensus.model.backup_policy import OFF, LostBackup, PointResult, StackBackup
+from consensus.model.backup_selection import list_patterns
 from consensus.model.job import Job
+from consensus.model.mounts import normal
 from consensus.model.namespace import short
 from consensus.model.operation import Step
 from consensus.model.schedule import next_due_s
 from consensus.model.volume import Volume
 from consensus.queries.copy_records import find_live_copy, is_away, list_live_copies
+from consensus.queries.host_path_backups import map_mounted, plan_host_paths
 from consensus.queries.operations import describe_wait, find_conflict
 from consensus.queries.restores import find_newest_restore, list_open_restores
 from consensus.queries.stack_deploys import find_newest_deploy
@@ -64,6 +67,17 @@ def list_workloads(state: State, stack: str) -> list[App | Job]:
 
 def is_excluded(state: State, volume: Volume) -> bool:
     return short(volume.name) in get_stack_backup(state, volume.namespace).settings.exclude
+
+
+def is_managed(state: State, volume: str) -> bool:
+    """Return whether a managed database has its files in the volume."""
+    return bool(state.get_members(lookups.DATABASES_BY_VOLUME, volume))
+
+
+def list_volume_patterns(state: State, volume: Volume) -> tuple[str, ...]:
+    """Return what backups exclude within a volume. A managed database needs all of its files."""
+    patterns = list_patterns(get_stack_backup(state, volume.namespace).settings.exclude, short(volume.name))
+    return () if not patterns or is_managed(state, volume.name) else patterns
 
 
 def list_data_volumes(state: State, stack: str) -> list[Volume]:
@@ -209,19 +223,27 @@ def explain_unreadable(state: State, volume: Volume) -> str:
 
 def list_uncovered(state: State, stack: str) -> Iterator[tuple[str, str]]:
     """Yield the data that recovery points never have, with the reason. Data that a user has excluded is left out."""
+    settings = get_stack_backup(state, stack).settings
+    advice = f"an admin can add host paths with `hivemind backup set {stack} --include PATH`"
     for volume in list_data_volumes(state, stack):
-        if volume.type != "local":
+        if volume.type == "hostpath":
+            if normal(volume.path or "") not in settings.included:
+                yield short(volume.name), f"it is the host path {volume.path}; {advice}"
+        elif volume.type != "local":
             yield short(volume.name), f"volumes of type {volume.type} are not backed up"
         elif len(list_live_copies(state, volume.name)) > 1:
             yield short(volume.name), f"each node has its own data, and only node {volume.node_id} is backed up"
     containers = (each for row in list_workloads(state, stack) for each in (row.spec, *row.spec.side_containers))
     paths = {bind.host_path for each in containers for bind in each.binds if not bind.read_only}
-    for path in sorted(paths.difference(get_stack_backup(state, stack).settings.exclude)):
-        if not f"{path}/".startswith(_SYSTEM_PATHS):
-            yield path, "host paths are not backed up"
+    for path in sorted(paths.difference(settings.exclude)):
+        if not f"{path}/".startswith(_SYSTEM_PATHS) and normal(path) not in settings.included:
+            yield path, advice
+    for path, nodes in map_mounted(state, stack).items() if settings.include else ():
+        if path in settings.included and len(nodes) > 1:
+            yield path, "several nodes use it, and only one is backed up"
 
 
-def map_unprotected(state: State, stack: str) -> dict[str, str]:
+def map_unprotected(state: State, stack: str, now_s: float) -> dict[str, str]:
     """Return the volumes and host paths that have no good backup, neither by the policy nor by their own schedule."""
     reason = "backups are off" if get_schedule(state, stack) == OFF else PENDING
     missing = {
@@ -231,4 +253,7 @@ def map_unprotected(state: State, stack: str) -> dict[str, str]:
         for volume in list_captured_volumes(state, stack)
         if not has_backup(state, volume)
     }
-    return dict(list_uncovered(state, stack)) | missing
+    row = get_stack_backup(state, stack)
+    homes, problems = plan_host_paths(state, row, now_s)
+    missing |= {path: reason for path in homes if row.last_good is None or path not in row.last_good.report.host_paths}
+    return dict(list_uncovered(state, stack)) | missing | problems

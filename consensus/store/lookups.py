@@ -275,6 +275,9 @@ GIT_STACKS: Lookup[str] = _declare(
 """The pipelines that deploy a stack, by its name."""
 NODES_BY_INTERRUPTED_APP: Lookup[str] = _declare("nodes", "interrupted app", lambda _, row: tuple(row.interrupted))
 RESTORES_BY_STACK: Lookup[str] = _declare("restores", "stack", lambda _, row: (row.stack,))
+RESTORES_BY_NODE: Lookup[str] = _declare(
+    "restores", "host path node", lambda _, row: {each.node_id for each in row.paths if not each.is_applied}
+)
 RESTORES_BY_TRAIT: Lookup[str] = _declare(
     "restores", "trait", lambda _, row: ("open",) if not row.status.is_final else ("undoable",) if row.previous else ()
 )

@@ -7,6 +7,8 @@ afterwards, so that no row refers to a file that is missing because it was writt
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
+from functools import partial
+from types import MappingProxyType
 from typing import TypeVar
 
 import trio
@@ -29,7 +31,7 @@ class StackCapture:
     """Call `open`, `capture` and `finish`, in this order. They raise VolumeError.
 
     Args:
-        homes: the node of each volume.
+        homes: the node of each volume and host path.
         dumps: for the volumes that have a known database server.
 
     Attributes:
@@ -51,10 +53,17 @@ class StackCapture:
         self._facts: dict[str, VolumeFacts] = {}
         self._too_busy: Collection[str] = ()
 
-    async def open(self, too_busy: Collection[str] = (), *, is_full: bool = False) -> None:
-        """`too_busy`: the volumes among `dumps` for which a freeze is not even tried."""
+    async def open(
+        self,
+        too_busy: Collection[str] = (),
+        excludes: Mapping[str, tuple[str, ...]] = MappingProxyType({}),
+        *,
+        is_full: bool = False,
+    ) -> None:
+        """`too_busy`: the volumes among `dumps` for which a freeze is not even tried. `excludes` has patterns."""
         self._too_busy = too_busy
-        for facts in await self._call(services.OPEN, self._homes, Opening, dumped=tuple(too_busy), is_full=is_full):
+        opening = partial(Opening, dumped=tuple(too_busy), is_full=is_full, excludes=dict(excludes))
+        for facts in await self._call(services.OPEN, self._homes, opening):
             self._facts |= facts
 
     async def capture(self) -> None:
@@ -99,10 +108,14 @@ class StackCapture:
         elif len(self._homes) > 1 and not (problem := await self._try_instant([name])):
             return
         await self._call(services.READ_LIVE, [name], Step)
+        if name.startswith("/"):
+            place, advice = f"host path {name}", "Move it to a pooled volume"
+        else:
+            command = f"hivemind volume update {in_command(name, self._stack)} --pooled"
+            place, advice = f"volume {short(name)}", f"Move the volume to the storage pool with `{command}`"
         self.flaws.append(
-            f"the database in volume {short(name)} ({facts.database or self._dumps[name].preset}) was copied while in"
-            f" use, and the copy may be corrupt: {problem}. Move the volume to the storage pool with `hivemind volume"
-            f" update {in_command(name, self._stack)} --pooled`, or allow a longer freeze with `hivemind backup set"
+            f"the database in {place} ({facts.database or self._dumps[name].preset}) was copied while in use, and the"
+            f" copy may be corrupt: {problem}. {advice}, or allow a longer freeze with `hivemind backup set"
             f" {self._stack} --max-freeze DURATION`"
         )
 

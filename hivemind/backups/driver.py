@@ -14,6 +14,7 @@ from consensus import clock
 from consensus.commands import BeginStackBackup, EndStackBackup, ForgetStackBackup
 from consensus.model.backup_policy import PointReport, PointRun
 from consensus.queries import stack_backups
+from consensus.queries.host_path_backups import plan_host_paths
 from consensus.queries.stack_backups import get_stack_backup
 from consensus.replica.attempts import insist, try_command
 from consensus.replica.proposer import Proposer
@@ -89,6 +90,7 @@ class _Term:
                 await try_command(self._proposer, ForgetStackBackup(stack))
         elif row.running is None:
             nodes = {each.node_id for each in stack_backups.list_captured_volumes(state, stack)}
+            nodes.update(plan_host_paths(state, row, clock.now_s())[0].values())
             self._due[stack] = self._compute_due_s(stack), nodes
         elif stack not in self._active:
             await try_command(self._proposer, EndStackBackup(stack, row.running.point, _INTERRUPTED))

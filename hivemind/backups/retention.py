@@ -79,4 +79,4 @@ def _describe_drops(point: RecoveryPoint, older: RecoveryPoint) -> Iterator[str]
     for each in point.volumes:
         before, now = sizes.get((each.name, each.line, bool(each.dump)), 0), each.data.size_bytes
         if before > 2 * now and (not now or before - now >= _LEAST_DROP_BYTES):
-            yield f"volume {each.name} shrank from {size_text(before)} to {size_text(now)}"
+            yield f"{each.title} shrank from {size_text(before)} to {size_text(now)}"

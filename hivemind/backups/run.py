@@ -9,8 +9,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus import clock
+from consensus.log.features import SELECTED_FILES
 from consensus.model.backup import Dump
 from consensus.model.backup_policy import PointReport, PointRun
+from consensus.model.backup_selection import list_patterns
 from consensus.model.cluster_image import ImageVersion
 from consensus.model.namespace import short
 from consensus.model.quantity import duration_s
@@ -20,6 +22,7 @@ from consensus.model.stack_contents import StackContents, encode_contents
 from consensus.queries import stack_backups
 from consensus.queries.architectures import find_architecture
 from consensus.queries.copy_records import find_live_copy
+from consensus.queries.host_path_backups import plan_host_paths
 from consensus.queries.restores import may_prune, name_by_digest
 from consensus.queries.stack_deploys import find_newest_deploy
 from consensus.queries.volume_groups import is_in_pool
@@ -29,6 +32,7 @@ from consensus.store.tables import list_keys
 from hivemind.backups.consistency import StackCapture
 from hivemind.backups.presets import find_dump
 from hivemind.backups.retention import list_protected, warn_of_drop
+from runtime.backups.capture.services import CHECK_PATH
 from runtime.backups.opening import Repositories
 from runtime.backups.repository.repository import Repository
 from runtime.peers.nodes import Nodes
@@ -90,10 +94,11 @@ class StackRun:
 
     async def _make(self) -> PointReport:
         fsm, stack, repository = self._deps.fsm, self._stack, self._deps.repositories.open()
-        copies = _map_copies(fsm.state, stack)
-        capture, too_busy = self._plan(fsm.state)
+        paths, unread = await self._find_host_paths()
+        copies, excludes = _map_copies(fsm.state, stack), _map_excludes(fsm.state, stack, paths)
+        capture, too_busy = self._plan(fsm.state, paths)
         await repository.check()
-        await capture.open(too_busy, is_full=_may_be_damaged(fsm.state, stack))
+        await capture.open(too_busy, excludes, is_full=_may_be_damaged(fsm.state, stack))
         with trio.move_on_after(_DEPLOY_WAIT_S):
             await fsm.watch.wait_until(lambda: not stack_backups.explain_delay(fsm.state, stack))
         state, at_s = fsm.state, max(self._run.started_at_s, clock.now_s())
@@ -101,7 +106,7 @@ class StackRun:
         await capture.capture()
         self._refuse_changes(state, copies)
         contents = await trio.to_thread.run_sync(self._deps.collect, state, stack)
-        point = self._describe(state, repository, at_s)
+        point = self._describe(state, repository, at_s, unread)
         del state
         volumes = _name_servers(contents, await capture.finish())
         volumes = tuple(replace(each, architecture=find_architecture(fsm.state, each.node)) for each in volumes)
@@ -117,7 +122,9 @@ class StackRun:
         warnings = [*(text for each in volumes for text in (each.warning, each.data.warning)), await self.prune()]
         warnings += contents.warnings
         return PointReport(
-            error="; ".join(flaws),
+            # The point stays complete without a host path, so that a restore of the volumes chooses it.
+            error="; ".join([*flaws, *(f"host path {path} was not backed up: {why}" for path, why in unread.items())]),
+            host_paths=paths,
             is_stored=True,
             warning="; ".join(dict.fromkeys(filter(None, warnings))),
             volumes={each.name: each.consistency for each in volumes},
@@ -126,12 +133,23 @@ class StackRun:
             added_bytes=point.added_bytes,
         )
 
-    def _plan(self, state: State) -> tuple[StackCapture, list[str]]:
+    async def _find_host_paths(self) -> tuple[dict[str, str], dict[str, str]]:
+        """Return the node of each included host path that can be read, and the reason for each other one."""
+        state = self._deps.fsm.state
+        homes, unread = plan_host_paths(state, stack_backups.get_stack_backup(state, self._stack), clock.now_s())
+        for path, node_id in homes.items():
+            try:
+                await self._deps.nodes.call(node_id, CHECK_PATH, path)
+            except VolumeError as error:
+                unread[path] = f"on node {node_id}, {str(error).removeprefix(f'host path {path}: ')}"
+        return {path: node_id for path, node_id in homes.items() if path not in unread}, unread
+
+    def _plan(self, state: State, paths: Mapping[str, str]) -> tuple[StackCapture, list[str]]:
         """Return the capture, and the volumes to dump at once."""
         stack = self._stack
         if delay := stack_backups.explain_delay(state, stack):
             raise VolumeError(f"it cannot begin, because it is still {delay}")
-        homes, dumps, row = {}, dict[str, Dump](), stack_backups.get_stack_backup(state, stack)
+        homes, dumps, row = dict(paths), dict[str, Dump](), stack_backups.get_stack_backup(state, stack)
         for volume in stack_backups.list_captured_volumes(state, stack):
             if problem := stack_backups.explain_unreadable(state, volume):
                 raise VolumeNotHere(problem)
@@ -154,16 +172,18 @@ class StackRun:
         if is_deployed or is_removed or _map_copies(state, stack) != copies:
             raise VolumeBusy("the stack changed during the backup")
 
-    def _describe(self, state: State, repository: Repository, at_s: float) -> RecoveryPoint:
-        stack = self._stack
-        excluded = dict.fromkeys(stack_backups.get_stack_backup(state, stack).settings.exclude, "excluded")
+    def _describe(self, state: State, repository: Repository, at_s: float, unread: dict[str, str]) -> RecoveryPoint:
+        stack, settings = self._stack, stack_backups.get_stack_backup(state, self._stack).settings
+        excluded = {name: "excluded" for name in settings.exclude if ":" not in name}
+        for name, patterns in _map_excludes(state, stack, settings.included).items():
+            excluded[f"{', '.join(patterns)} in {name if name.startswith('/') else short(name)}"] = "excluded"
         return RecoveryPoint(
             id=self._run.point,
             incarnation=repository.incarnation,
             name=stack,
             number=self._run.number,
             at_s=at_s,
-            uncovered=dict(stack_backups.list_uncovered(state, stack)) | excluded,
+            uncovered=dict(stack_backups.list_uncovered(state, stack)) | excluded | unread,
         )
 
 
@@ -180,6 +200,17 @@ def _may_be_damaged(state: State, stack: str) -> bool:
     if row.tests.last is None or row.tests.last.status != "failed":
         return False
     return row.last_good is None or row.last_good.started_at_s <= (row.tests.ended_at_s or 0.0)
+
+
+def _map_excludes(state: State, stack: str, paths: Iterable[str]) -> dict[str, tuple[str, ...]]:
+    """Return the patterns by the keys of volumes, and by host paths."""
+    exclusions, volumes = (
+        stack_backups.get_stack_backup(state, stack).settings.exclude,
+        stack_backups.list_captured_volumes(state, stack),
+    )
+    found = {each.name: stack_backups.list_volume_patterns(state, each) for each in volumes}
+    found |= {path: list_patterns(exclusions, path) for path in sorted(paths)}
+    return {name: patterns for name, patterns in found.items() if patterns and state.feature_level >= SELECTED_FILES}
 
 
 def _map_copies(state: State, stack: str) -> dict[str, object]:

@@ -37,6 +37,7 @@ daemon does not rejoin its cluster, the machine goes back to the previous versio
       --s3-endpoint URL, --s3-region NAME, --s3-access-key-id ID, --s3-secret-key-file FILE, --s3-addressing-style STYLE
       --point ID|TIME   restore the recovery points of that time, instead of the newest data
       --cluster ID      the cluster to restore, if the location has several
+      --host-path PATH  also restore this host path; repeatable
       --rehearsal       only test the restore: suspend everything that reaches outside the cluster
   --pool-disk DISK  format this empty disk, such as /dev/sdb, for the storage pool; databases commit faster there
   --no-engine       do not install Docker; without an engine, the commands of apps run on the machine itself
@@ -84,7 +85,8 @@ main() {
   while [ $# -gt 0 ]; do
     case $1 in
     --token | --join | --advertise | --config | --program | --pool-disk | --restore | --passphrase-file | --point | \
-      --cluster | --s3-endpoint | --s3-region | --s3-access-key-id | --s3-secret-key-file | --s3-addressing-style)
+      --cluster | --host-path | --s3-endpoint | --s3-region | --s3-access-key-id | --s3-secret-key-file | \
+      --s3-addressing-style)
       [ $# -ge 2 ] && [ "$2" ] || fail "$1: expected a value"
       case $1 in
       --token) token=$2 ;;

@@ -40,7 +40,7 @@ def restore_cluster(
         old = policy.access.target
         if isinstance(old, S3Target) and (old.endpoint, old.bucket) == (target.endpoint, target.bucket):
             target = replace(target, access_key_id=old.access_key_id, secret_key_sealed=old.secret_key_sealed)
-    prepare = partial(first_state.prepare, plan, target, keys.seal)
+    prepare = partial(first_state.prepare, plan, target, keys.seal, node_id)
     new = restoring.make_cluster(
         plan.image, node_id, plan.saved.member_keys, reset_admin=reset_admin, rehearsal=rehearsal, prepare=prepare
     )
@@ -54,6 +54,7 @@ def restore_cluster(
         restoring.write_node(new, data_dir, term=1, labels=labels)
     lost = [
         *lacks.list_unrestored(new.image.state, first_state.list_restored_volumes(plan), plan.blobs),
+        *lacks.list_included_paths(new.image.state, {each.host_path for own in plan.stacks for each in own.host_paths}),
         *lacks.list_unplaceable(before, {**labels, "node.id": node_id}),
     ]
     return restoring.summarize(new, plan.saved_at_s, lost)

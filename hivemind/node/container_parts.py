@@ -26,6 +26,8 @@ from runtime.agent import Agent
 from runtime.agent_config import AgentConfig
 from runtime.backups.capture.node import NodeCaptures
 from runtime.backups.capture.session import CaptureDeps
+from runtime.backups.host_paths.access import HostPathAccess
+from runtime.backups.host_paths.restores import PathRestorer
 from runtime.backups.opening import Repositories
 from runtime.backups.restore.checks import CHECK_DATABASE, check_database
 from runtime.backups.restore.fetch import Fetcher
@@ -209,10 +211,12 @@ class ContainerParts:
             lambda: fsm.state, keys.member_keys.unseal, urls, config.data_dir / "backup-cache"
         )
         self.backup_slots = self.backup_runner.slots
+        host_paths = HostPathAccess(lambda: fsm.state, core.engine, config.data_dir, is_local=core.engine_is_local)
         capture_deps = CaptureDeps(
             node_id=node_id,
             engine=core.engine,
             data=volume_data,
+            host_paths=host_paths,
             dumps=dump_commands,
             repositories=self.repositories,
             slots=self.backup_slots,
@@ -267,7 +271,8 @@ class ContainerParts:
             caught_up,
         )
         fetcher = Fetcher(self.agent.volumes, volume_data, dump_commands, self.repositories, self.databases.workbench)
-        self._restores = NodeRestores(node_id, fsm, core.proposer, fetcher, self.backup_slots, caught_up)
+        paths = PathRestorer(host_paths, self.repositories)
+        self._restores = NodeRestores(node_id, fsm, core.proposer, fetcher, paths, self.backup_slots, caught_up)
         self.copy_watch = MirrorWatch(fsm, core.proposer, self.mirrors)
         space = VolumeSpace(core.engine, core.identity.cluster_id, node_id, self.pool)
         self.volume_watch = VolumeWatch(node_id, fsm, core.proposer, space, caught_up) if core.engine_is_local else None

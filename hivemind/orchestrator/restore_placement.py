@@ -12,6 +12,8 @@ from consensus.apply.draft import Draft
 from consensus.apply.naming import as_written
 from consensus.log.entry import CommandId
 from consensus.model.app_spec import AppSpec
+from consensus.model.backup_selection import is_within
+from consensus.model.mounts import normal
 from consensus.model.namespace import short
 from consensus.model.restore import Restore, VolumeRestore
 from consensus.model.stack_contents import StackContents
@@ -157,7 +159,7 @@ def _find_home(state: State, row: Restore, group: frozenset[str]) -> tuple[str, 
                 raise NoPlace(f"the snapshot of volume {name} was deleted, or its node is unreachable")
             required[str(origin.node_id)] = name
         elif volume is not None and volume.node_id is not None and not is_away(state, volume.node_id):
-            if new is None and has_data(state, volume):
+            if (new is None or new.keeps) and has_data(state, volume):
                 required[volume.node_id] = name
             elif has_data(state, volume):
                 preferred = preferred or volume.node_id
@@ -181,6 +183,10 @@ def _make_draft(state: State, row: Restore, wanted: StackContents, nodes: dict[f
             draft.put(replace(volume, name=find_volume_key(state, stack, name), node_id=None))
     for group, node_id in nodes.items():
         _bind(draft, stack, group, node_id)
+    mounted = {path for spec in wanted.workloads for path in spec.host_paths} if row.paths else ()
+    for restored in (each for each in row.paths if each.node_id in state.nodes):
+        node, paths = draft.state.nodes[restored.node_id], [p for p in mounted if is_within(normal(p), restored.path)]
+        draft.put_node(replace(node, host_paths=node.host_paths | dict.fromkeys([restored.path, *paths], True)))
     return draft
 
 

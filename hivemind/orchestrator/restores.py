@@ -48,9 +48,11 @@ def decide(state: State, row: Restore, now_s: float) -> Decision:
     if row.status is RestoreStatus.FETCHING:
         return _decide_fetching(state, row, now_s)
     if row.status is RestoreStatus.STOPPING:
-        if not (running := list_running_tasks(state, row)):
-            return Step.SWAP
-        return _fail_at(row, now_s, row.step_at_s + STOP_LIMIT_S, f"container {running[0].id} did not stop")
+        waits = [f"container {each.id} did not stop" for each in list_running_tasks(state, row)[:1]]
+        waits += (
+            f"copying the excluded files of {each.name} took too long" for each in row.volumes if each.awaits_excluded
+        )
+        return _fail_at(row, now_s, row.step_at_s + STOP_LIMIT_S, waits[0]) if waits else Step.SWAP
     return Wait() if state.is_suspended(row.stack) else _decide_started(state, row, now_s)
 
 
@@ -63,16 +65,18 @@ def _fail_at(row: Restore, now_s: float, due_s: float, reason: str) -> AdvanceRe
 
 
 def _await_nodes(state: State, row: Restore, now_s: float) -> AdvanceRestore | Wait | None:
-    for each in row.volumes:
-        if not each.node_id or not is_away(state, each.node_id) or (row.is_swapped and not each.awaits_load):
+    busy = [(each.node_id, f"volume {each.name}") for each in row.volumes if not row.is_swapped or each.awaits_load]
+    # The only node of a restored cluster may not have registered yet.
+    if row.kind != "cluster":
+        busy += ((each.node_id, f"host path {each.path}") for each in row.paths if not each.is_applied)
+    for node_id, what in busy:
+        if not node_id or not is_away(state, node_id):
             continue
-        if not is_member(state, each.node_id):
-            return fail(row, f"node {each.node_id}, to which volume {each.name} was being restored, was removed")
+        if not is_member(state, node_id):
+            return fail(row, f"node {node_id}, to which {what} was being restored, was removed")
         is_stopped = row.status is RestoreStatus.STOPPING and not row.lacks_data
-        due_s = state.nodes[each.node_id].status_since_s + (STOPPED_PATIENCE_S if is_stopped else NODE_PATIENCE_S)
-        return _fail_at(
-            row, now_s, due_s, f"node {each.node_id}, to which volume {each.name} was being restored, is lost"
-        )
+        due_s = state.nodes[node_id].status_since_s + (STOPPED_PATIENCE_S if is_stopped else NODE_PATIENCE_S)
+        return _fail_at(row, now_s, due_s, f"node {node_id}, to which {what} was being restored, is lost")
     return None
 
 
@@ -80,7 +84,7 @@ def _decide_fetching(state: State, row: Restore, now_s: float) -> Decision:
     # Images come first, because a database's WAL is replayed by its own image.
     if map_missing_images(state, row):
         return Step.LOAD_IMAGES
-    is_placed, is_fetched = all(each.node_id for each in row.volumes), all(each.is_fetched for each in row.volumes)
+    is_placed, is_fetched = all(each.node_id for each in row.volumes), row.is_fetched
     # A cordon or a full disk may end before the download does.
     if is_placed and not (is_fetched or any(state.nodes[each.node_id].draining for each in row.volumes)):
         return Wait()

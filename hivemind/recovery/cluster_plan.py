@@ -12,7 +12,8 @@ from msgspec import Struct
 
 from consensus.encoding.timestamp import format_utc
 from consensus.model.architecture import architecture
-from consensus.model.recovery_point import NoSuchPoint, RecoveryPoint, find_time_limit, select_point
+from consensus.model.mounts import normal
+from consensus.model.recovery_point import NoSuchPoint, RecoveryPoint, VolumeEntry, find_time_limit, select_point
 from consensus.model.restore import VolumeRestore
 from consensus.model.stack_contents import StackContents, decode_contents
 from consensus.queries.architectures import warn_of_restore
@@ -40,6 +41,7 @@ class StackPlan(Struct, frozen=True):
     point: RecoveryPoint
     volumes: tuple[VolumeRestore, ...]
     contents: StackContents | None
+    host_paths: tuple[VolumeEntry, ...] = ()
 
 
 class ClusterPlan(Struct, frozen=True, kw_only=True):
@@ -58,15 +60,18 @@ class ClusterPlan(Struct, frozen=True, kw_only=True):
     warnings: list[str]
 
 
-async def read_plan(repository: Repository, *, point: str | None, cluster: str | None) -> ClusterPlan:
+async def read_plan(
+    repository: Repository, *, point: str | None, cluster: str | None, host_paths: Collection[str] = ()
+) -> ClusterPlan:
     """Choose the state and the recovery points. A damaged stack is left out with a warning.
 
     Args:
         point: ``latest``, a time or a point's id; None also replays the WAL of databases.
+        host_paths: those to restore too. Of several stacks with the same one, the first one's backup is used.
 
     Raises:
         StoreError: the repository cannot be read.
-        ValueError: `point` or `cluster` selects nothing.
+        ValueError: `point`, `cluster` or a host path selects nothing.
     """
     ids, listing = await repository.list_incarnations(), await repository.list_points()
     found = [one for each in ids if (one := await saved_states.read_incarnation(repository, each))]
@@ -85,6 +90,8 @@ async def read_plan(repository: Repository, *, point: str | None, cluster: str |
     saved_at_s, saved, image = await _read_newest_state(repository, *history[0], warnings)
     state, blobs, stacks = image.state, frozenset(await ImageBlobs(repository).list_digests()), []
 
+    wanted = set(map(normal, host_paths))
+
     def is_later(made: RecoveryPoint) -> bool:
         own = history[0][0]
         return made.incarnation == own.lineage.id and saved_states.is_later(own.times_s, made.at_s, saved_at_s)
@@ -99,12 +106,21 @@ async def read_plan(repository: Repository, *, point: str | None, cluster: str |
             changes = warn_of_restore(chosen, lambda _: [architecture(platform.machine())])
             warnings += (f"stack {name}: {each}" for each in changes)
             volumes = list_point_volumes(chosen, replays_wal=point is None)
+            paths = tuple(each for each in chosen.volumes if each.host_path in wanted)
             if is_later(chosen) or _needs_code_of_point(state, chosen, volumes, blobs):
-                stacks.append(StackPlan(chosen, volumes, decode_contents(await repository.read_contents(chosen))))
-            elif volumes := tuple(each for each in volumes if find_volume(state, name, each.name)):
-                stacks.append(StackPlan(chosen, volumes, None))
+                stacks.append(
+                    StackPlan(chosen, volumes, decode_contents(await repository.read_contents(chosen)), paths)
+                )
+            elif (volumes := tuple(each for each in volumes if find_volume(state, name, each.name))) or paths:
+                stacks.append(StackPlan(chosen, volumes, None, paths))
+            wanted.difference_update(each.host_path for each in paths)
         except (RepositoryDamaged, msgspec.MsgspecError) as error:
             warnings.append(f"stack {name} is not restored: {error}. `hivemind backup ls {name}` lists other points")
+    if wanted:
+        known = ", ".join(sorted({each.host_path for own in points for each in own.volumes} - {""})) or "none has any"
+        raise ValueError(
+            f"--host-path: expected a host path of the selected recovery points ({known}), got {min(wanted)!r}"
+        )
     return ClusterPlan(saved=saved, image=image, saved_at_s=saved_at_s, stacks=stacks, blobs=blobs, warnings=warnings)
 
 

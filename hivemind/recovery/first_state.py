@@ -19,7 +19,7 @@ from consensus.model.cloud_machine import MACHINE_LABEL, POOL_LABEL, ZONE_LABEL
 from consensus.model.cluster import REHEARSAL
 from consensus.model.namespace import short
 from consensus.model.pipeline_run import PipelineRunStatus
-from consensus.model.restore import Restore, RestoreSource, RestoreStatus
+from consensus.model.restore import PathRestore, Restore, RestoreSource, RestoreStatus
 from consensus.model.run import JobRunStatus
 from consensus.model.stack_contents import seal_contents
 from consensus.outcomes import Refusal
@@ -33,7 +33,7 @@ from hivemind.recovery.cluster_plan import ClusterPlan
 _INTERRUPTED = "the cluster was restored from a backup"
 
 
-def prepare(plan: ClusterPlan, target: Target, seal: Callable[[bytes], bytes], draft: Draft) -> None:
+def prepare(plan: ClusterPlan, target: Target, seal: Callable[[bytes], bytes], node_id: str, draft: Draft) -> None:
     """`target` is where the repository is now. Raises ValueError if a restore is refused."""
     if (policy := draft.state.backup_policy) is not None:
         draft.put(replace(policy, access=replace(policy.access, target=target), uploads=StateUploads()))
@@ -51,6 +51,10 @@ def prepare(plan: ClusterPlan, target: Target, seal: Callable[[bytes], bytes], d
             lacks_data=True,
             source=RestoreSource(stack=point.name, point=point.id, incarnation=point.incarnation, at_s=point.at_s),
             volumes=stack.volumes,
+            paths=tuple(
+                PathRestore(path=each.host_path, node_id=node_id, is_file=each.is_file, size_bytes=each.data.size_bytes)
+                for each in stack.host_paths
+            ),
             contents=None if stack.contents is None else seal_contents(stack.contents, seal),
         )
         if isinstance(outcome := restore.begin(draft, BeginRestore(row)), Refusal):

@@ -70,6 +70,14 @@ def list_unrestored(state: State, volumes: Collection[str], blobs: Collection[st
         yield Lack(f"the floating address {address}, which is suspended", _command("address create", address))
 
 
+def list_included_paths(state: State, restored: Collection[str]) -> Iterator[Lack]:
+    """List the host paths that have backups, apart from the `restored` ones."""
+    for stack, row in sorted(state.stack_backups.items()):
+        for path in sorted(row.settings.included.difference(restored)):
+            command = _command("backup restore", stack, "--host-path", path, "--only-host-paths")
+            yield Lack(f"the host path {path} of stack {stack}, which is restored only on request", command)
+
+
 def list_unplaceable(state: State, labels: Mapping[str, str]) -> Iterator[Lack]:
     """List the apps whose constraints rule out a node with `labels`. Its architecture is not known yet."""
     for name, app in sorted(state.apps.items()):

@@ -14,13 +14,15 @@ _DISK_FULL = (errno.ENOSPC, errno.EDQUOT)
 
 @contextmanager
 def disk_errors(name: str) -> Iterator[None]:
+    """`name` is that of a volume, or a host path."""
+    noun = "host path" if name.startswith("/") else "volume"
     try:
         yield
     except ArchiveError as error:
-        raise ArchiveRefused(f"volume {name!r}: {error}") from error
+        raise ArchiveRefused(f"{noun} {name!r}: {error}") from error
     except OSError as error:
         if error.errno in _DISK_FULL:
             raise VolumeStorageFull(
-                f"no room on disk for volume {name!r}{f' (at {error.filename})' if error.filename else ''}"
+                f"no room on disk for {noun} {name!r}{f' (at {error.filename})' if error.filename else ''}"
             ) from error
-        raise VolumeError(f"volume {name!r}: {error}") from error
+        raise VolumeError(f"{noun} {name!r}: {error}") from error

@@ -63,7 +63,7 @@ class FileReader:
         return data.ljust(size, b"\0")
 
 
-class _OpenFolder:
+class OpenFolder:
     """Gives paths below `root` that lead through no symbolic link. Each is valid until the next call.
 
     A container could replace a directory that was already listed by a link to the host's files. Systems without
@@ -110,10 +110,12 @@ class TreeWalker(ABC):
     _order: Callable[[str], str | bytes] = str
     """The key by which the names in a directory are sorted."""
 
-    def __init__(self, root: str) -> None:
+    def __init__(self, root: str, is_excluded: Callable[[str], bool] | None = None) -> None:
+        """`is_excluded` gets paths such as `a/b`."""
         self.files = 0
+        self._is_excluded = is_excluded
         self._root = root
-        self._folder = _OpenFolder(root)
+        self._folder = OpenFolder(root)
         self._shrunk: list[str] = []
 
     @abstractmethod
@@ -131,6 +133,8 @@ class TreeWalker(ABC):
         with closing(self._folder):
             while waiting:
                 name = waiting.pop()
+                if self._is_excluded is not None and name != "." and self._is_excluded(name[2:]):
+                    continue
                 try:
                     below = self._add(name)
                 except OSError as error:
@@ -152,7 +156,8 @@ class TreeWalker(ABC):
     def _add(self, name: str) -> list[str]:
         """Add a file or a directory, and return the names in the directory."""
         descriptor: int | None = None
-        path = self._root
+        # The root may be given as the link of a descriptor.
+        path = os.path.join(self._root, ".")
         try:
             try:
                 if name != ".":

@@ -7,6 +7,7 @@ import time
 from pathlib import Path
 from typing import Any
 
+from consensus.model.backup_selection import FileFilter
 from consensus.model.recovery_point import RecoveryPoint, VolumeEntry, make_point_id
 from runtime.backups.repository.repository import Repository
 from runtime.volumes.backups.location import DirectoryLocation
@@ -28,6 +29,7 @@ async def back_up(
     at_s: float | None = None,
     contents: bytes = b"{}",
     is_doubtful: bool = False,
+    is_excluded: FileFilter | None = None,
     **fields: Any,
 ) -> RecoveryPoint:
     """Store a recovery point of the stack `name`. `volumes` has the directory of each volume."""
@@ -35,7 +37,9 @@ async def back_up(
     point_id, entries = make_point_id(at_s, secrets.token_hex()), []
     for volume, root in volumes.items():
         previous = await repository.find_previous(name, volume)
-        async with repository.begin_files(name, point_id, previous, volume=volume, is_doubtful=is_doubtful) as backup:
+        async with repository.begin_files(
+            name, point_id, previous, volume=volume, is_doubtful=is_doubtful, is_excluded=is_excluded
+        ) as backup:
             await backup.upload(root)
             entries.append(VolumeEntry(name=volume, consistency="stopped", data=await backup.finish()))
     point = RecoveryPoint(

@@ -6,6 +6,7 @@ from collections.abc import Collection, Mapping
 from typing import Any
 
 import msgspec
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from api.dispatch.batch import Operation
@@ -36,10 +37,17 @@ def plan_backup_settings(
             wanted = msgspec.convert(given, StackBackupSettings)
         except msgspec.ValidationError as error:
             raise InvalidRequest(f"{_PLACE}: {error}") from None
-        exclude = tuple(name if name.startswith("/") else name.lower() for name in wanted.exclude)
-        wanted = replace(wanted, exclude=exclude, from_file=True)
+        exclude = tuple(each if each.startswith("/") else _lower_volume(each) for each in wanted.exclude)
+        wanted = replace(wanted, exclude=exclude, include=wanted.include or UNSET, from_file=True)
         known = {*volumes, *map(short, list_keys(state, "volumes", stack))}
         refuse_problems((f"{_PLACE}.{field}", text) for field, text in wanted.list_problems(known))
     if wanted == present or stack in state.previews:
         return {}
+    if present.include:
+        wanted = replace(wanted, include=wanted.include or ())
     return {"backup settings": Operation("PUT", f"/backups/stacks/{stack}", msgspec.to_builtins(wanted))}
+
+
+def _lower_volume(exclusion: str) -> str:
+    name, colon, pattern = exclusion.partition(":")
+    return name.lower() + colon + pattern

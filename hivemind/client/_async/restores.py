@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from hivemind.client import models
@@ -33,6 +33,8 @@ class AsyncRestoreMethods(AsyncOperations):
         dry_run: bool | None = None,
         skip_migrations: bool | None = None,
         salvage: bool | None = None,
+        host_paths: Sequence[str] | None = None,
+        only_host_paths: bool | None = None,
     ) -> models.RestoreStarted:
         """Restore the specs, secrets and data of a stack or namespace from a recovery point. It need not exist.
 
@@ -45,6 +47,8 @@ class AsyncRestoreMethods(AsyncOperations):
                 "dry_run": dry_run,
                 "skip_migrations": skip_migrations,
                 "salvage": salvage,
+                "host_paths": host_paths,
+                "only_host_paths": only_host_paths,
             }
         )
         return typed(await self.post(f"/stacks/{path_part(name)}/restores", body), models.RestoreStarted)

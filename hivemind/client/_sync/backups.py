@@ -64,9 +64,18 @@ class SyncBackupMethods(SyncOperations):
         exclude: Sequence[str] | None = None,
         max_freeze: str | int | float | None = None,
         from_file: bool | None = None,
+        include: Sequence[str] | None = None,
     ) -> models.Done:
         """Replace the backup settings of a stack."""
-        body = given({"schedule": schedule, "exclude": exclude, "max_freeze": max_freeze, "from_file": from_file})
+        body = given(
+            {
+                "schedule": schedule,
+                "exclude": exclude,
+                "max_freeze": max_freeze,
+                "from_file": from_file,
+                "include": include,
+            }
+        )
         return typed(self.put(f"/backups/stacks/{path_part(name)}", body), models.Done)
 
     def run_backups(self, *, stacks: Sequence[str] | None = None) -> models.RequestedBackups:

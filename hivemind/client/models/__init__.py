@@ -337,6 +337,7 @@ from hivemind.client.models.previews import (
 )
 from hivemind.client.models.restores import (
     RestoreDetail,
+    RestoreHostPath,
     RestoreStarted,
     RestoreVolume,
 )
@@ -594,6 +595,7 @@ __all__ = [
     "RequestedRestoreTests",
     "Resources",
     "RestoreDetail",
+    "RestoreHostPath",
     "RestoreRange",
     "RestoreRanges",
     "RestoreStarted",

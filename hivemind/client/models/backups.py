@@ -179,12 +179,13 @@ class RequestedBackups(Struct, frozen=True, kw_only=True):
 
 
 class PointVolume(Struct, frozen=True, kw_only=True):
-    """A volume in a recovery point."""
+    """A volume in a recovery point, or with `host_path` a host path."""
 
     name: str
     consistency: str
     bytes: int
     warning: str
+    host_path: str | None = None
 
 
 class RecoveryPoint(Struct, frozen=True, kw_only=True):

@@ -5,9 +5,18 @@ from __future__ import annotations
 
 from datetime import datetime
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from hivemind.client.models.stacks import DeployedObject
+
+
+class RestoreHostPath(Struct, frozen=True, kw_only=True):
+    """A host path whose contents a restore replaces."""
+
+    path: str
+    node: str
+    size_bytes: int
+    done: bool
 
 
 class RestoreVolume(Struct, frozen=True, kw_only=True):
@@ -40,6 +49,7 @@ class RestoreDetail(Struct, frozen=True, kw_only=True):
         point: the ID of the recovery point; null for local data.
         data_at: the time of the recovery point or snapshot.
         undo_until: when the replaced data expires; null if the restore cannot be undone.
+        only_host_paths: whether it leaves the volumes, specs and secrets as they are.
     """
 
     stack: str
@@ -58,6 +68,8 @@ class RestoreDetail(Struct, frozen=True, kw_only=True):
     undo_until: str | None
     volumes: list[RestoreVolume]
     warnings: list[str]
+    host_paths: list[RestoreHostPath] = field(default_factory=list)
+    only_host_paths: bool = False
 
 
 class RestoreStarted(Struct, frozen=True, kw_only=True):
@@ -84,5 +96,7 @@ class RestoreStarted(Struct, frozen=True, kw_only=True):
     undo_until: str | None
     volumes: list[RestoreVolume]
     warnings: list[str]
+    host_paths: list[RestoreHostPath] = field(default_factory=list)
+    only_host_paths: bool = False
     action: str
     changes: list[DeployedObject]

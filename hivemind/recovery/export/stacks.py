@@ -28,7 +28,7 @@ from runtime.backups.repository.repository import Repository
 from runtime.registry.manifests import Manifest
 from runtime.volumes.backups.commands import build_environment, build_preset_command
 
-_DUMPS, _IMAGES, _LOAD = "dumps", "images", "load.sh"
+_DUMPS, _HOST_PATHS, _IMAGES, _LOAD = "dumps", "host-paths", "images", "load.sh"
 _SUFFIXES = {"postgres": "sql", "mysql": "sql", "redis": "rdb"}
 _LOAD_START = """#!/bin/sh
 # Loads the images and database dumps. Run it once, before the first `docker compose up`.
@@ -157,6 +157,7 @@ class StackPoint(Point):
         for entry in self._point.volumes:
             name = short(entry.name)
             path = f"{_DUMPS}/{name}.{_SUFFIXES.get(entry.dump, 'dump')}" if entry.dump else f"{VOLUMES}/{name}"
+            path = f"{_HOST_PATHS}/{name}" if entry.host_path else path
             entries[f"{path}@{name_from(entry.node)}" if path in entries else path] = entry
         return entries
 
@@ -168,9 +169,11 @@ class StackPoint(Point):
         # With the stack's own name, it could take over the containers and volumes of the original compose project.
         name = f"{re.sub('[^a-z0-9]+', '-', point.name)}-{point.id.partition('-')[2]}"
         notes = [f"Not in the backup: {what} ({why})." for what, why in point.uncovered.items()]
-        notes += [
-            f"Volume {each.name} was copied while in use." for each in point.volumes if each.consistency == "live"
-        ]
+        for path, each in self._map_entries().items():
+            if each.consistency == "live":
+                notes.append(f"{each.title[0].upper()}{each.title[1:]} was copied while in use.")
+            if each.host_path:
+                notes.append(f"The project mounts the host path {each.host_path}: copy it there from {path}.")
         plan = _Plan(self._open_volumes(), notes)
         with reading(point.id):
             data = await self._repository.read_contents(point)

@@ -102,6 +102,7 @@ class NodeCaptures:
         nodes.serve(services.READ_LIVE, partial(self._call, Session.read_live))
         nodes.serve(services.FINISH, partial(self._call, Session.finish))
         nodes.serve(services.PROGRESS, self._report_progress)
+        nodes.serve(services.CHECK_PATH, deps.host_paths.check)
         nodes.serve(services.PROBE, self._probe)
 
     async def run(self) -> None:

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from consensus.model.backup_selection import FileFilter
 from runtime.volumes import browsing
 from runtime.volumes.results import PathMissing, PathRefused
 
@@ -40,7 +41,7 @@ class Scan(Struct):
     database: str = ""
 
 
-def scan_directory(root: Path, checkpoint: Callable[[], None]) -> Scan:
+def scan_directory(root: Path, checkpoint: Callable[[], None], is_excluded: FileFilter | None = None) -> Scan:
     """`checkpoint` is called often, and may raise to end the scan. Raises OSError."""
     top = root.stat()
     scan, waiting = Scan(top.st_ctime_ns, top.st_ctime), [str(root)]
@@ -59,6 +60,8 @@ def scan_directory(root: Path, checkpoint: Callable[[], None]) -> Scan:
         with entries:
             for entry in entries:
                 checkpoint()
+                if is_excluded is not None and is_excluded(entry.path.removeprefix(f"{root}/")):
+                    continue
                 try:
                     if _add_entry(scan, root, entry):
                         waiting.append(entry.path)

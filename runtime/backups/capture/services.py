@@ -1,4 +1,4 @@
-"""The steps of a capture. All raise VolumeError, and name volumes by their keys.
+"""The steps of a capture. All raise VolumeError, and name volumes by their keys, and host paths by their paths.
 
 OPEN comes first and FINISH last. In between, each volume is read by PREPARE, FREEZE and CAPTURE, by DUMP, or by
 READ_LIVE. A later step replaces the result of an earlier one.
@@ -28,11 +28,12 @@ class Step(Struct, frozen=True, kw_only=True):
 class Opening(Step, frozen=True, kw_only=True):
     """Plain volumes are uploaded while their containers run, except for those that will be `dumped`.
 
-    With `is_full`, no data of earlier recovery points is reused without reading it.
+    With `is_full`, no data of earlier recovery points is reused without reading it. `excludes` has patterns.
     """
 
     dumped: tuple[str, ...] = ()
     is_full: bool = False
+    excludes: dict[str, tuple[str, ...]] = {}
 
 
 class Freezing(Step, frozen=True, kw_only=True):
@@ -67,5 +68,7 @@ DUMP = Service("capture.dump", Dumping, NOTHING, _LONG_S, VOLUME_ERRORS)
 READ_LIVE = Service("capture.read_live", Step, NOTHING, _LONG_S, VOLUME_ERRORS)
 FINISH = Service("capture.finish", Step, list[VolumeEntry], _LONG_S, VOLUME_ERRORS)
 PROGRESS = Service("capture.progress", Step, Progress, 2.0, VOLUME_ERRORS)
+CHECK_PATH = Service("capture.check_path", str, NOTHING, 60.0, VOLUME_ERRORS)
+"""Tests whether the node can back up a host path."""
 PROBE = Service("capture.probe", RepositoryAccess, NOTHING, 60.0, VOLUME_ERRORS)
 """Tests whether the node can use a repository."""

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import secrets
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
 from contextlib import AsyncExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
@@ -19,11 +19,13 @@ import trio
 from msgspec import Struct
 
 from consensus.model.backup import Dump
-from consensus.model.namespace import short
+from consensus.model.backup_selection import FileFilter, make_filter, overlaps
+from consensus.model.namespace import name_from, short
 from consensus.model.recovery_point import Consistency, StoredData, VolumeEntry
 from runtime.backups.capture.scan import Scan, scan_directory
 from runtime.backups.capture.services import Dumping, Freezing, Opening, Progress, Step, VolumeFacts
 from runtime.backups.capture.writers import Freeze, list_writers
+from runtime.backups.host_paths.access import HostPathAccess, hide_work, path_errors
 from runtime.backups.opening import Repositories
 from runtime.backups.repository.files import FilesBackup
 from runtime.backups.repository.restic.backup import SnapshotBackup
@@ -59,6 +61,7 @@ class CaptureDeps(Struct, frozen=True, kw_only=True):
     node_id: str
     engine: Engine
     data: VolumeData
+    host_paths: HostPathAccess
     dumps: DumpCommands
     repositories: Repositories
     slots: Slots
@@ -68,10 +71,16 @@ class CaptureDeps(Struct, frozen=True, kw_only=True):
 
 @dataclass
 class _Volume:
-    """`snapshots` is the directory for those of a pooled volume. `is_quiet`: whether it still equals its upload."""
+    """A volume or a host path.
+
+    Attributes:
+        sources: the engine's names of the mounts through which containers can change it.
+        snapshots: the directory for those of a pooled volume.
+        is_quiet: whether it still equals its upload.
+    """
 
     name: str
-    engine_name: str
+    sources: Collection[str]
     directory: Path
     line: str
     scan: Scan
@@ -86,6 +95,17 @@ class _Volume:
     witness: SnapshotWitness | None = None
     sync_base: StoredData | None = None
     warning: str = ""
+    excludes: tuple[str, ...] = ()
+    is_excluded: FileFilter | None = None
+    is_file: bool = False
+
+    @property
+    def host_path(self) -> str:
+        return self.name if self.name.startswith("/") else ""
+
+    @property
+    def entry_name(self) -> str:
+        return name_from(self.name) if self.host_path else short(self.name)
 
     def count(self, size_bytes: int) -> None:
         self.done_bytes += size_bytes
@@ -117,7 +137,10 @@ class Session:
         await self._stack.enter_async_context(self._deps.slots.take(PATIENCE_S))
         await self._deps.repositories.open().check()
         for name in step.volumes:
-            self._volumes[name] = await self._open_volume(name)
+            if name.startswith("/"):
+                self._volumes[name] = await self._open_host_path(name, step.excludes.get(name, ()))
+                continue
+            self._volumes[name] = await self._open_volume(name, step.excludes.get(name, ()))
             # Before the files: a record that is newer than they are would hide edits from the next deploy.
             if (base := await self._deps.data.read_sync_base(name)) is not None and len(base) <= MOST_BYTES:
                 stored = await self._deps.repositories.open().write_record(step.stack, step.point, "sync", base)
@@ -130,18 +153,36 @@ class Session:
         await self._check_quiet(self._select(step))
         return {v.name: VolumeFacts(v.snapshots is not None, v.scan.database) for v in self._volumes.values()}
 
-    async def _open_volume(self, name: str) -> _Volume:
+    async def _open_volume(self, name: str, excludes: tuple[str, ...]) -> _Volume:
         found, snapshots = await self._stack.enter_async_context(self._deps.data.reading(name))
         if snapshots is not None:
             snapshots /= f"backup-{secrets.token_hex(8)}"
             with disk_errors(name):
                 await trio.Path(snapshots).mkdir()
             self._stack.push_async_callback(_remove_snapshots, snapshots)
-        has_writers = any(each.status == "running" for each in await list_writers(self._deps.engine, [found.name]))
-        settled_s, directory = time.time() - (SETTLED_S if has_writers else _TICK_S), Path(found.path)
-        scan = await _scan(name, directory)
+        volume = await self._examine(name, [found.name], Path(found.path), make_filter(excludes))
+        return replace(volume, line=self._deps.data.line(name), snapshots=snapshots, excludes=excludes)
+
+    async def _open_host_path(self, path: str, excludes: tuple[str, ...]) -> _Volume:
+        place = await self._stack.enter_async_context(self._deps.host_paths.open(path))
+        sources = [path, *(source for source, real in place.writers.items() if overlaps(real, place.real))]
+        with path_errors(path):
+            is_file = await trio.to_thread.run_sync(place.is_file)
+            directory = (
+                place.parent if is_file else await trio.to_thread.run_sync(self._stack.enter_context, place.enter())
+            )
+        is_excluded = (lambda name: name != place.name) if is_file else hide_work(make_filter(excludes))
+        volume = await self._examine(path, sources, directory, is_excluded)
+        return replace(volume, line=self._deps.node_id, excludes=excludes, is_file=is_file)
+
+    async def _examine(
+        self, name: str, sources: Collection[str], directory: Path, is_excluded: FileFilter | None
+    ) -> _Volume:
+        has_writers = any(each.status == "running" for each in await list_writers(self._deps.engine, sources))
+        settled_s = time.time() - (SETTLED_S if has_writers else _TICK_S)
+        scan = await _scan(name, directory, is_excluded)
         is_quiet = scan.fingerprint is not None and scan.changed_at_s < settled_s
-        return _Volume(name, found.name, directory, self._deps.data.line(name), scan, has_writers, snapshots, is_quiet)
+        return _Volume(name, sources, directory, "", scan, has_writers, None, is_quiet, is_excluded=is_excluded)
 
     def _select(self, step: Step) -> list[_Volume]:
         return [self._volumes[name] for name in step.volumes]
@@ -149,16 +190,17 @@ class Session:
     async def _open_files(self, step: Step, volume: _Volume) -> FilesBackup | SnapshotBackup:
         if volume.files is None:
             repository = self._deps.repositories.open()
-            previous = await repository.find_previous(step.stack, short(volume.name))
+            previous = await repository.find_previous(step.stack, volume.entry_name)
             volume.files = await self._stack.enter_async_context(
                 repository.begin_files(
                     step.stack,
                     step.point,
                     previous,
-                    volume=short(volume.name),
+                    volume=volume.entry_name,
                     is_doubtful=self._is_full,
                     scratch=self._deps.scratch,
                     progress=volume.count,
+                    is_excluded=volume.is_excluded,
                 )
             )
         return volume.files
@@ -171,7 +213,8 @@ class Session:
         """Return whether all volumes that were quiet still are."""
         quiet = [each for each in volumes if each.is_quiet]
         for volume in quiet:
-            volume.is_quiet = (await _scan(volume.name, volume.directory)).fingerprint == volume.scan.fingerprint
+            scan = await _scan(volume.name, volume.directory, volume.is_excluded)
+            volume.is_quiet = scan.fingerprint == volume.scan.fingerprint
         return all(each.is_quiet for each in quiet)
 
     async def prepare(self, step: Step) -> None:
@@ -185,7 +228,7 @@ class Session:
 
     async def freeze(self, step: Freezing) -> None:
         busy = [each for each in self._select(step) if step.limit_s and not each.is_quiet]
-        self._freeze = Freeze(self._deps.engine, [each.engine_name for each in busy], step.limit_s)
+        self._freeze = Freeze(self._deps.engine, [source for each in busy for source in each.sources], step.limit_s)
         self._stack.push_async_callback(self._freeze.aclose)
         await self._freeze.begin()
 
@@ -257,10 +300,10 @@ class Session:
             with disk_errors(volume.name):
                 dump, data = Dump(), await (await self._open_files(step, volume)).finish()
         # Files that vanish are left out, so the archive of a deleted volume would look complete.
-        if (await self._deps.data.locate(volume.name)).name != volume.engine_name:
+        if not volume.host_path and (await self._deps.data.locate(volume.name)).name not in volume.sources:
             raise VolumeBusy(f"the data of volume {short(volume.name)} was replaced meanwhile")
         return VolumeEntry(
-            name=short(volume.name),
+            name=volume.entry_name,
             consistency=volume.consistency,
             data=data,
             dump=dump.preset or "",
@@ -269,6 +312,9 @@ class Session:
             line=volume.line,
             sync_base=volume.sync_base,
             warning=volume.warning,
+            host_path=volume.host_path,
+            is_file=volume.is_file,
+            excludes=volume.excludes if volume.dump is None else (),
         )
 
     def note_stored(self) -> None:
@@ -289,9 +335,9 @@ class _Counted(AsyncIterator[bytes]):
         return piece
 
 
-async def _scan(name: str, directory: Path) -> Scan:
+async def _scan(name: str, directory: Path, is_excluded: FileFilter | None) -> Scan:
     with disk_errors(name):
-        return await trio.to_thread.run_sync(scan_directory, directory, trio.from_thread.check_cancelled)
+        return await trio.to_thread.run_sync(scan_directory, directory, trio.from_thread.check_cancelled, is_excluded)
 
 
 async def _remove_snapshots(folder: Path) -> None:

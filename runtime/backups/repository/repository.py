@@ -192,11 +192,13 @@ class Repository:
         is_doubtful: bool = False,
         scratch: Path | None = None,
         progress: Progress | None = None,
+        is_excluded: Callable[[str], bool] | None = None,
     ) -> AsyncIterator[FilesBackup | SnapshotBackup]:
         """Yield a new backup of a volume of the stack `name`. Its temporary files are in `scratch`, without names.
 
         Args:
             is_doubtful: whether stored data may be damaged, so that none is reused without reading it.
+            is_excluded: which paths to leave out. Only restic's format can do that.
         """
         async with AsyncExitStack() as stack:
 
@@ -208,7 +210,9 @@ class Repository:
 
             if self.writes_restic:
                 blobs = await stack.enter_async_context(self._begin_snapshot(name, point_id, is_doubtful=is_doubtful))
-                snapshot = SnapshotBackup(blobs, name, volume, point_id, open_scratch=open_scratch, progress=progress)
+                snapshot = SnapshotBackup(
+                    blobs, name, volume, point_id, open_scratch=open_scratch, progress=progress, is_excluded=is_excluded
+                )
                 if previous is not None and not is_doubtful:
                     snapshot.build_on(previous)
                 yield snapshot
@@ -315,7 +319,7 @@ class Repository:
                     try:
                         await run_blocking(reading.check_presence, blobs, entry.data)
                     except RepositoryDamaged as error:
-                        raise RepositoryDamaged(f"volume {entry.name}: {error}") from error
+                        raise RepositoryDamaged(f"{entry.title}: {error}") from error
 
     async def check_for_restic(self, point: RecoveryPoint) -> None:
         """Check the objects that only restic needs for a restore."""

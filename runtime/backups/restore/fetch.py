@@ -12,6 +12,7 @@ import trio
 
 from consensus.model.app_spec import AppSpec
 from consensus.model.backup import Dump
+from consensus.model.backup_selection import make_filter
 from consensus.model.copy_record import is_pooled
 from consensus.model.quantity import size_text
 from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
@@ -19,12 +20,13 @@ from consensus.model.restore import Restore, VolumeRestore
 from consensus.model.task import TaskState
 from consensus.queries.copy_records import find_live_copy
 from consensus.queries.dumps import list_replicas
-from consensus.queries.restores import find_volume_key
+from consensus.queries.restores import find_volume, find_volume_key, has_data
 from consensus.queries.stack_deploys import find_row
 from runtime.backups.opening import Repositories
 from runtime.backups.repository.errors import SALVAGED, RepositoryDamaged, describe_paths
 from runtime.backups.repository.repository import Repository
 from runtime.backups.repository.restic.restoring import is_resumable
+from runtime.backups.restore.excluded_files import keep_excluded, warn_of_unkept
 from runtime.databases.point_replay import plan_replay, run_replay
 from runtime.databases.workbench import Workbench
 from runtime.engine.base import VolumeState
@@ -35,6 +37,7 @@ from runtime.volumes.backups.dump_restores import survey_dump
 from runtime.volumes.backups.dumps import DumpCommands, StderrTail
 from runtime.volumes.data import VolumeData
 from runtime.volumes.disk_errors import disk_errors
+from runtime.volumes.pool import btrfs
 from runtime.volumes.provider import VolumeProvider
 from runtime.volumes.results import DumpFailed, VolumeNotHere, VolumeStorageFull
 from runtime.volumes.sync_base import write_base
@@ -150,6 +153,21 @@ class Fetcher:
         if entry is None or bool(entry.dump) != (volume.source == "dump"):
             raise RepositoryDamaged(f"recovery point {point.id} has changed during the restore")
         return repository, point, entry
+
+    async def keep_excluded(self, row: Restore, volume: VolumeRestore) -> list[str]:
+        """Add the excluded files of the stopped stack's volume to the new copy. Returns warnings."""
+        state, is_excluded = self._provider.state(), make_filter(*volume.keeps)
+        present = find_volume(state, row.stack, volume.name)
+        if present is None or is_excluded is None or not has_data(state, present):
+            return []
+        copy = await self._data.find_staged(volume.engine_name)
+        if copy is None or present.node_id != volume.node_id:
+            raise VolumeNotHere("its excluded files cannot be kept, because its data has moved: restore it again")
+        async with self._data.reading(present.name) as (live, _):
+            with disk_errors(volume.name):
+                lost = await trio.to_thread.run_sync(keep_excluded, Path(live.path), Path(copy.path), is_excluded)
+                await trio.to_thread.run_sync(btrfs.sync, Path(copy.path))
+        return warn_of_unkept(f"volume {volume.name}", lost)
 
     def can_load(self, row: Restore, volume: VolumeRestore) -> bool:
         tasks = list_replicas(self._provider.state(), self._find_key(row, volume), volume.app)

@@ -1,21 +1,24 @@
-"""Works on the volumes that restores have placed on this node. After a restart, downloads resume."""
+"""Works on the volumes and host paths that restores have placed on this node. Downloads resume."""
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Hashable
+from contextlib import nullcontext
 from functools import partial
 
 import structlog
 import trio
 
-from consensus.commands import BeginFetch, ReportFetch
+from consensus.commands import BeginFetch, ReportFetch, ReportHostPath
 from consensus.model.recovery_point import NoSuchPoint
-from consensus.model.restore import Restore, RestoreStatus, VolumeRestore
+from consensus.model.restore import PathRestore, Restore, RestoreStatus, VolumeRestore
 from consensus.outcomes import Refusal
-from consensus.queries.restores import list_open_restores
+from consensus.queries.restores import list_open_restores, list_running_tasks
 from consensus.replica.attempts import insist, try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
+from consensus.store import lookups
+from runtime.backups.host_paths.restores import PathRestorer
 from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.restore.fetch import Fetcher, Tally
 from runtime.supervision.containment import contain
@@ -43,6 +46,7 @@ class NodeRestores:
         fsm: StateMachine,
         proposer: Proposer,
         fetcher: Fetcher,
+        paths: PathRestorer,
         slots: Slots,
         caught_up: Callable[[], Awaitable[None]],
     ) -> None:
@@ -50,6 +54,7 @@ class NodeRestores:
         self._fsm = fsm
         self._proposer = proposer
         self._fetcher = fetcher
+        self._paths = paths
         self._slots = slots
         self._caught_up = caught_up
 
@@ -58,27 +63,61 @@ class NodeRestores:
         async with trio.open_nursery() as nursery:
             workers = Workers(nursery)
             while True:
-                workers.update(self._map_work())
+                workers.update(self._map_work() | self._map_path_work())
                 await self._fsm.wait_for_change(restores=self._fsm.state.restores)
 
     def _map_work(self) -> dict[Hashable, tuple[str, Work]]:
         return {
-            (row.id, row.created_at_s, each.name, each.is_fetched): (
+            (row.id, row.created_at_s, each.name, each.is_fetched, row.is_swapped): (
                 f"restore {row.id}",
                 partial(self._work, row, each),
             )
             for row in list_open_restores(self._fsm.state)
             for each in row.volumes
             if each.node_id == self._node_id
-            if not each.is_fetched or (row.status is RestoreStatus.LOADING and each.awaits_load)
+            if not each.is_fetched
+            or (row.status is RestoreStatus.LOADING and each.awaits_load)
+            or (row.status is RestoreStatus.STOPPING and each.awaits_excluded)
         }
+
+    def _map_path_work(self) -> dict[Hashable, tuple[str, Work]]:
+        state, work = self._fsm.state, dict[Hashable, tuple[str, Work]]()
+        for row in (state.restores[key] for key in state.get_members(lookups.RESTORES_BY_NODE, self._node_id)):
+            for each in (each for each in row.paths if each.node_id == self._node_id and not each.is_applied):
+                if row.status.is_final:
+                    work[each.token, row.status] = f"restore {row.id}", partial(self._discard, each)
+                elif not each.is_fetched or row.status is RestoreStatus.LOADING:
+                    work[each.token, row.status] = f"restore {row.id}", partial(self._work_on_path, row, each)
+        return work
+
+    async def _work_on_path(self, row: Restore, path: PathRestore) -> None:
+        report = partial(ReportHostPath, row.id, path.token, is_applied=path.is_fetched)
+        try:
+            async with self._slots.take(_SLOT_PATIENCE_S) if not path.is_fetched else nullcontext():
+                command = report(
+                    warnings=tuple(await (self._paths.apply if path.is_fetched else self._paths.fetch)(row, path))
+                )
+        except (VolumeError, StoreError, NoSuchPoint) as error:
+            problem = str(error).removeprefix(f"host path {path.path}: ")
+            command = report(problem=f"host path {path.path}: {problem}"[:_LONGEST_PROBLEM])
+        except Exception as error:
+            contain(f"restore {row.id}", error)
+            command = report(problem=f"host path {path.path}: unexpected error: {error!r}"[:_LONGEST_PROBLEM])
+        await insist(self._proposer, command)
+
+    async def _discard(self, path: PathRestore) -> None:
+        try:
+            await self._paths.discard(path)
+        except VolumeError as error:
+            # The next restore of the path deletes it.
+            log.info("restore_download_not_deleted", path=path.path, reason=str(error))
 
     def _refresh(self, row: Restore, volume: VolumeRestore) -> VolumeRestore:
         return self._fsm.state.restores.get(row.id, row).find_volume(volume.name) or volume
 
     async def _work(self, row: Restore, volume: VolumeRestore) -> None:
         step, most = (
-            self._load if volume.is_fetched else self._fetch,
+            self._load if row.is_swapped else self._keep_excluded if volume.is_fetched else self._fetch,
             MOST_FAILURES_WHEN_LOST if row.kind == "cluster" else MOST_FAILURES,
         )
         is_hopeless = not volume.is_fetched and volume.attempts >= most + MOST_INTERRUPTIONS
@@ -129,6 +168,11 @@ class NodeRestores:
             if failure is not None:
                 raise failure
         return report(is_fetched=True, until_s=tally.until_s, warnings=tuple(tally.warnings))
+
+    async def _keep_excluded(self, row: Restore, volume: VolumeRestore) -> ReportFetch:
+        await self._fsm.watch.wait_until(lambda: not list_running_tasks(self._fsm.state, row))
+        warnings = await self._fetcher.keep_excluded(row, volume)
+        return ReportFetch(row.id, volume.name, volume.engine_name, has_kept=True, warnings=tuple(warnings))
 
     async def _load(self, row: Restore, volume: VolumeRestore) -> ReportFetch:
         # The leader fails the restore if the database does not start.

@@ -39,6 +39,7 @@ CONFIG_OPTION = click.option(
 @location_options
 @point_option
 @click.option("--cluster", metavar="ID", help="Cluster to restore, if LOCATION has several.")
+@click.option("--host-path", "host_paths", multiple=True, metavar="PATH", help="Also restore this host path.")
 @click.option("--rehearsal", is_flag=True, help="Test restore: suspend everything that contacts external systems.")
 @make_data_dir_option(
     "--key-from",
@@ -137,6 +138,7 @@ def _restore_repository(
     passphrase: str | None,
     point: str | None,
     cluster: str | None,
+    host_paths: tuple[str, ...],
     rehearsal: bool,
     **s3: Any,
 ) -> Restoration:
@@ -150,11 +152,13 @@ def _restore_repository(
 
     if passphrase is None:
         raise click.UsageError("--passphrase-file is required with LOCATION")
+    if rehearsal and host_paths:
+        raise click.UsageError("--host-path: expected no --rehearsal, because production may share the path")
     given = parse_location(location, s3)
 
     async def read() -> ClusterPlan:
         repository = await Repository.unlock(given.open(), passphrase)
-        return await cluster_plan.read_plan(repository, point=point, cluster=cluster)
+        return await cluster_plan.read_plan(repository, point=point, cluster=cluster, host_paths=host_paths)
 
     with report_problems():
         try:

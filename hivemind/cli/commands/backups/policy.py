@@ -117,22 +117,33 @@ def _describe_recovery(policy: Mapping[str, Any]) -> str:
 @click.command("set")
 @click.argument("stack", required=False)
 @_policy_options
-@click.option("--exclude", multiple=True, metavar="VOLUME|PATH", help="Volume or host path to exclude from backups.")
-@click.option("--no-exclude", multiple=True, metavar="VOLUME|PATH", help="Remove an exclusion.")
+@click.option(
+    "--exclude", multiple=True, metavar="NAME[:PATTERN]", help="Volume or host path to exclude, or its files."
+)
+@click.option("--no-exclude", multiple=True, metavar="NAME[:PATTERN]", help="Remove an exclusion.")
+@click.option("--include", multiple=True, metavar="[NODE:]PATH", help="Host path to back up.")
+@click.option("--no-include", multiple=True, metavar="PATH", help="Stop backing up a host path.")
 @click.option("--max-freeze", metavar="DURATION", help="Maximum time to freeze the stack's containers (initially: 2s).")
 @pass_session
 def set_settings(
-    session: Session, stack: str | None, exclude: Sequence[str], no_exclude: Sequence[str], **options: Any
+    session: Session,
+    stack: str | None,
+    exclude: Sequence[str],
+    no_exclude: Sequence[str],
+    include: Sequence[str],
+    no_include: Sequence[str],
+    **options: Any,
 ) -> None:
     """Change the backup settings of STACK, or the cluster's schedule and retention.
 
     With --schedule default, a stack follows the cluster's schedule again.
     """
     given = {name for name, value in options.items() if value is not None}
-    if not (given or exclude or no_exclude):
+    selects = bool(exclude or no_exclude or include or no_include)
+    if not (given or selects):
         raise click.UsageError("expected a setting to change, such as --schedule")
-    if stack is None and (exclude or no_exclude or "max_freeze" in given):
-        raise click.UsageError("--exclude, --no-exclude and --max-freeze need a STACK")
+    if stack is None and (selects or "max_freeze" in given):
+        raise click.UsageError("--exclude, --include, their opposites and --max-freeze need a STACK")
     if stack is not None and given - {"schedule", "max_freeze"}:
         raise click.UsageError("--time-zone, --verify-… and --keep-… are cluster-wide: expected no STACK")
 
@@ -144,7 +155,12 @@ def set_settings(
         settings = (await client.get(path))["settings"] | pick_given(options, ("schedule", "max_freeze"))
         if unknown := sorted(set(no_exclude).difference(settings["exclude"])):
             raise click.UsageError(f"--no-exclude: {unknown[0]!r} is not excluded")
-        settings["exclude"] = sorted({*settings["exclude"], *exclude}.difference(no_exclude))
+        # The order of patterns matters.
+        settings["exclude"] = [
+            each for each in dict.fromkeys([*settings["exclude"], *exclude]) if each not in no_exclude
+        ]
+        if include or no_include:
+            settings["include"] = _change_included(settings.get("include", []), include, no_include)
         if settings["from_file"]:
             warn("the stack's compose file has x-hivemind.backup, so its next deploy undoes this change")
         settings["from_file"] = False
@@ -154,6 +170,16 @@ def set_settings(
         _show_policy(session, session.ask(change_policy))
     else:
         show(session.output, session.ask(change_stack))
+
+
+def _change_included(present: Sequence[str], added: Sequence[str], removed: Sequence[str]) -> list[str]:
+    from consensus.model.backup_selection import split_choice
+
+    choices = {split_choice(each)[1] or each: each for each in (*present, *added)}
+    for each in removed:
+        if choices.pop(split_choice(each)[1], None) is None:
+            raise click.UsageError(f"--no-include: {each!r} is not included")
+    return list(choices.values())
 
 
 @click.command("passphrase")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -40,6 +40,8 @@ detach_option = click.option("-d", "--detach", is_flag=True, help="Do not wait. 
 @location_options
 @click.option("--skip-migrations", is_flag=True, help="Start the services without running their migrations.")
 @click.option("--salvage", is_flag=True, help="Restore a damaged backup, and list the damaged files.")
+@click.option("--host-path", "host_paths", multiple=True, metavar="[NODE:]PATH", help="Also restore this host path.")
+@click.option("--only-host-paths", is_flag=True, help="Leave the code, secrets and volumes as they are.")
 @dry_run_option
 @detach_option
 @add_yes_option
@@ -52,6 +54,8 @@ def restore(
     passphrase: str | None,
     skip_migrations: bool,
     salvage: bool,
+    host_paths: Sequence[str],
+    only_host_paths: bool,
     dry_run: bool,
     detach: bool,
     yes: bool,
@@ -64,6 +68,10 @@ def restore(
     """
     body: dict[str, Any] = {"point": point} | ({"skip_migrations": True} if skip_migrations else {})
     body |= {"salvage": True} if salvage else {}
+    if host_paths:
+        body |= {"host_paths": list(host_paths), "only_host_paths": only_host_paths}
+    elif only_host_paths:
+        raise click.UsageError("expected --host-path PATH with --only-host-paths")
     if location is not None and passphrase is not None:
         body["repository"] = {"target": parse_location(location, s3).body, "passphrase": passphrase}
     elif location is not None:
@@ -161,7 +169,7 @@ def follow(session: Session, started: Mapping[str, Any], *, detach: bool, summar
     from hivemind.watching.replication import wait_for_replication
 
     wait_for_replication(session.in_namespace(stack), [each["name"] for each in row["volumes"]])
-    lines = [summary or f"Restored stack {stack} to {describe_source(row)}."]
+    lines = [summary or f"Restored {_describe_target(row)} to {describe_source(row)}."]
     for each in (each for each in row["volumes"] if each["latest_commits"]):
         lines.append(
             f"The database in volume {each['name']} has all commits up to {format_time(each['data_at'])}, so it is"
@@ -172,8 +180,14 @@ def follow(session: Session, started: Mapping[str, Any], *, detach: bool, summar
     _show(session, row, *lines)
 
 
+def _describe_target(row: Mapping[str, Any]) -> str:
+    return f"{'the host paths of ' if row.get('only_host_paths') else ''}stack {row['stack']}"
+
+
 def describe_plan(plan: Mapping[str, Any]) -> str:
-    text = f"This restores stack {plan['stack']} to {describe_source(plan)}."
+    text = f"This restores {_describe_target(plan)} to {describe_source(plan)}."
+    if paths := [f"{each['path']} on node {each['node']}" for each in plan.get("host_paths", ())]:
+        text += f" It replaces {', '.join(paths)}."
     if volumes := [each["name"] + " (with all archived commits)" * each["latest_commits"] for each in plan["volumes"]]:
         text += f" It replaces the data of {', '.join(volumes)}."
     for verb in ("create", "update", "delete"):

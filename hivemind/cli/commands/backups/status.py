@@ -76,7 +76,8 @@ def status(session: Session, stack: str | None) -> None:
         return
     if policy is not None:
         show("table", describe_policy(policy) | {"state_stored_at": policy["state_stored_at"]})
-    show("table", list(map(_make_row, stacks)), _COLUMNS)
+    rows = list(map(_make_row, stacks))
+    show("table", rows, _COLUMNS | ({"HOST PATHS": "included"} if any(each["included"] for each in rows) else {}))
     remarks = [f"{e['name']}: {e['message']}" for e in stacks if e["message"] and e["status"] != "unprotected"]
     remarks += (f"{e['name']}: restore test: {text}" for e in stacks if (text := e["restore_test"]["message"]))
     if policy is not None and policy["state_error"]:
@@ -102,7 +103,14 @@ def _fetch_checked(session: Session, stack: str | None) -> list[dict[str, Any]]:
 
 def _make_row(stack: Mapping[str, Any]) -> dict[str, Any]:
     test, excluded = stack["restore_test"], ", ".join(stack["settings"]["exclude"])
-    return {**stack, "excluded": excluded, "tested": test["status"], "passed_at": test["last_passed_at"]}
+    included = ", ".join(stack["settings"].get("include", ()))
+    return {
+        **stack,
+        "excluded": excluded,
+        "included": included,
+        "tested": test["status"],
+        "passed_at": test["last_passed_at"],
+    }
 
 
 def print_backup_summary(session: Session) -> None:

@@ -58,9 +58,10 @@ class SnapshotBackup:
         *,
         open_scratch: Callable[[], IO[bytes]],
         progress: Callable[[int], object] | None = None,
+        is_excluded: Callable[[str], bool] | None = None,
     ) -> None:
         self._blobs, self._stack, self._volume, self._point_id = blobs, stack, volume, point_id
-        self._open_scratch, self._progress = open_scratch, progress
+        self._open_scratch, self._progress, self._is_excluded = open_scratch, progress, is_excluded
         self._digest_key = secrets.token_bytes(32)
         self._uploaded: Pass | None = None
         self._staged: tuple[Pass, IO[bytes], list[_Staged]] | None = None
@@ -140,6 +141,7 @@ class SnapshotBackup:
                 digest_key=self._digest_key,
                 is_frozen=is_frozen,
                 progress=None if is_frozen else self._progress,
+                is_excluded=self._is_excluded,
             ).write_all()
 
     async def _upload_from(self, write: Callable[[BlobWriter], T]) -> T:

@@ -160,8 +160,9 @@ class DirectoryWriter(TreeWalker):
         digest_key: bytes,
         is_frozen: bool,
         progress: Callable[[int], object] | None,
+        is_excluded: Callable[[str], bool] | None,
     ) -> None:
-        super().__init__(root)
+        super().__init__(root, is_excluded)
         self._blobs, self._writer, self._previous, self._settled_s = blobs, writer, previous, settled_s
         self._digest_key, self._is_frozen, self._progress = digest_key, is_frozen, progress
         self._folders = [self._open_folder(None, None if previous is None else previous.tree)]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import io
 import os
 import random
+import re
 import shutil
 import sys
 from datetime import UTC, datetime
@@ -13,6 +14,7 @@ from pathlib import Path
 import pytest
 import trio
 
+from consensus.model.backup_selection import make_filter
 from consensus.model.recovery_point import PointRetention, RecoveryPoint, VolumeEntry, make_point_id
 from runtime.backups.repository.errors import FilesDamaged, RepositoryDamaged
 from runtime.backups.repository.repository import Repository
@@ -334,3 +336,25 @@ async def test_restics_locks_snapshots_and_index_files_are_respected(repository,
     assert "no errors" in run_restic(folder, "check", "--read-data")
     run_restic(folder, "restore", "latest", "--tag", "mine", "--target", tmp_path / "mine")
     assert describe_tree(Path(f"{tmp_path}/mine/{root}/a")) == expected
+
+
+@pytest.mark.parametrize(
+    "patterns",
+    [["*.log", "!keep.log", "/cache", "b/c/", "[^a-c]?"], ["a/**/x", "/b/*", "!/b/cache", "\\*", "#ü"]],
+    ids=["names", "paths"],
+)
+async def test_patterns_exclude_what_they_do_in_restic(repository, tmp_path, patterns):
+    root = tmp_path / "volume"
+    for folder in ("", "a", "a/b/c", "b", "b/c", "cache", "a/cache", "b/cache"):
+        (root / folder).mkdir(parents=True, exist_ok=True)
+        for name in ("x", "xy", "ax", "1.log", ".log", "keep.log", "1.LOG", "*", "#ü"):
+            (root / folder / name).write_text(name)
+    await back_up(repository, "shop", {"data": root}, is_excluded=make_filter(patterns))
+    folder = tmp_path / "repository/clusters/first/restic/shop"
+    ours = run_restic(folder, "ls", "latest").splitlines()[1:]
+    flags = [f"--exclude={re.sub('^(!?)/', lambda match: f'{match[1]}{root}/', each)}" for each in patterns]
+    run_restic(folder, "backup", str(root), "--tag", "own", *flags)
+    theirs = [
+        each for each in run_restic(folder, "ls", "latest", "--tag", "own").splitlines() if each.startswith(str(root))
+    ]
+    assert {each.removeprefix("/volume") for each in ours} == {each.removeprefix(str(root)) for each in theirs}

@@ -24,15 +24,16 @@ export const pointFlags = (point) => (point ? ["--point", point] : []);
 /** @param {{of: string[]}} props */
 export const Warnings = ({ of }) => of.map((text) => html`<p key=${text} class="caution" role="note">${prose(text)}</p>`);
 
-/** The dry run of a restore. @param {{path: string, point?: string}} props */
-function Plan({ path, point }) {
-  const { data: plan, error } = useResponse(() => post(path, { point, dry_run: true }), [path, point]);
+/** The dry run of a restore. @param {{path: string, body: object}} props */
+function Plan({ path, body }) {
+  const { data: plan, error } = useResponse(() => post(path, { ...body, dry_run: true }), [path, JSON.stringify(body)]);
   if (!plan) return error ? html`<${Problem} error=${error} />` : html`<${Loading} />`;
   if (plan.action === "cancel") return html`<p>The running restore is cancelled.</p>`;
   if (plan.action === "release") return html`<p class="caution" role="note">The stack starts without the data that could not be restored.</p>`;
   const changes = plan.changes.filter((/** @type {any} */ one) => one.change !== "none");
-  return html`<p>${REPLACES}</p>
+  return html`<p>${plan.only_host_paths ? "The stack stops briefly. Its code, secrets and volumes stay as they are. You can undo this." : REPLACES}</p>
     <ul>
+      ${plan.host_paths.map((/** @type {any} */ one) => html`<li>Host path <b>${one.path}</b> on ${one.node}: data from ${exactly(plan.data_at)}</li>`)}
       ${plan.volumes.map((/** @type {any} */ volume) => html`<li>Volume <b>${volume.name}</b>: ${volume.source === "empty" ? "empty" : `data from ${exactly(volume.data_at)}`}${volume.latest_commits && ", with all archived commits"}</li>`)}
       ${changes.map((/** @type {any} */ one) => html`<li>${one.change} ${kindName(one.kind)} <b>${one.name}</b></li>`)}
     </ul>
@@ -42,12 +43,22 @@ function Plan({ path, point }) {
 /** Replaces a stack after showing the plan. @param {{stack: string, operation: string, point?: string}} props and those of `Action` */
 function Replace({ stack, operation, point, ...action }) {
   const path = locate(stack, operation);
-  return html`<${Action} needs=${NEEDS} namespace=${stack} kind="danger" run=${() => goAfter(post(path, { point }), to("backups", stack))} ...${action}><${Plan} path=${path} point=${point} /><//>`;
+  return html`<${Action} needs=${NEEDS} namespace=${stack} kind="danger" run=${() => goAfter(post(path, { point }), to("backups", stack))} ...${action}><${Plan} path=${path} body=${{ point }} /><//>`;
 }
 
 /** @param {{stack: string, point?: string}} props */
 export const Restore = ({ stack, point }) =>
   html`<${Replace} stack=${stack} operation="restores" point=${point} label=${point ? "Restore" : "Restore latest"} title=${`Restore ${stack}?`} command=${["backup", "restore", stack, ...pointFlags(point)]} />`;
+
+/** @param {{stack: string, point: string, volumes: any[]}} props `volumes`: those of the recovery point */
+export function RestoreHostPath({ stack, point, volumes }) {
+  const paths = volumes.map((volume) => volume.host_path).filter(Boolean);
+  const { values: form, field, reset } = useFields({ all: false });
+  const [path, body] = [locate(stack, "restores"), { point, host_paths: paths, only_host_paths: !form.all }];
+  return paths.length > 0 && html`<${Action} needs="PUT /backups/policy" kind="danger" label="Restore host paths" title=${`Restore the host paths of ${stack}?`} opened=${() => reset()}
+    command=${["backup", "restore", stack, ...pointFlags(point), ...paths.flatMap((one) => ["--host-path", one]), ...(form.all ? [] : ["--only-host-paths"])]}
+    run=${() => goAfter(post(path, body), to("backups", stack))}>${field("all", "Also restore the code, secrets and volumes")}<${Plan} path=${path} body=${body} /><//>`;
+}
 
 /** @param {{stack: string}} props */
 export const RollBackData = ({ stack }) =>

@@ -12,7 +12,7 @@ import { useFields } from "../../parts/form.js";
 import { Facts, Page, Panel } from "../../parts/page.js";
 import { Ago, Meter, Problem, RunStatus, Status, prose } from "../../parts/state.js";
 import { Table } from "../../parts/table.js";
-import { Clone, Restore, Restores, RollBackData, Warnings, pointFlags } from "./restores.js";
+import { Clone, Restore, RestoreHostPath, Restores, RollBackData, Warnings, pointFlags } from "./restores.js";
 
 /** @type {Record<string, string>} */
 const TEST_TONES = { passed: "good", running: "busy", untested: "quiet", data_verified: "quiet" };
@@ -44,6 +44,7 @@ const Summary = ({ backup }) => html`<${Facts} rows=${[
     ["Next backup", exactly(backup.next_backup_at)],
     ["Restore test", backup.last_good_point && html`<${TestStatus} test=${backup.restore_test} />`],
     ["Last passed test", backup.last_good_point && html`<${LastTime} at=${backup.restore_test.last_passed_at} />`],
+    ["Host paths", backup.settings.include?.join(", ")],
     ["Excluded", backup.settings.exclude.join(", ")],
   ]} />
   ${backup.message && html`<p>${prose(backup.message)}</p>`}
@@ -81,13 +82,14 @@ export function StackBackups({ stack }) {
 
 /** @param {{stack: string, settings: any}} props */
 function Settings({ stack, settings }) {
-  const { values: form, field, reset } = useFields({ schedule: settings.schedule ?? "", exclude: settings.exclude.join("\n"), freeze: String(settings.max_freeze) });
-  const exclude = form.exclude.split("\n").map((/** @type {string} */ line) => line.trim()).filter(Boolean);
+  const { values: form, field, reset } = useFields({ schedule: settings.schedule ?? "", exclude: settings.exclude.join("\n"), include: settings.include?.join("\n") ?? "", freeze: String(settings.max_freeze) });
+  const [exclude, include] = [form.exclude, form.include].map((text) => text.split("\n").map((/** @type {string} */ line) => line.trim()).filter(Boolean));
   return html`<${Action} needs="PUT /backups/stacks/{stack_name}" namespace=${stack} label="Edit" title=${`Backups of ${stack}`} opened=${() => reset()} done="Settings saved"
     about=${settings.from_file && "The compose file has these settings, so the next deploy overwrites your changes."}
-    run=${() => put(locate(stack), { schedule: form.schedule.trim() || null, exclude, max_freeze: form.freeze.trim() })}>
+    run=${() => put(locate(stack), { schedule: form.schedule.trim() || null, exclude, include, max_freeze: form.freeze.trim() })}>
     ${field("schedule", "Schedule", { hint: "A cron expression, or off. Leave empty to follow the policy." })}
-    ${field("exclude", "Exclude", { type: "area", hint: "Volumes and host paths that need no backup, one per line." })}
+    ${field("exclude", "Exclude", { type: "area", hint: "Volumes and host paths that need no backup, one per line. With a pattern, as in uploads:*.tmp, only the matching files." })}
+    ${field("include", "Host paths", { type: "area", hint: "Host paths to back up, one per line. Only admins can add one." })}
     ${field("freeze", "Maximum freeze time", { required: true, hint: "How long containers may pause so that all volumes are captured together." })}
   <//>`;
 }
@@ -120,7 +122,7 @@ function Points({ stack, number }) {
   const [changes, setChanges] = useState(0);
   const reload = () => setChanges((/** @type {number} */ count) => count + 1);
   const { data, error } = useResponse(() => fetchPoints({ stack }), [stack, number, changes]);
-  const buttons = actions(({ id, pinned }) => html`<${Verify} stack=${stack} point=${id} /><${Clone} stack=${stack} point=${id} /><${Restore} stack=${stack} point=${id} />
+  const buttons = actions(({ id, pinned, volumes }) => html`<${Verify} stack=${stack} point=${id} /><${Clone} stack=${stack} point=${id} /><${Restore} stack=${stack} point=${id} /><${RestoreHostPath} stack=${stack} point=${id} volumes=${volumes} />
     ${pinned
       ? html`<${Action} needs="POST /backups/stacks/{stack_name}/points/{point_id}/unpin" namespace=${stack} label="Unpin" title=${`Unpin recovery point ${id}?`} done="Recovery point unpinned"
         about="If it has expired, the next backup deletes it." command=${["backup", "unpin", stack, id]} run=${() => post(`${locate(stack)}/points/${part(id)}/unpin`).then(reload)} />`

@@ -161,12 +161,16 @@ type UnprotectedData struct {
 type StackBackupSettings struct {
 	// Schedule: a cron expression, or off; by default the policy's schedule.
 	Schedule string `json:"schedule,omitempty"`
-	// Exclude: the names of volumes, and the host paths, that need no backup.
+	// Exclude: the names of volumes, and the host paths, that need no backup. NAME:PATTERN excludes only the matching
+	// files of one, as uploads:*.tmp does.
 	Exclude []string `json:"exclude,omitempty"`
 	// MaxFreeze: how long the stack's containers may be frozen, so that all volumes are captured at one instant.
 	MaxFreeze Quantity `json:"max_freeze,omitempty"`
 	// FromFile: whether the compose file declares these settings, so that a deploy without them resets them.
 	FromFile bool `json:"from_file,omitempty"`
+	// Include: the host paths to back up, as /PATH or NODE:/PATH. Adding one needs permission nodes:update. A request
+	// without this field keeps them.
+	Include []string `json:"include,omitempty"`
 
 	rest string // of a newer server
 }
@@ -228,10 +232,11 @@ type RecoveryPoint struct {
 	Pinned bool `json:"pinned"`
 }
 
-// PointVolume is a volume in a recovery point.
+// PointVolume is a volume in a recovery point, or with HostPath a host path.
 type PointVolume struct {
 	Name        string `json:"name"`
 	Consistency string `json:"consistency"`
 	Bytes       int    `json:"bytes"`
 	Warning     string `json:"warning"`
+	HostPath    string `json:"host_path"`
 }

@@ -26,9 +26,12 @@ type RestoreDetail struct {
 	CreatedAt  time.Time  `json:"created_at"`
 	FinishedAt *time.Time `json:"finished_at"`
 	// UndoUntil: when the replaced data expires; null if the restore cannot be undone.
-	UndoUntil string          `json:"undo_until"`
-	Volumes   []RestoreVolume `json:"volumes"`
-	Warnings  []string        `json:"warnings"`
+	UndoUntil string            `json:"undo_until"`
+	Volumes   []RestoreVolume   `json:"volumes"`
+	Warnings  []string          `json:"warnings"`
+	HostPaths []RestoreHostPath `json:"host_paths"`
+	// OnlyHostPaths: whether it leaves the volumes, specs and secrets as they are.
+	OnlyHostPaths bool `json:"only_host_paths"`
 }
 
 // RestoreVolume is a volume whose data a restore replaces.
@@ -46,6 +49,14 @@ type RestoreVolume struct {
 	DataAt time.Time `json:"data_at"`
 }
 
+// RestoreHostPath is a host path whose contents a restore replaces.
+type RestoreHostPath struct {
+	Path      string `json:"path"`
+	Node      string `json:"node"`
+	SizeBytes int    `json:"size_bytes"`
+	Done      bool   `json:"done"`
+}
+
 // StackRestore is the body of POST /stacks/{stack_name}/restores. What to restore. The body may be left out.
 type StackRestore struct {
 	// Point: the ID of a recovery point, or a time for the newest one at or before it. By default the newest one, and a
@@ -60,6 +71,11 @@ type StackRestore struct {
 	SkipMigrations bool `json:"skip_migrations,omitempty"`
 	// Salvage: whether to restore a damaged point, with zeros in place of the lost data. The warnings name the files.
 	Salvage bool `json:"salvage,omitempty"`
+	// HostPaths: the host paths to restore too, as /PATH or NODE:/PATH. Needs permission nodes:update.
+	HostPaths []string `json:"host_paths,omitempty"`
+	// OnlyHostPaths: whether to leave the volumes, specs and secrets as they are. By default, it then uses the newest
+	// point that has these paths.
+	OnlyHostPaths bool `json:"only_host_paths,omitempty"`
 }
 
 // RestoreRepository is a backup repository, such as another cluster's. It is only read, and its keys are dropped after
@@ -89,22 +105,24 @@ type BackupTarget struct {
 
 // RestoreStarted is the restore that a request has started or ended.
 type RestoreStarted struct {
-	Stack       string          `json:"stack"`
-	Number      int             `json:"number"`
-	Kind        string          `json:"kind"`
-	Status      string          `json:"status"`
-	Message     string          `json:"message"`
-	IsFinal     bool            `json:"is_final"`
-	Applied     bool            `json:"applied"`
-	Author      string          `json:"author"`
-	SourceStack string          `json:"source_stack"`
-	Point       string          `json:"point"`
-	DataAt      time.Time       `json:"data_at"`
-	CreatedAt   time.Time       `json:"created_at"`
-	FinishedAt  *time.Time      `json:"finished_at"`
-	UndoUntil   string          `json:"undo_until"`
-	Volumes     []RestoreVolume `json:"volumes"`
-	Warnings    []string        `json:"warnings"`
+	Stack         string            `json:"stack"`
+	Number        int               `json:"number"`
+	Kind          string            `json:"kind"`
+	Status        string            `json:"status"`
+	Message       string            `json:"message"`
+	IsFinal       bool              `json:"is_final"`
+	Applied       bool              `json:"applied"`
+	Author        string            `json:"author"`
+	SourceStack   string            `json:"source_stack"`
+	Point         string            `json:"point"`
+	DataAt        time.Time         `json:"data_at"`
+	CreatedAt     time.Time         `json:"created_at"`
+	FinishedAt    *time.Time        `json:"finished_at"`
+	UndoUntil     string            `json:"undo_until"`
+	Volumes       []RestoreVolume   `json:"volumes"`
+	Warnings      []string          `json:"warnings"`
+	HostPaths     []RestoreHostPath `json:"host_paths"`
+	OnlyHostPaths bool              `json:"only_host_paths"`
 	// Action: an undo may instead cancel a restore, or release a stack that a failed restore keeps stopped.
 	Action string `json:"action"`
 	// Changes: the objects that the restore creates, updates or deletes.

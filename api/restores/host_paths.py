@@ -1,0 +1,82 @@
+"""The host paths that a restore replaces at a person's request, and the excluded files that it keeps."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from msgspec.structs import replace
+
+from api.dispatch.call import Call
+from api.http.errors import Conflict, InvalidRequest, PermissionDenied
+from consensus.model.backup_selection import list_patterns, make_filter, overlaps, split_choice
+from consensus.model.mounts import normal
+from consensus.model.path_patterns import PatternError
+from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
+from consensus.model.restore import PathRestore, VolumeRestore
+from consensus.model.stack_contents import StackContents
+from consensus.queries.host_path_backups import NoHolder, find_holder, map_mounted
+from consensus.queries.restores import find_volume, has_data
+from consensus.queries.stack_backups import get_stack_backup, list_volume_patterns
+from consensus.store import lookups
+from consensus.store.state import State
+
+
+def authorise_host_paths(call: Call, field: str) -> None:
+    """The daemon reads and writes them as root."""
+    if not call.author.may_change_nodes:
+        raise PermissionDenied(f"{field}: host paths need permission {call.author.lacked_permission}")
+
+
+def plan_paths(
+    state: State, point: RecoveryPoint, contents: StackContents, choices: Sequence[str]
+) -> tuple[PathRestore, ...]:
+    """Raises InvalidRequest and Conflict."""
+    entries, planned = {each.host_path: each for each in point.volumes if each.host_path}, []
+    mounted = {normal(path) for spec in contents.workloads for path in spec.host_paths}
+    mounted.update(normal(each.path) for each in contents.volumes.values() if each.type == "hostpath" and each.path)
+    for choice in choices:
+        path = split_choice(choice)[1]
+        if (entry := entries.get(path)) is None or path not in mounted | map_mounted(state, point.name).keys():
+            has = ", ".join(sorted(entries)) or "it has none"
+            raise InvalidRequest(f"host_paths: expected a host path of recovery point {point.id} ({has}), got {path!r}")
+        try:
+            node_id = find_holder(state, point.name, choice, entry.node)
+        except NoHolder as error:
+            raise Conflict(f"host path {path}: {error}") from None
+        keeps = _list_keeps(entry, list_patterns(get_stack_backup(state, point.name).settings.exclude, path))
+        planned.append(
+            PathRestore(
+                path=path, node_id=node_id, is_file=entry.is_file, size_bytes=entry.data.size_bytes, keeps=keeps
+            )
+        )
+    return tuple(planned)
+
+
+def keep_excluded(state: State, point: RecoveryPoint, volumes: Sequence[VolumeRestore]) -> tuple[VolumeRestore, ...]:
+    """Return the volumes so that they keep the live files which the point, or the present backups, exclude."""
+    entries, planned = {each.name: each for each in point.volumes}, []
+    for each in volumes:
+        volume = find_volume(state, point.name, each.name)
+        if volume is not None and has_data(state, volume) and each.source == "archive":
+            each = replace(each, keeps=_list_keeps(entries[each.name], list_volume_patterns(state, volume)))
+        planned.append(each)
+    return tuple(planned)
+
+
+def _list_keeps(entry: VolumeEntry, present: tuple[str, ...]) -> tuple[tuple[str, ...], ...]:
+    keeps = tuple(dict.fromkeys(filter(None, (entry.excludes, present))))
+    try:
+        make_filter(*keeps)
+    except PatternError as error:
+        raise Conflict(f"the exclusions of {entry.host_path or entry.name} are invalid: {error}") from None
+    return keeps
+
+
+def warn_of_paths(state: State, point: RecoveryPoint, paths: Sequence[PathRestore]) -> Iterator[str]:
+    for path in sorted({each.host_path for each in point.volumes} - {"", *(each.path for each in paths)}):
+        yield f"host path {path} is in the recovery point, but only `--host-path {path}` restores it"
+    for each in paths:
+        sources = (path for path in state.list_terms(lookups.SPECS_BY_HOST_PATH) if overlaps(normal(path), each.path))
+        keys = state.find(lookups.SPECS_BY_HOST_PATH, *(path for path in sources if normal(path) != "/"))
+        if others := sorted({state.specs[key].namespace for key in keys} - {point.name}):
+            yield f"host path {each.path} is also mounted by {', '.join(others[:10])}, which this restore does not stop"

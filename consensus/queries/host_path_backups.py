@@ -1,0 +1,78 @@
+"""Which node holds each host path of a stack, and whether its backups may read it. Pure."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+
+from consensus.model.backup_policy import StackBackup
+from consensus.model.backup_selection import split_choice
+from consensus.model.mounts import normal
+from consensus.model.node import strip_id_suffix
+from consensus.queries.copy_records import is_away, is_member
+from consensus.queries.owners import may_change_nodes
+from consensus.queries.restores import list_workloads
+from consensus.store.state import State
+from consensus.store.tables import list_keys
+
+
+class NoHolder(Exception):
+    """It is not clear which node has a host path, or that node is not available. The message is for the user."""
+
+
+def map_mounted(state: State, stack: str) -> dict[str, set[str]]:
+    """Return the host paths of the stack's containers and volumes, with the nodes on which they are in use."""
+    nodes: dict[str, set[str]] = defaultdict(set)
+    for volume in (state.volumes[key] for key in list_keys(state, "volumes", stack)):
+        if volume.type == "hostpath" and volume.path:
+            nodes[normal(volume.path)].update(filter(None, [volume.node_id]))
+            nodes[normal(volume.path)].update(
+                each.node_id for each in state.list_volume_users(volume.name) if each.node_id
+            )
+    for spec in list_workloads(state, stack):
+        for path in spec.host_paths:
+            nodes[normal(path)].update(each.node_id for each in state.list_app_tasks(spec.name) if each.node_id)
+    return dict(nodes)
+
+
+def find_holder(state: State, stack: str, choice: str, last: str = "") -> str:
+    """Return the node for ``/PATH`` or ``NODE:/PATH``. `last` has had the path before. Raises NoHolder."""
+    named, path = split_choice(choice)
+    members = [node for node in state.nodes.values() if is_member(state, node.id)]
+    if named:
+        found = [node.id for node in members if named in (node.id, strip_id_suffix(node.id))]
+        if not found:
+            raise NoHolder(f"there is no node {named[:80]!r}")
+    else:
+        found = (
+            sorted(map_mounted(state, stack).get(path, ()))
+            or [node.id for node in members if node.id == last]
+            or [node.id for node in members if any(normal(k) == path and v for k, v in node.host_paths.items())]
+            or [node.id for node in members]
+        )
+    if len(found) != 1:
+        raise NoHolder(f"it may be on any of the nodes {', '.join(sorted(found)[:5])}: name one, as NODE:{path}")
+    if is_away(state, found[0]):
+        raise NoHolder(f"node {found[0]} is not available")
+    return found[0]
+
+
+def plan_host_paths(state: State, row: StackBackup, now_s: float) -> tuple[dict[str, str], dict[str, str]]:
+    """Return the node of each included path that a backup can read now, and the reason for each other one."""
+    homes, problems = dict[str, str](), dict[str, str]()
+    mounted = map_mounted(state, row.stack) if row.settings.include else {}
+    last = {} if row.last_good is None else row.last_good.report.host_paths
+    for choice in row.settings.include or ():
+        path = split_choice(choice)[1]
+        if path not in mounted:
+            problems[path] = f"the stack no longer mounts it: run `hivemind backup set {row.stack} --no-include {path}`"
+        elif not may_change_nodes(state, row.included_by, now_s):
+            problems[path] = (
+                "the user who included it no longer has permission nodes:update: an admin can run"
+                f" `hivemind backup set {row.stack} --include {choice}`"
+            )
+        else:
+            try:
+                homes[path] = find_holder(state, row.stack, choice, last.get(path, ""))
+            except NoHolder as error:
+                problems[path] = str(error)
+    return homes, problems

@@ -1,0 +1,95 @@
+"""The steps of restores for the host paths on this node. Each can be repeated after a restart of the daemon."""
+
+from __future__ import annotations
+
+import os
+from collections import defaultdict
+from collections.abc import AsyncIterator
+from contextlib import ExitStack, asynccontextmanager
+from functools import partial
+from pathlib import Path
+
+import trio
+
+from consensus.model.backup_selection import make_filter
+from consensus.model.quantity import size_text
+from consensus.model.restore import PathRestore, Restore
+from runtime.backups.host_paths.access import HostPathAccess, path_errors
+from runtime.backups.host_paths.exchange import BEFORE, NEW, WorkDirectory, open_work
+from runtime.backups.opening import Repositories
+from runtime.backups.repository.errors import SALVAGED, RepositoryDamaged, describe_paths
+from runtime.backups.repository.restic.restoring import is_resumable
+from runtime.backups.restore.excluded_files import warn_of_unkept
+from runtime.node import disks
+from runtime.volumes.archive import contents
+from runtime.volumes.pool import btrfs
+from runtime.volumes.results import VolumeError, VolumeStorageFull
+
+
+class PathRestorer:
+    """The steps return warnings, and raise VolumeError, StoreError and NoSuchPoint."""
+
+    def __init__(self, access: HostPathAccess, repositories: Repositories) -> None:
+        self._access, self._repositories = access, repositories
+        self._locks: dict[str, trio.Lock] = defaultdict(trio.Lock)
+
+    @asynccontextmanager
+    async def _open(self, wanted: PathRestore, *, creates_parents: bool = True) -> AsyncIterator[WorkDirectory]:
+        # The thread of a cancelled step may still be moving files when the undo begins.
+        async with self._locks[wanted.path], self._access.open(wanted.path, creates_parents=creates_parents) as place:
+            with path_errors(wanted.path), ExitStack() as stack:
+                yield await trio.to_thread.run_sync(stack.enter_context, open_work(place, is_file=wanted.is_file))
+
+    async def fetch(self, row: Restore, wanted: PathRestore) -> list[str]:
+        """Download the new contents; for an undo, check that the previous ones are still there."""
+        async with self._open(wanted) as work:
+            if wanted.origin:
+                if not await trio.Path(work.path, BEFORE + wanted.origin).exists():
+                    raise VolumeError(f"{work.real}/{BEFORE}{wanted.origin} with the previous contents was deleted")
+                return []
+            work.require_private()
+            repository, source = self._repositories.open(row.source.access), row.source
+            await repository.check()
+            point = await repository.find_point(source.stack, source.point, source.incarnation)
+            if (entry := next((each for each in point.volumes if each.host_path == wanted.path), None)) is None:
+                raise RepositoryDamaged(f"recovery point {point.id} has changed during the restore")
+            new = await trio.to_thread.run_sync(_prepare_download, work, wanted)
+            lost: list[str] | None = [] if source.salvages else None
+            await repository.restore_files(point, entry, new, lost=lost)
+            if wanted.is_file and len(await trio.to_thread.run_sync(os.listdir, new)) != 1:
+                raise RepositoryDamaged(f"recovery point {point.id} does not have the file {wanted.path}")
+            await trio.to_thread.run_sync(btrfs.sync, new)
+        return [f"host path {wanted.path}: {describe_paths(lost)} could not be restored: {SALVAGED}"] if lost else []
+
+    async def apply(self, _row: Restore, wanted: PathRestore) -> list[str]:
+        incoming = BEFORE + wanted.origin if wanted.origin else NEW + wanted.token
+        async with self._open(wanted) as work:
+            old = trio.Path(work.path, BEFORE + wanted.token)
+            if not (wanted.origin or await old.exists() or await trio.Path(work.path, incoming).exists()):
+                raise VolumeError(f"the download in {work.real} was deleted")
+            lost = await trio.to_thread.run_sync(work.exchange, incoming, old.name, make_filter(*wanted.keeps))
+            warnings = warn_of_unkept(f"host path {wanted.path}", lost)
+            if await old.exists() and list(await old.iterdir()):
+                warnings.append(
+                    f"the previous contents of {wanted.path} stay in {work.real}/{old.name} on node {wanted.node_id}"
+                    " until you delete them"
+                )
+        return warnings
+
+    async def discard(self, wanted: PathRestore) -> None:
+        """Delete the download of a restore that has ended without using it."""
+        async with self._open(wanted, creates_parents=False) as work:
+            await trio.to_thread.run_sync(partial(work.remove_downloads, only=NEW + wanted.token))
+
+
+def _prepare_download(work: WorkDirectory, wanted: PathRestore) -> Path:
+    new = work.path / (NEW + wanted.token)
+    work.remove_downloads(but=new.name if is_resumable(new) else "")
+    new.mkdir(0o700, exist_ok=True)
+    disk, needed_bytes = disks.measure(new), max(0, wanted.size_bytes - contents(new).size_bytes)
+    if disks.Disk(disk.total, disk.free - needed_bytes).room < 1:
+        raise VolumeStorageFull(
+            f"the restore needs {size_text(needed_bytes)} and a reserve in addition to the current data, and the file"
+            f" system has {disk}"
+        )
+    return new

@@ -1,0 +1,104 @@
+"""Adds the live files that backups exclude to a restored directory. No backup has them, so a restore keeps them."""
+
+from __future__ import annotations
+
+import errno
+import fcntl
+import os
+import stat
+from collections.abc import Sequence
+from contextlib import closing, suppress
+from pathlib import Path
+
+from consensus.model.backup_selection import FileFilter
+from runtime.backups.repository.errors import describe_paths
+from runtime.volumes.attributes import attributes
+from runtime.volumes.tar_writer import OpenFolder, find_parts
+from runtime.volumes.tree_copy import describe
+
+_DRAFT = ".hivemind-keeping"
+_FICLONE = 0x40049409
+
+
+def keep_excluded(live: Path, restored: Path, is_excluded: FileFilter, skips: FileFilter | None = None) -> list[str]:
+    """Link or copy the files that `restored` lacks, and follow no symbolic link. It blocks, and raises OSError.
+
+    Returns the excluded paths for which there is no place, because their directory is a file in `restored`.
+    """
+    waiting, folders, lost = [(".", False)], {"."}, list[str]()
+    with closing(OpenFolder(str(live))) as source, closing(OpenFolder(str(restored))) as target:
+
+        def provide_folder(path: str) -> bool:
+            parts = path.split("/")
+            for each in ("/".join(parts[:end]) for end in range(2, len(parts) + 1) if path not in folders):
+                if each not in folders:
+                    _add(source.locate(each), target.locate(each))
+                    if not stat.S_ISDIR(os.lstat(target.locate(each)).st_mode):
+                        return False
+                    folders.add(each)
+            return True
+
+        while waiting:
+            folder, is_inside = waiting.pop()
+            with os.scandir(source.enter(folder)) as entries:
+                found = [(f"{folder}/{each.name}", each.is_dir(follow_symlinks=False)) for each in entries]
+            for path, is_folder in (each for each in found if not (skips and skips(each[0][2:]))):
+                is_kept = is_inside or is_excluded(path[2:])
+                if is_kept and not provide_folder(path if is_folder else folder):
+                    lost.append(path[2:])
+                elif is_folder:
+                    waiting.append((path, is_kept))
+                elif is_kept:
+                    _add(source.locate(path), target.locate(path))
+    return sorted(lost)
+
+
+def warn_of_unkept(what: str, paths: Sequence[str]) -> list[str]:
+    if not paths:
+        return []
+    reason = "the recovery point has a file in place of their directory"
+    return [f"{what}: of the excluded files, only the previous data has {describe_paths(paths)}, because {reason}"]
+
+
+def _add(source: str, target: str) -> None:
+    """Add a file, or an empty directory. It appears complete or not at all."""
+    status = os.lstat(source)
+    if os.path.lexists(target) or stat.S_ISSOCK(status.st_mode):
+        return
+    if not stat.S_ISDIR(status.st_mode):
+        try:
+            os.link(source, target, follow_symlinks=False)
+        except OSError as error:
+            # Subvolumes and directories with quotas count as other file systems.
+            if error.errno not in (errno.EXDEV, errno.EPERM, errno.EMLINK, errno.EOPNOTSUPP):
+                raise
+        else:
+            return
+    draft = os.path.join(os.path.dirname(target), _DRAFT)
+    if os.path.lexists(draft):
+        (os.rmdir if stat.S_ISDIR(os.lstat(draft).st_mode) else os.unlink)(draft)
+    if stat.S_ISDIR(status.st_mode):
+        os.mkdir(draft, 0o700)
+    elif stat.S_ISREG(status.st_mode):
+        _copy_file(source, draft)
+    elif stat.S_ISLNK(status.st_mode):
+        os.symlink(os.readlink(source), draft)
+    else:
+        os.mknod(draft, stat.S_IFMT(status.st_mode) | 0o600, status.st_rdev)
+    describe(draft, status, attributes(source))
+    os.rename(draft, target)
+
+
+def _copy_file(source: str, target: str) -> None:
+    with open(os.open(source, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb") as old, open(target, "xb") as new:
+        # Where the file system can share blocks, this takes neither time nor space.
+        with suppress(OSError):
+            fcntl.ioctl(new, _FICLONE, old.fileno())
+            return
+        status = os.fstat(old.fileno())
+        new.truncate(status.st_size)
+        for at, size in find_parts(old.fileno(), status) or [(0, status.st_size)]:
+            end = at + size
+            os.lseek(new.fileno(), at, os.SEEK_SET)
+            while at < end and (copied := os.sendfile(new.fileno(), old.fileno(), at, end - at)):
+                at += copied
