@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import re
 import sys
-from contextlib import aclosing
 from collections.abc import Iterable, Iterator
+from contextlib import aclosing
 
 import trio
 from msgspec import UNSET, Struct

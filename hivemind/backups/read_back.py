@@ -13,6 +13,7 @@ from contextlib import contextmanager
 
 import trio
 from msgspec import Struct
+from msgspec.structs import replace
 
 from consensus.model.database import ARCHIVE_PERIOD_S
 from consensus.model.namespace import qualified
@@ -90,6 +91,12 @@ class ReadBack:
     async def read_data(self, names: Collection[str]) -> None:
         """Read those of these objects that have the point's volumes."""
         await self._repository.read_objects(self._point, [each for each in self._data if each in names])
+
+    async def read_host_paths(self) -> None:
+        """A test never restores them."""
+        if entries := tuple(each for each in self._point.volumes if each.host_path):
+            point = replace(self._point, volumes=entries)
+            await self._repository.read_objects(point, list(await self._repository.list_objects(point)))
 
     async def read_rest(self, names: Collection[str]) -> None:
         """Read those of these objects that a restore into a running cluster does without."""

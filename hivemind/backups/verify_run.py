@@ -94,6 +94,7 @@ class VerifyRun:
         else:
             try:
                 result = await self._judge_while_safe(await self._begin(found))
+                await reader.read_host_paths()
             except NoRoom as error:
                 await reader.read_data(chosen.names)
                 result = RestoreTestResult("data_verified", f"read as a stream, and not started: {error}")
@@ -117,7 +118,7 @@ class VerifyRun:
 
     async def _begin(self, found: FoundPoint) -> str:
         """Start the restore. Returns why it has only the data; "" if it starts the stack."""
-        needs = Needs(found.point.size_bytes, await self._measure_production())
+        needs = Needs(sum(each.size_bytes for each in found.volumes), await self._measure_production())
         call = make_system_call(self._services, self._clone.namespace)
         contents, obstacle = await trio.to_thread.run_sync(
             plan_test, call.state, self._clone, found.contents, needs, self._read_vitals()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import shutil
 import time
 
@@ -79,11 +80,13 @@ def test_host_paths_are_restored_only_on_request_and_excluded_files_stay(simulat
     write(shop.locate("uploads"), {"logo": "two", "new/b.Tmp": "two", "keep.Tmp": "two", "new/file": "two"})
     write(shop.path.parent, {"media/a/photo": "two", "media/new": "two", "media/thumbs/new": "two", "notes.txt": "two"})
     second, inode = read(shop.path.parent), shop.path.stat().st_ino
+    shop.run("node", "label", shop.cluster.node(1).name, "hivemind.unguarded=staging")
     shop.run("stack", "clone", "shop", "staging", "--point", point)
+    shop.run("stack", "rm", "staging")
     shop.run("backup", "verify", "shop")
     assert f"only `--host-path {shop.path}` restores it" in shop.restore()
     assert read(shop.path.parent) == second
-    (process,) = (each for each in shop.cluster.list_running() if "shop" in each.spec.name and each.volumes)
+    (process,) = (each for each in shop.cluster.list_running() if each.volumes)
     assert read(process.volumes["/data"]) == {"logo": "one", "keep.Tmp": "one", "a.Tmp": "one", "new/b.Tmp": "two"}
 
     both = ("--point", point, "--host-path", shop.path, "--host-path", shop.file)
@@ -153,6 +156,20 @@ def test_only_a_user_with_power_over_nodes_reads_or_writes_a_host_path(simulate,
     time.sleep(120)
     shop.restore()
     assert "include" not in shop.get_status("shop")["settings"]
+
+
+def test_a_restore_test_finds_damage_in_a_host_path(simulate, tmp_path):
+    shop = Media(simulate(nodes=1), tmp_path)
+    (shop.path / "video").write_bytes(os.urandom(100_000))
+    shop.release({"include": [str(shop.path)]})
+    shop.run("backup", "run")
+    pack = max(shop.target.glob("*/*/restic/shop/data/*/*"), key=lambda each: each.stat().st_size)
+    pack.write_bytes(pack.read_bytes()[:5000] + bytes(10) + pack.read_bytes()[5010:])
+    assert "damaged" in shop.run("backup", "verify", "shop", fails=True)
+    (shop.path / "video").write_text("newer")
+    assert "'video'" in shop.restore("--host-path", shop.path, fails=True)
+    assert read(shop.path) == {"a/photo": "one", "video": "newer"}
+    wait_until(lambda: not list(shop.path.parent.glob(".*")), 30, "the removal of the download")
 
 
 @pytest.mark.soak
