@@ -132,6 +132,16 @@ async def test_an_update_keeps_the_passwords_and_the_changes_of_the_user(make: A
     assert (await shop.install(dry_run=True))["diff"] == diff
 
 
+@pytest.mark.slow
+async def test_an_update_does_not_bring_back_the_choices_that_were_rolled_back() -> None:
+    shop = await Shop().start(make_coolify())
+    await shop.install(**BOOK)
+    await shop.install(domain="wrong.test")
+    await shop.send("POST", "/stacks/book/revert")
+    again = await shop.install()
+    assert (list_changes(again), again["addresses"]) == ({}, ["https://book.test/"])
+
+
 async def test_the_user_wins_a_conflict_and_hears_of_it() -> None:
     shop = await Shop().start(make_coolify())
     await shop.install(**BOOK)

@@ -41,7 +41,7 @@ from api.formats.catalog.protection import (
     describe_unprotected,
     plan_volumes,
 )
-from api.formats.catalog.records import Record, Version, load_record, mark_files, plan_record
+from api.formats.catalog.records import Record, load_record, mark_files, plan_record
 from api.formats.catalog.sources import Catalog, list_sources
 from api.formats.catalog.templates import Template, list_templates
 from api.formats.catalog.upgrading import find_newer_images
@@ -111,7 +111,7 @@ async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
     _rely_on_records(call, stack)
     own = await _load_own_files(call, stack, record)
     _rely_on_records(call, stack)
-    record = record or Record(template=template.item.id)
+    record = Record(template=template.item.id) if record is None else record.follow_rollback(own)
     domain = record.domain if body.domain is None else _check_domain(body.domain)
     stored, state = load_variables(call, stack), call.state
     installed = record.describe_installed(own)
@@ -168,7 +168,7 @@ async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
     changed = replace(record, template=template.item.id, domain=domain, values=values.plain)
     more = {
         **plan_variables(call, stack, values.secret),
-        **plan_record(call, stack, changed.add_version(Version(template.revision, new))),
+        **plan_record(call, stack, changed.add_version(template.revision, new)),
         **backups.operations,
     }
     order = StackBody(

@@ -17,19 +17,24 @@ from api.formats.compose.files import ComposeFiles
 from api.formats.compose.stored_variables import open_secret, plan_secret
 from api.http.errors import Conflict, InvalidRequest
 from consensus.model.catalog_source import TEMPLATE_SECRET
+from consensus.model.stack_deploy import KEPT_DEPLOYS
 from consensus.model.versions import MAX_BYTES
 
 _MARK = re.compile(r"^# From the template \S+, version (\w+)\.", re.MULTILINE)
 _ROUTE = re.compile(r"^ +- domain: (\S+)$", re.MULTILINE)
 """A route as `Layout.write` writes it."""
-_KEPT = 3
 
 
 class Version(Struct, frozen=True):
-    """The files as they came from the template with the `revision`, before the user's changes."""
+    """The files as they came from the template with the `revision`, before the user's changes.
+
+    `domain` and `values` are those of the record at that time; None in versions that were stored before 0.7.0.
+    """
 
     revision: str
     files: ComposeFiles
+    domain: str | None = None
+    values: dict[str, str] | None = None
 
 
 class Record(Struct, frozen=True, kw_only=True):
@@ -62,6 +67,13 @@ class Record(Struct, frozen=True, kw_only=True):
         mark = _find_mark(files)
         return next((each for each in self.versions if _find_mark(each.files) == mark), next(iter(self.versions), None))
 
+    def follow_rollback(self, files: ComposeFiles | None) -> Record:
+        """Return the record with the domain and values of the stack's `files`, which a rollback may have restored."""
+        version = self.find_version(files)
+        if version is None or version.domain is None or version.values is None:
+            return self
+        return replace(self, domain=version.domain, values=version.values)
+
     def describe_installed(self, files: ComposeFiles | None) -> Installed:
         """Return what the stack with these `files` uses, or what it used before `stack rm`."""
         if (version := self.find_version(files)) is None:
@@ -69,8 +81,9 @@ class Record(Struct, frozen=True, kw_only=True):
         lines = (files or version.files).variables.splitlines()
         return Installed(frozenset(_ROUTE.findall(version.files.file)), frozenset(lines))
 
-    def add_version(self, version: Version) -> Record:
-        return replace(self, versions=[version, *(each for each in self.versions if each != version)][:_KEPT])
+    def add_version(self, revision: str, files: ComposeFiles) -> Record:
+        version = Version(revision, files, self.domain, self.values)
+        return replace(self, versions=[version, *(each for each in self.versions if each != version)][:KEPT_DEPLOYS])
 
 
 def mark_files(files: ComposeFiles, template: str) -> ComposeFiles:
