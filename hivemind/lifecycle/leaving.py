@@ -6,6 +6,7 @@ they have the user's data. So do images that no other node took.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Awaitable, Callable, Mapping
 
 import structlog
@@ -16,7 +17,7 @@ from consensus.log.features import FIELDS_SINCE
 from consensus.model.operation import Step
 from consensus.queries.addresses import list_departing
 from consensus.queries.leaving import explain_last
-from consensus.queries.operations import describe_wait, list_node_conflicts
+from consensus.queries.operations import RULES, describe_wait, list_node_conflicts
 from consensus.queries.stop_order import compute_longest_stop_s
 from consensus.queries.volume_moves import Hold, list_holds, list_mirrored, list_written
 from consensus.raft import RaftError, RaftNode
@@ -31,6 +32,7 @@ from membership import Membership
 from runtime.engine.base import Engine
 from runtime.engine.errors import EngineError
 from runtime.peers.errors import PeerRefusal
+from runtime.supervision.problems import end_problem, note_problem
 
 log = structlog.get_logger()
 
@@ -132,14 +134,26 @@ class Leaving:
     async def _until_volumes_moved(self) -> bool:
         """Return True when no replicated volume or operation needs this node, or False when it no longer drains."""
         logged: list[str] = []
-        while holds := self._list_holds():
-            if not self._fsm.state.nodes[self._node_id].draining:
-                return False
-            if (reasons := [hold.message for hold in holds]) != logged:
-                log.info("leaving_waits_for_volumes", reasons=reasons)
-                logged = reasons
-            await self._fsm.watch.wait_past(self._fsm.watch.index)
+        try:
+            while holds := self._list_holds():
+                if not self._fsm.state.nodes[self._node_id].draining:
+                    return False
+                if (reasons := [hold.message for hold in holds]) != logged:
+                    log.info("leaving_waits_for_volumes", reasons=reasons)
+                    logged = reasons
+                    self._note_wait()
+                await self._fsm.watch.wait_past(self._fsm.watch.index)
+        finally:
+            end_problem("leaving_waits")
         return True
+
+    def _note_wait(self) -> None:
+        """The leader raises an alert for a drain that waits long, but only this node knows that it is to leave."""
+        claims = list_node_conflicts(self._fsm.state, Step.LEAVE, self._node_id)
+        if claim := next((each for each in claims if each.activity not in RULES[Step.DRAIN].waits), None):
+            note_problem("leaving_waits", describe_wait(claim), again_s=math.inf)
+        else:
+            end_problem("leaving_waits")
 
     def _list_holds(self) -> list[Hold]:
         """A copy that no other node can replace does not hold this one: its writer has the data."""

@@ -38,6 +38,7 @@ DESCRIPTIONS: Mapping[str, tuple[str, str]] = {
     "floating_port_not_open": ("cannot listen on a floating address", "stop the program that uses the port"),
     "image_not_pulled_ahead": ("cannot pull an image that a failover would need", "check the registry and its login"),
     "images_not_copied": ("cannot replicate built images to other nodes", "free disk space on those nodes"),
+    "leaving_waits": ("cannot leave the cluster", "wait, end that operation, or run `hivemind node activate`"),
     "mesh_accept_failed": ("cannot accept connections at a published port", _FILES),
     "metrics_port_closed": ("cannot open the metrics port", "free the port, or change `metrics.port`"),
     "peer_accept_failed": ("cannot accept connections from other nodes", _FILES),

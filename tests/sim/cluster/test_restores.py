@@ -12,11 +12,13 @@ import trio
 import yaml
 
 from api.restores.contents import collect_contents
+from consensus.model.alert import AlertKind
 from consensus.queries.restores import find_newest_restore, is_closed
 from hivemind.node.parts import Parts
 from runtime.backups.repository.repository import Repository
 from runtime.backups.repository.restic import reading
 from runtime.node import disks
+from runtime.supervision import problems
 from runtime.volumes.backups.directory_store import DirectoryStore
 from tests.sim.cluster.test_backup_policy import Owner
 from tests.support.leaders import wait_all_voting
@@ -420,3 +422,22 @@ def test_a_restore_can_skip_the_migrations(open_shop):
         (task,) = shop.state.list_app_tasks("shop/migrate")
         assert (task.has_completed, task.is_restored) == (True, is_skipped)
         shop.check("1")
+
+
+def test_a_node_that_cannot_leave_with_the_data_for_an_undo_raises_an_alert(open_shop, monkeypatch):
+    monkeypatch.setattr(problems, "LASTING_S", 5.0)
+    shop = open_shop(nodes=3)
+    shop.release("one")
+    shop.back_up()
+    shop.restore("--yes")
+    node_id = shop.state.volumes["shop/rows"].node_id
+
+    def list_messages():
+        return [each.message for each in shop.state.list_alerts(AlertKind.NODE_PROBLEM)]
+
+    with shop.cluster.client(shop.at) as client:
+        assert client.post(f"/api/nodes/{node_id}/leave").is_success
+    wait_until(list_messages, 90, "the alert", poll_s=1)
+    assert "`hivemind backup undo shop` needs (`hivemind volume kept delete" in list_messages()[0]
+    shop.run("node", "activate", node_id)
+    wait_until(lambda: not list_messages(), 90, "the end of the alert", poll_s=1)
