@@ -1,11 +1,17 @@
-"""Warns that a restore is not going to stop a serving stack, because the restored one could not start."""
+"""Warns of what a restore cannot stop: a serving stack whose successor could not start, or an unreachable node."""
 
 from __future__ import annotations
+
+from collections.abc import Iterator
 
 import trio
 
 from api.dispatch.call import Call
+from consensus.model.namespace import short
+from consensus.model.node import NodeStatus
 from consensus.model.restore import Restore
+from consensus.queries.claims import make_restore_scope
+from consensus.store.state import State
 from runtime.container_access import GatewayError
 from runtime.images.node import FIND
 from runtime.tasks.image_pulls import ImageRequest
@@ -34,3 +40,13 @@ async def warn_of_obstacles(call: Call, row: Restore, *, asks_registries: bool) 
         for node_id, request in pulls if asks_registries else ():
             nursery.start_soon(find, node_id, request)
     return sorted(warnings)
+
+
+def warn_of_lost_nodes(state: State, row: Restore) -> Iterator[str]:
+    for key in sorted(make_restore_scope(state, row).volumes & state.volumes.keys()):
+        node = state.nodes.get(state.volumes[key].node_id or "")
+        if node is not None and node.status is NodeStatus.LOST:
+            yield (
+                f"node {node.id} is unreachable, so its containers may still write to the replaced data of volume"
+                f" {short(key)}; power it off, or keep clients away from it"
+            )

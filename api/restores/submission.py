@@ -17,7 +17,7 @@ from api.dispatch.repositories import use_repository
 from api.http.errors import Conflict, NotFound, PermissionDenied, translate_refusal
 from api.resources.names import get_read_need
 from api.restores.contents import collect_contents
-from api.restores.forecast import warn_of_obstacles
+from api.restores.forecast import warn_of_lost_nodes, warn_of_obstacles
 from api.restores.selection import explain_doubt, has_same_owner, prefer_own
 from api.restores.swap import SwapPlan, rehearse_swap
 from consensus.commands import AnyCommand, BeginRestore
@@ -205,7 +205,8 @@ async def begin_restore(
     newest = find_newest_restore(call.state, row.stack)
     row = replace(row, number=1 if newest is None else newest.number + 1, created_at_s=call.now_s)
     plan = await rehearse_swap(call, row, [*records, BeginRestore(row)])
-    row = replace(row, warnings=(*row.warnings, *_warn_of_deploys(call.state, row), *plan.warnings))
+    warnings = (*_warn_of_deploys(call.state, row), *warn_of_lost_nodes(call.state, row), *plan.warnings)
+    row = replace(row, warnings=(*row.warnings, *warnings))
     # They may be over by the end of the restore, so they are not stored.
     obstacles = await warn_of_obstacles(call, row, asks_registries=dry_run)
     if not dry_run:

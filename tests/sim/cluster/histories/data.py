@@ -12,6 +12,8 @@ from tests.sim.cluster.histories.record import Container, Effect, Operation, Rec
 _CAPTURE_S = 3.0
 """A backup reads the data within this time of the time that it reports."""
 _ROUNDING_S = 0.1
+_RETURN_S = 15.0
+"""A node stops its outdated containers within this time of its return."""
 
 
 @dataclass(frozen=True)
@@ -56,7 +58,7 @@ class Ledger:
 
     def write(self, db: Container) -> None:
         """Append a row, and acknowledge it. Nothing is acknowledged if the volume was deleted."""
-        if _is_deleted(self._record, db):
+        if _is_given_up(self._record, db):
             return
         self.read(db)
         row = len(self._acknowledged_s)
@@ -113,15 +115,28 @@ def check_writers(record: Record, writers: list[Container]) -> None:
     for position, db in enumerate(writers):
         for other in writers[:position]:
             has_same_name = (db.namespace, db.volume) == (other.namespace, other.volume)
-            is_same_volume = has_same_name and not _is_deleted(record, other)
+            is_same_volume = has_same_name and not _is_given_up(record, other)
             if is_same_volume or db.process.volumes["/data"] == other.process.volumes["/data"]:
                 message = f"{other} and {db} both write to volume {db.volume}"
                 record.fail("one-writer", message, since_s=db.started_s, container=db)
 
 
-def _is_deleted(record: Record, db: Container) -> bool:
-    """Return whether a person has deleted the volume under the database. A later one of that name is another volume."""
-    return any(each.name == "volume-rm" for each in record.list_operations(Effect.STOPS, db.started_s))
+def _is_given_up(record: Record, db: Container) -> bool:
+    """Return whether a person has given up the data under a database that runs on. Its successor has other data.
+
+    That is so after a forced deletion, and after a restore that has warned of the unreachable node, until that is back.
+    """
+    if any(each.name == "volume-rm" for each in record.list_operations(Effect.STOPS, db.started_s)):
+        return True
+    faults = record.list_operations(Effect.LOSES_NODE, trio.current_time() - _RETURN_S)
+    return any(
+        f"may still write to the replaced data of volume {db.volume};" in warning
+        for fault in faults
+        if fault.node == db.node
+        for restore in record.list_operations(Effect.RESTORES, db.started_s)
+        if restore.began_s > db.started_s
+        for warning in restore.warnings
+    )
 
 
 def _describe(rows: Rows) -> str:

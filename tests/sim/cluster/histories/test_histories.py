@@ -36,6 +36,8 @@ REGRESSIONS = [
     "3 copies; restore; wait 1; leave data",
     "1 pooled+; deploy secret; until migrating; restart",
     "1 plain+; restart",
+    "1 plain; volume-rm force; deploy db",
+    "3 plain; isolate data; wait 15; restore; wait 10",
 ]
 SEEDS = [pytest.param(9, marks=pytest.mark.soak), 12]
 
