@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 
 import trio
 
@@ -19,8 +19,8 @@ from runtime.tasks.image_pulls import ImageRequest
 _OUTCOME = "unless that changes, the restore fails and changes nothing"
 
 
-async def warn_of_obstacles(call: Call, row: Restore, *, asks_registries: bool) -> list[str]:
-    """`asks_registries`: whether to also look for the images, which takes a request to the registry for each."""
+async def warn_of_obstacles(call: Call, row: Restore, *, asks_registries: bool, stored: Collection[str]) -> list[str]:
+    """`asks_registries`: whether to also look for the images that are not `stored`, with a request for each."""
     obstacle, pulls = await trio.to_thread.run_sync(call.deps.foresee_restore, call.state, row)
     if obstacle:
         return [f"{obstacle}; {_OUTCOME}"]
@@ -32,13 +32,16 @@ async def warn_of_obstacles(call: Call, row: Restore, *, asks_registries: bool) 
                 warnings.append(
                     f"image {request.image} is neither on node {node_id} nor in its registry: unless another node has"
                     " it, the restore fails and changes nothing"
+                    + "; use `--pull` or `--image SERVICE=IMAGE`"
+                    * (row.kind == "restore")
                 )
         except GatewayError as error:
             warnings.append(f"node {node_id} could not look for image {request.image}: {error}")
 
     async with trio.open_nursery() as nursery:
         for node_id, request in pulls if asks_registries else ():
-            nursery.start_soon(find, node_id, request)
+            if request.image not in stored:
+                nursery.start_soon(find, node_id, request)
     return sorted(warnings)
 
 

@@ -31,6 +31,7 @@ from consensus.model.stack_contents import StackContents, decode_contents, seal_
 from consensus.model.stack_deploy import DeployAuthor
 from consensus.outcomes import refuse_level
 from consensus.queries.architectures import find_architecture, warn_of_restore
+from consensus.queries.backup_images import describe_gaps, list_outside_images
 from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.queries.restore_progress import SYSTEM
 from consensus.queries.restores import find_newest_restore, find_volume, has_data, list_point_volumes
@@ -117,7 +118,7 @@ async def read_point(
         contents,
         source,
         volumes,
-        (*_list_gaps(point), *warn_of_restore(point, partial(_list_architectures, call.state, stack))),
+        (*_list_gaps(point, contents), *warn_of_restore(point, partial(_list_architectures, call.state, stack))),
         explain_doubt(point, contents, visible),
     )
 
@@ -139,8 +140,8 @@ def _list_architectures(state: State, stack: str, name: str) -> set[str]:
     return {find_architecture(state, node.id) for node in state.nodes.values() if node.schedulable}
 
 
-def _list_gaps(point: RecoveryPoint) -> Iterator[str]:
-    yield from (f"not in the recovery point: {what} ({why})" for what, why in point.uncovered.items())
+def _list_gaps(point: RecoveryPoint, contents: StackContents) -> Iterator[str]:
+    yield from describe_gaps(point, list_outside_images(contents))
     yield from dict.fromkeys(f"the recovery point: {each.warning}" for each in point.volumes if each.warning)
 
 
@@ -194,9 +195,12 @@ def make_restore(
 
 
 async def begin_restore(
-    call: Call, row: Restore, records: Sequence[AnyCommand] = (), *, dry_run: bool = False
+    call: Call, row: Restore, records: Sequence[AnyCommand] = (), *, dry_run: bool = False, stored: Collection[str] = ()
 ) -> tuple[Restore, SwapPlan]:
-    """Admit the whole restore, and commit its row after `records`. Returns the row, and what its swap would change."""
+    """Admit the whole restore, and commit its row after `records`. Returns the row, and what its swap would change.
+
+    `stored` are the images that its recovery point has.
+    """
     authorise_restore(call, row.stack)
     for each in row.volumes:
         origin = call.state.volumes.get(each.origin) if each.source == "snapshot" else None
@@ -208,7 +212,7 @@ async def begin_restore(
     warnings = (*_warn_of_deploys(call.state, row), *warn_of_lost_nodes(call.state, row), *plan.warnings)
     row = replace(row, warnings=(*row.warnings, *warnings))
     # They may be over by the end of the restore, so they are not stored.
-    obstacles = await warn_of_obstacles(call, row, asks_registries=dry_run)
+    obstacles = await warn_of_obstacles(call, row, asks_registries=dry_run, stored=stored)
     if not dry_run:
         await run_atomically(call, [], titles=["restore"] * (len(records) + 1), last=[*records, BeginRestore(row)])
     return replace(row, warnings=(*row.warnings, *obstacles)), plan

@@ -17,6 +17,7 @@ from api.resources.names import get_read_need
 from api.resources.route import Route
 from api.restores import host_paths, submission
 from api.restores.deploys import skip_migrations
+from api.restores.images import replace_images
 from api.restores.swap import SwapPlan
 from api.routes.backup_policy import read_target
 from api.views.backup import S3Body
@@ -38,6 +39,7 @@ from runtime.volumes.backups.retries import fail_fast
 from runtime.volumes.backups.store import StoreError
 
 PointChoice = Annotated[str, Meta(min_length=1, max_length=100)]
+ImageName = Annotated[str, Meta(min_length=1, max_length=512)]
 Action = Literal["restore", "cancel", "release"]
 
 
@@ -62,6 +64,8 @@ class StackRestoreBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         host_paths: the host paths to restore too, as ``/PATH`` or ``NODE:/PATH``. Needs permission ``nodes:update``.
         only_host_paths: whether to leave the volumes, specs and secrets as they are. By default, it then uses the
             newest point that has these paths.
+        images: other images than those of the point, by service, or by ``SERVICE/CONTAINER`` for a side container.
+        pull: whether to use the current image of a tag if neither the point nor the registry has the saved digest.
     """
 
     point: PointChoice | None = None
@@ -71,6 +75,8 @@ class StackRestoreBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     salvage: bool = False
     host_paths: HostPathChoices = ()
     only_host_paths: bool = False
+    images: Annotated[dict[str, ImageName], Meta(max_length=1000)] = {}
+    pull: bool = False
 
 
 class StackUndoBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -128,6 +134,8 @@ async def restore_stack(call: Call) -> Response:
         return describe_restore(call, *await submission.begin_restore(call, row, dry_run=body.dry_run))
     if body.point is None and found.doubt:
         raise Conflict(f"point: expected a recovery point, because {found.doubt}")
+    if body.images or body.pull:
+        found = await replace_images(call, found, body.images, pull=body.pull)
     volumes = submission.add_latest_commits(call.state, found) if body.point is None else found.volumes
     volumes = host_paths.keep_excluded(call.state, found.point, volumes)
     row = submission.make_restore(
@@ -136,7 +144,8 @@ async def restore_stack(call: Call) -> Response:
     row = replace(row, paths=paths, warnings=(*row.warnings, *warnings))
     if body.skip_migrations:
         row = skip_migrations(row, found.contents)
-    return describe_restore(call, *await submission.begin_restore(call, row, dry_run=body.dry_run))
+    stored = {each.name for each in found.point.engine_images}
+    return describe_restore(call, *await submission.begin_restore(call, row, dry_run=body.dry_run, stored=stored))
 
 
 async def undo_stack_restore(call: Call) -> Response:

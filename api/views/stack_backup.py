@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from typing import Literal
 
 from msgspec import Struct
@@ -56,7 +56,7 @@ class BackupPolicyDetail(Struct, frozen=True, kw_only=True):
 
 
 class UnprotectedData(Struct, frozen=True):
-    """A volume or a host path without a backup. `pending`: whether the next backup will have it."""
+    """A volume, host path or image without a backup. `pending`: whether the next backup will have it."""
 
     name: str
     reason: str
@@ -64,7 +64,10 @@ class UnprotectedData(Struct, frozen=True):
 
 
 class StackBackupResult(Struct, frozen=True, kw_only=True):
-    """A backup that has ended. `point` is null if nothing was stored. `message` is its error or its warning."""
+    """A backup that has ended. `point` is null if nothing was stored. `message` is its error or its warning.
+
+    `uncovered` is what the stack needs and the recovery point lacks.
+    """
 
     number: int
     status: Literal["succeeded", "failed"]
@@ -75,6 +78,7 @@ class StackBackupResult(Struct, frozen=True, kw_only=True):
     bytes: int
     added_bytes: int
     message: str
+    uncovered: list[UnprotectedData] = []
 
 
 class StackBackupItem(Struct, frozen=True, kw_only=True):
@@ -86,6 +90,7 @@ class StackBackupItem(Struct, frozen=True, kw_only=True):
         last_success_at: when the last successful backup started.
         last_good_point: the recovery point of that backup.
         consistency: the weakest method of that backup; null without volumes.
+        uncovered: what the stack needs and `last_good_point` lacks.
         done_bytes: how much of `total_bytes` the running backup has read.
     """
 
@@ -101,6 +106,7 @@ class StackBackupItem(Struct, frozen=True, kw_only=True):
     settings: StackBackupSettings
     last: StackBackupResult | None
     restore_test: RestoreTestItem
+    uncovered: list[UnprotectedData] = []
     done_bytes: int | None = None
     total_bytes: int | None = None
 
@@ -178,6 +184,7 @@ def view_stack_backup(state: State, stack: str, now_s: float) -> StackBackupItem
             UnprotectedData(name, reason, reason == stack_backups.PENDING)
             for name, reason in sorted(stack_backups.map_unprotected(state, stack, now_s).items())
         ],
+        uncovered=_view_gaps({} if good is None else good.report.uncovered),
         settings=row.settings,
         restore_test=view_restore_test(state, row, now_s),
         last=None if row.last is None else _view_result(row.last),
@@ -214,6 +221,7 @@ def _view_result(result: PointResult) -> StackBackupResult:
         bytes=report.size_bytes,
         added_bytes=report.added_bytes,
         message=report.error or report.warning,
+        uncovered=_view_gaps(report.uncovered),
     )
 
 
@@ -232,8 +240,12 @@ def view_point(point: RecoveryPoint, pinned: Collection[str]) -> RecoveryPointIt
         volumes=[
             PointVolume(v.name, v.consistency, v.data.size_bytes, v.warning, v.host_path or None) for v in point.volumes
         ],
-        uncovered=[UnprotectedData(*each) for each in sorted(point.uncovered.items())],
+        uncovered=_view_gaps(point.uncovered),
     )
+
+
+def _view_gaps(gaps: Mapping[str, str]) -> list[UnprotectedData]:
+    return [UnprotectedData(*each) for each in sorted(gaps.items())]
 
 
 def _find_weakest(methods: Iterable[Consistency]) -> Consistency | None:

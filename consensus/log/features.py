@@ -660,6 +660,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (ReportFetch, "has_kept"): SELECTED_FILES,
     **{(VolumeRestore, name): SELECTED_FILES for name in ("keeps", "has_kept")},
     **{(Restore, name): SELECTED_FILES for name in ("paths", "has_only_paths")},
+    **{(PointReport, name): RESTIC_FORMAT for name in ("uncovered", "images")},
     (RestoreSource, "salvages"): RESTIC_FORMAT,
     (Restore, "obstacle"): STARTABLE_SUCCESSORS,
     (StackDeploy, "follows_restore"): OPERATIONS,

@@ -157,6 +157,8 @@ class PointReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
         volumes: how each volume was captured, by its bare name.
         has_workloads: whether the stack had apps or jobs.
         host_paths: the node on which each host path was read.
+        uncovered: as in the recovery point.
+        images: the stored images that are not from the cluster's own registry.
     """
 
     error: str = ""
@@ -166,6 +168,8 @@ class PointReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
     volumes: dict[str, Consistency] = {}
     has_workloads: bool = False
     host_paths: dict[str, str] = {}
+    uncovered: dict[str, str] = {}
+    images: tuple[str, ...] = ()
     size_bytes: int = 0
     added_bytes: int = 0
 

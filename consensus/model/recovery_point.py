@@ -166,6 +166,7 @@ class RecoveryPoint(Struct, frozen=True, kw_only=True, omit_defaults=True):
         number: the number of the backup run.
         images: the stored images that it needs. Below feature level 7, only the digests of their blobs.
         uncovered: the data and images that the stack needs and the point lacks, with the reasons.
+        covers_images: whether `images` and `uncovered` also account for registry images, as from feature level 7.
         complete: False if a volume is missing or unreliable. Such a point is restored only by its id.
         sequence: orders the points of a stack in one incarnation, even if a clock was wrong. The repository sets it.
         contents: the object with the specs and secrets. The repository sets it.
@@ -179,6 +180,7 @@ class RecoveryPoint(Struct, frozen=True, kw_only=True, omit_defaults=True):
     volumes: tuple[VolumeEntry, ...] = ()
     images: tuple[str | SavedImage, ...] = ()
     uncovered: dict[str, str] = field(default_factory=dict)
+    covers_images: bool = False
     complete: bool = True
     cluster: str = ""
     tenant: str = ""

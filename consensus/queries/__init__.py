@@ -76,5 +76,6 @@ writers.py          which tasks may write to a volume at the same time
 volume_sharing.py   whether two apps were declared to share a volume, or one has taken it over from the other
 domain_health.py    which domains fail, and since which deployment
 protection.py       whether copies or backups protect the data of apps
+backup_images.py    the images that a recovery point needs or lacks, and how a restore does without one
 stack_backups.py    what the backup policy covers, when each stack is due, and which data has no backup
 """

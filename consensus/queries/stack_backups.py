@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from consensus.model.app import App
 from consensus.model.backup_policy import OFF, LostBackup, PointResult, StackBackup
 from consensus.model.backup_selection import list_patterns
+from consensus.model.image_pin import images_of
 from consensus.model.job import Job
 from consensus.model.mounts import normal
 from consensus.model.namespace import short
@@ -175,7 +176,9 @@ def compute_due_s(state: State, stack: str, now_s: float) -> float:
         return min(scheduled_s, last.ended_at_s + FIRST_DELAY_S)
     changes = [each.created_at_s for each in volumes if not row.failures and find_last_point(state, each) is None]
     # A restore replays the newest WAL, which needs the code and the secrets of the newest deploy.
-    deploy = find_newest_deploy(state, stack) if list_keys(state, "databases", stack) else None
+    # After the loss of the cluster, a stack without data also returns with its newest deploy.
+    needs_code = list_keys(state, "databases", stack) or (not volumes and _has_new_images(state, stack, last))
+    deploy = find_newest_deploy(state, stack) if needs_code else None
     if deploy is not None and deploy.finished_at_s is not None and deploy.finished_at_s > last.started_at_s:
         changes.append(deploy.finished_at_s)
     # Otherwise the newest point would have the data that a restore has replaced.
@@ -183,6 +186,12 @@ def compute_due_s(state: State, stack: str, now_s: float) -> float:
     if restore is not None and restore.swapped_at_s is not None and restore.swapped_at_s > last.started_at_s:
         changes.append(restore.swapped_at_s)
     return min([scheduled_s, *(max(at_s, last.ended_at_s) + FIRST_DELAY_S for at_s in changes)])
+
+
+def _has_new_images(state: State, stack: str, last: PointResult) -> bool:
+    specs = (row.spec for row in list_workloads(state, stack)) if last.report.images else ()
+    new = {image for spec in specs for image in images_of(spec)}.difference(last.report.images)
+    return any(state.find_held_image(image, stack) is None for image in new)
 
 
 def explain_suspension(state: State) -> str:

@@ -30,6 +30,7 @@ from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 from hivemind.backups.consistency import StackCapture
+from hivemind.backups.images import StackImages
 from hivemind.backups.presets import find_dump
 from hivemind.backups.retention import list_protected, warn_of_drop
 from runtime.backups.capture.services import CHECK_PATH
@@ -43,6 +44,7 @@ _DEPLOY_WAIT_S = 600.0
 _DUMPS_IN_A_ROW = 7
 """After a dump, only each so many backups try to freeze the database. A failed attempt uploads its files in vain."""
 _LONGEST_MESSAGE = 2000
+_MAX_GAPS = 1000
 
 
 class RunDeps(Struct, frozen=True, kw_only=True):
@@ -116,7 +118,10 @@ class StackRun:
         except StoreError as error:
             # The data is worth keeping: an image can be built again.
             flaws.append(str(error))
-        images = _list_own_images(contents, by_name=repository.writes_restic)
+        outside = StackImages(self._deps.nodes, fsm.state, contents)
+        await outside.store(repository)
+        images = (*_list_own_images(contents, by_name=repository.writes_restic), *outside.saved)
+        point = replace(point, uncovered=point.uncovered | outside.gaps, covers_images=repository.writes_restic)
         point = replace(point, volumes=volumes, images=images, tenant=contents.tenant, complete=not flaws)
         point = await repository.write_point(point, await trio.to_thread.run_sync(encode_contents, contents))
         warnings = [*(text for each in volumes for text in (each.warning, each.data.warning)), await self.prune()]
@@ -129,6 +134,8 @@ class StackRun:
             warning="; ".join(dict.fromkeys(filter(None, warnings))),
             volumes={each.name: each.consistency for each in volumes},
             has_workloads=bool(contents.apps or contents.jobs),
+            uncovered=dict(list(point.uncovered.items())[:_MAX_GAPS]) if point.covers_images else {},
+            images=tuple(dict.fromkeys(each.name for each in outside.saved)),
             size_bytes=point.size_bytes,
             added_bytes=point.added_bytes,
         )

@@ -7,6 +7,8 @@ from functools import partial
 
 from consensus import clock
 from hivemind.node.core import NodeCore
+from runtime.backups.engine_images import EngineImageDeps, ImageLoader, ImageSaver
+from runtime.backups.opening import Repositories
 from runtime.builds.gateway import BuildGateway
 from runtime.builds.node import NodeBuilder
 from runtime.builds.shares import share
@@ -89,7 +91,7 @@ class ImageParts:
             core.facts,
             engine,
             load=None if docker is None else docker.load_image,
-            find=lambda request: self.pulls.ensure(request, lambda _: None),
+            find=lambda request: self.pulls.ensure(request, lambda _: None, restores=False),
         ).fetch
         most = StepLimits(cpu_cores=core.facts.cpu_cores, memory_bytes=core.facts.memory_bytes // 2)
         self.step_limits = lambda namespace: share(fsm.state, namespace, most)
@@ -131,6 +133,22 @@ class ImageParts:
         self.scans = ScanGateway(core.nodes, self._scans, fsm)
         self.local.serve(core.nodes)
         ContentServer(self.content).serve(core.nodes)
+
+    def connect_backups(self, core: NodeCore, logins: RegistryLogins, repositories: Repositories) -> None:
+        """Store this engine's images for backups, and load those that no registry or node has."""
+        deps = EngineImageDeps(
+            get_state=lambda: core.fsm.state,
+            facts=core.facts,
+            engine=core.engine,
+            load=core.engine.load_image if isinstance(core.engine, DockerEngine) else None,
+            pulls=self.pulls,
+            records=self.cleaner.records,
+            logins=logins,
+            repositories=repositories,
+            scratch=core.config.data_dir,
+        )
+        ImageSaver(deps, core.nodes)
+        self.pulls.backups = ImageLoader(deps)
 
     def list_parts(self) -> list[Part]:
         return [

@@ -124,6 +124,7 @@ class Parts:
             urls=urls,
             agent_config=agent_config,
         )
+        self.images.connect_backups(core, keys.logins, self.containers.repositories)
         self.orchestrator = _make_orchestrator(core, cluster, self.containers.gateway)
         keeper = VolumeKeeper(core.fsm, core.leader_proposer, LeaderRaft(core.raft), core.nodes, clock.now_s)
         self._keep_volumes = partial(keeper.run, safe_mode=config.safe_mode)

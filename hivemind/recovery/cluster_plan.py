@@ -17,6 +17,7 @@ from consensus.model.recovery_point import NoSuchPoint, RecoveryPoint, VolumeEnt
 from consensus.model.restore import VolumeRestore
 from consensus.model.stack_contents import StackContents, decode_contents
 from consensus.queries.architectures import warn_of_restore
+from consensus.queries.backup_images import describe_gaps, list_images, list_outside_images
 from consensus.queries.copy_records import find_live_copy
 from consensus.queries.recovery import find_archived_until_s
 from consensus.queries.restores import find_volume, list_point_volumes
@@ -108,12 +109,16 @@ async def read_plan(
             volumes = list_point_volumes(chosen, replays_wal=point is None)
             paths = tuple(each for each in chosen.volumes if each.host_path in wanted)
             if is_later(chosen) or _needs_code_of_point(state, chosen, volumes, blobs):
-                stacks.append(
-                    StackPlan(chosen, volumes, decode_contents(await repository.read_contents(chosen)), paths)
-                )
-            elif (volumes := tuple(each for each in volumes if find_volume(state, name, each.name))) or paths:
-                stacks.append(StackPlan(chosen, volumes, None, paths))
+                contents = decode_contents(await repository.read_contents(chosen))
+                stacks.append(StackPlan(chosen, volumes, contents, paths))
+                images = list_outside_images(contents)
+            else:
+                if (volumes := tuple(each for each in volumes if find_volume(state, name, each.name))) or paths:
+                    stacks.append(StackPlan(chosen, volumes, None, paths))
+                images = list_images(each.spec for each in list_workloads(state, name))
+                images = [each for each in images if state.find_held_image(each, name) is None]
             wanted.difference_update(each.host_path for each in paths)
+            warnings += (f"stack {name}: {each}" for each in describe_gaps(chosen, images))
         except (RepositoryDamaged, msgspec.MsgspecError) as error:
             warnings.append(f"stack {name} is not restored: {error}. `hivemind backup ls {name}` lists other points")
     if wanted:

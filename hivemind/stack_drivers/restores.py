@@ -20,6 +20,7 @@ from consensus.model.cluster_image import ImageVersion
 from consensus.model.recovery_point import RepositoryAccess
 from consensus.model.restore import Restore, RestoreStatus
 from consensus.outcomes import Refusal
+from consensus.queries.backup_images import list_outside_images
 from consensus.queries.claims import CLAIM_TABLES
 from consensus.queries.restores import map_missing_images
 from consensus.replica.attempts import try_command
@@ -36,6 +37,7 @@ from hivemind.stack_drivers.deploys import RETRY_S, follow_decisions
 from runtime.backups.images import reload_images
 from runtime.container_access import GatewayError
 from runtime.images.node import ENSURE
+from runtime.registry.collection import COPIES
 from runtime.supervision.workers import Workers
 from runtime.tasks.image_pulls import ImageRequest
 from runtime.volumes.backups.store import StoreError
@@ -149,6 +151,7 @@ class RestoreDriver:
         elif step is Step.STOP:
             # A fetch may take hours. The stack must not stop for a swap that would be refused by now.
             await rehearse_swap(make_author_call(self._services, row), row)
+            await self._spread_images(row)
             if obstacle := await self._pull_images(row):
                 waiting = postpone(row, obstacle, self._deps.now_s())
                 if isinstance(waiting, Wait):
@@ -175,6 +178,30 @@ class RestoreDriver:
             for node_id, request in found.pulls:
                 nursery.start_soon(pull, node_id, request)
         return min(problems, default="")
+
+    async def _spread_images(self, row: Restore) -> None:
+        """Get all images on two nodes, for jobs and failovers: another repository is closed after the restore."""
+        if row.source.access is None or row.contents is None:
+            return
+        state, homes = self._fsm.state, {each.node_id for each in row.volumes}
+        tenants = (None, state.tenant_by_namespace.get(row.stack))
+        usable = (key for key, node in state.nodes.items() if node.schedulable and node.tenant in tenants)
+        specs = row.contents.objects.workloads
+        local = {spec.pinned_image for spec in specs if spec.pull_policy == "never"}
+        images = list_outside_images(row.contents.objects)
+
+        async def pull(node_id: str) -> None:
+            for image in images:
+                request = ImageRequest(image, row.stack, "never" if image in local else "missing")
+                try:
+                    await self._deps.nodes.call(node_id, ENSURE, request)
+                except GatewayError as error:
+                    # The restore reports the images that it cannot do without.
+                    log.info("image_not_spread", restore=row.id, image=image, node=node_id, reason=str(error))
+
+        async with trio.open_nursery() as nursery:
+            for node_id in sorted(usable, key=lambda each: (each not in homes, each))[:COPIES]:
+                nursery.start_soon(pull, node_id)
 
     async def _load_image(self, row: Restore, name: str, version: ImageVersion) -> None:
         """Store an image under its digest alone. Only the swap moves its tag."""

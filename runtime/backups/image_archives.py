@@ -66,13 +66,14 @@ def list_layers(config: bytes) -> list[str]:
         raise ArchiveError(f"the image's configuration is invalid: {error}") from error
 
 
-async def store_archive(folder: BlobFolder, archive: AsyncIterator[bytes]) -> dict[str, bytes]:
-    """Store the layers in the archive of one image. Raises ArchiveError, StoreError and the errors of `archive`.
+async def store_archive(folder: BlobFolder, archive: AsyncIterator[bytes]) -> list[tuple[str, int]]:
+    """Store the archive of one image, and return the digest and size of its configuration and of each layer.
 
-    Returns its other files by name. They come in any order, so the layers are stored before their image is known.
+    Its files come in any order, so layers are stored before it is known whose they are.
+    Raises ArchiveError, StoreError and the errors of `archive`.
     """
-    documents, source = dict[str, bytes](), cast(IO[bytes], ThreadReader(archive, gathers=True))
-    members = _read_members(source)
+    documents, sizes = dict[str, bytes](), dict[str, int]()
+    members = _read_members(cast(IO[bytes], ThreadReader(archive, gathers=True)))
     with translate_archive_errors():
         while (member := await trio.to_thread.run_sync(next, members, None)) is not None:
             name, content = member
@@ -81,8 +82,11 @@ async def store_archive(folder: BlobFolder, archive: AsyncIterator[bytes]) -> di
                 if sum(map(len, documents.values())) > _MAX_DOCUMENTS_BYTES:
                     raise ArchiveError("the image has too much metadata")
             else:
-                await store_layer(folder, content)
-    return documents
+                sizes.update([await store_layer(folder, content)])
+    config = _find_config(documents)
+    if config is None or not sizes.keys() >= set(layers := list_layers(config)):
+        raise LayersMissing("the engine does not export all its layers")
+    return [await store_layer(folder, io.BytesIO(config)), *((digest, sizes[digest]) for digest in layers)]
 
 
 async def store_layer(folder: BlobFolder, layer: IO[bytes]) -> tuple[str, int]:
@@ -92,15 +96,12 @@ async def store_layer(folder: BlobFolder, layer: IO[bytes]) -> tuple[str, int]:
             return await folder.write(pieces)
 
 
-def find_config(documents: dict[str, bytes]) -> bytes:
-    """Return the image's configuration from the result of `store_archive`. Raises ArchiveError."""
+def _find_config(documents: dict[str, bytes]) -> bytes | None:
     try:
         entries = msgspec.json.decode(documents.get(MANIFEST, b"null"), type=list[_Entry] | None)
     except msgspec.MsgspecError as error:
         raise ArchiveError(f"the image's {MANIFEST} is invalid: {error}") from error
-    if not entries or entries[0].config not in documents:
-        raise LayersMissing("the engine's export of it is incomplete")
-    return documents[entries[0].config]
+    return documents.get(entries[0].config) if entries else None
 
 
 def _read_members(source: IO[bytes]) -> Iterator[tuple[str, bytes | IO[bytes]]]:

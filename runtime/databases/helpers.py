@@ -23,10 +23,13 @@ class Helpers:
         self._node_id = node_id
         self._own = labels.own_labels(cluster_id, node_id)
 
-    async def start(self, key: str, app: AppSpec, container: ContainerSpec) -> str:
-        """Start `container` with the image of `app`, in place of an earlier one of that key. Returns its id."""
+    async def ensure_image(self, app: AppSpec) -> None:
         request = ImageRequest(app.pinned_image, app.namespace, "never" if app.pull_policy == "never" else "missing")
         await self._pulls.ensure(request, lambda _: None)
+
+    async def start(self, key: str, app: AppSpec, container: ContainerSpec) -> str:
+        """Start `container` with the image of `app`, in place of an earlier one of that key. Returns its id."""
+        await self.ensure_image(app)
         await self.remove(key)
         with self._pulls.lent_names.use(self._pulls.name_on_engine(app.pinned_image, app.namespace)) as image:
             wanted = replace(

@@ -93,6 +93,11 @@ class Workbench:
                     if folder.name not in self._in_use:
                         await trio.to_thread.run_sync(remove_tree, Path(folder))
 
+    async def ensure_image(self, app: AppSpec) -> None:
+        """Raises DatabaseFailed."""
+        with translate_errors():
+            await self._helpers.ensure_image(app)
+
     @contextmanager
     def _take_key(self) -> Iterator[str]:
         self._in_use.add(key := f"{_BENCH}{secrets.token_hex(5)}")

@@ -13,7 +13,7 @@ import hashlib
 import ipaddress
 import math
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import aclosing
 from typing import Any, TypeVar
 
@@ -28,6 +28,7 @@ from runtime.engine.registry_login import api_host
 from runtime.request_errors import REQUEST_ERRORS, describe_error, parse_retry_after_s
 
 T = TypeVar("T")
+_Write = Callable[[bytes], Awaitable[object]]
 MAX_DOCUMENT_BYTES = 16 * 1024 * 1024
 """Of a manifest, a token or all pages of tags. Registries take manifests of 4 MiB."""
 _MAX_REDIRECTS = 10
@@ -178,6 +179,13 @@ class RegistryClient:
         await _check_digest(answer.body, blob.digest)
         return answer.body
 
+    async def copy_blob(self, repository: str, blob: Descriptor, write: _Write) -> None:
+        """Pass the content of a blob of any size to `write`. The caller must verify it."""
+        if not _DIGEST.fullmatch(blob.digest):
+            raise RegistryError(f"sent a manifest with the invalid digest {blob.digest[:200]!r}")
+        url, max_bytes = self._locate(repository, f"blobs/{blob.digest}"), max(blob.size, MAX_DOCUMENT_BYTES)
+        await self._request("GET", repository, url, max_bytes=max_bytes, is_blob=True, write=write)
+
     async def list_tags(self, repository: str) -> list[str]:
         """Return the tags on all pages. A login may be allowed to pull, but not to list."""
         url, size = self._locate(repository, "tags/list"), 0
@@ -214,6 +222,7 @@ class RegistryClient:
         max_bytes: int = MAX_DOCUMENT_BYTES,
         is_list: bool = False,
         is_blob: bool = False,
+        write: _Write | None = None,
     ) -> _Answer:
         """Send a request, answer its challenges, and return the successful answer."""
 
@@ -227,7 +236,7 @@ class RegistryClient:
         granted: set[tuple[str, Challenge]] = set()
         for _ in range(_MAX_REDIRECTS):
             # The digest of a blob makes up for a plain connection to the registry's storage.
-            answer = await self._follow(build, url, max_bytes, may_downgrade=is_blob)
+            answer = await self._follow(build, url, max_bytes, may_downgrade=is_blob, write=write)
             url, response = answer.response.url, answer.response
             challenge = parse_challenge(response.headers.get("WWW-Authenticate", ""))
             if response.status_code != 401 or challenge is None:
@@ -296,11 +305,12 @@ class RegistryClient:
         max_bytes: int,
         *,
         may_downgrade: bool = False,
+        write: _Write | None = None,
     ) -> _Answer:
         """Return the answer after redirects and pauses. `build` decides for each URL which credentials it gets."""
         pauses_s, patience_s, redirects = list(_PAUSES_S), self._patience_s, 0
         while True:
-            answer = await self._send(build(url), max_bytes)
+            answer = await self._send(build(url), max_bytes, write)
             response = answer.response
             if response.has_redirect_location:
                 before, url, redirects = url, _join(url, response.headers["Location"]), redirects + 1
@@ -317,13 +327,18 @@ class RegistryClient:
             patience_s -= pause_s
             await anyio.sleep(pause_s)
 
-    async def _send(self, request: httpx2.Request, max_bytes: int) -> _Answer:
+    async def _send(self, request: httpx2.Request, max_bytes: int, write: _Write | None) -> _Answer:
+        """`write` gets the body of a successful response, which is then not kept."""
         pieces, size = [], 0
         try:
             response = await self._http.send(request, stream=True, follow_redirects=False)
             async with aclosing(response), aclosing(response.aiter_bytes()) as body:
                 async for piece in body:
-                    pieces.append(piece)
+                    if write is not None and response.is_success:
+                        await write(piece)
+                    else:
+                        max_bytes = max_bytes if write is None else MAX_DOCUMENT_BYTES
+                        pieces.append(piece)
                     size += len(piece)
                     if size > max_bytes:
                         raise RegistryError(f"sent too much: expected {max_bytes >> 20} MiB at most")

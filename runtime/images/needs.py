@@ -54,6 +54,9 @@ def needs_of(state: State, node_id: str) -> Needs:
         for image in images_of(spec)
     }
     names |= {version.digest for version in held if version is not None}
+    # An image from another node or from a backup has only this name.
+    for kept in (again, retained):
+        kept |= {tag_for_digest(each[0]): each for each in kept.values() if digest_in(each[0])}
     return Needs(frozenset(names), again | retained, frozenset(retained))
 
 

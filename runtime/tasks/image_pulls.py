@@ -7,12 +7,14 @@ from collections.abc import Awaitable, Callable
 from contextlib import nullcontext, suppress
 from functools import partial
 from typing import Protocol
+from weakref import WeakValueDictionary
 
 import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus.model.app_spec import AppSpec
+from consensus.model.cluster_image import tagged
 from consensus.model.image import digest_in, pinned, repository, tag_for_digest
 from runtime.engine.base import Engine, ImageRef, PullPolicy, PullProgress
 from runtime.engine.errors import (
@@ -32,7 +34,7 @@ REFUSAL_S = 60.0
 """How long a registry is not asked again with a login that it refused. Tasks try again after fractions of a second at
 first, and registries lock out users after a few wrong passwords."""
 _DISK_FULL = "no space left on device"
-_DROPPED = "no other node has it either; `stack deploy --pull always` or `app update --image` looks its tag up again"
+_LOOK_UP_AGAIN = "; `stack deploy --pull always` or `app update --image` looks its tag up again"
 _HINTS = {
     "connection refused": "this node's engine does not reach {place}: it is rootless, or on another machine",
     "HTTP response to HTTPS": "Podman needs `insecure = true` for {place} in /etc/containers/registries.conf",
@@ -85,6 +87,21 @@ class ImageSource(Protocol):
     def find(self, image: str, namespace: str) -> PullSource | None: ...
 
 
+class ImageBackups(Protocol):
+    """The images in recovery points; see `runtime.backups.engine_images`."""
+
+    async def load(self, request: ImageRequest, name: str, on_progress: Listener, *, is_present: bool) -> bool | None:
+        """Load the image under `name` unless it `is_present`. Raises ImagePullFailed.
+
+        Returns whether it is private, or None if the namespace has no backup of it.
+        """
+
+    def is_restoring(self, namespace: str) -> bool: ...
+
+    def advise(self, namespace: str) -> str:
+        """Return how a restore can do without an image; "" if no restore is in the way of a deploy."""
+
+
 class _Key(Struct, frozen=True):
     """What pulls must have in common to be shared.
 
@@ -118,6 +135,7 @@ class ImagePulls:
 
     Attributes:
         fetch: gets an image from another node, as `PeerImages.fetch`; None if there is no way.
+        backups: the last source of an image.
         lent_names: whoever gives the engine the name of an image does so within `lent_names.use`.
     """
 
@@ -141,6 +159,8 @@ class ImagePulls:
         self._fetched: set[str] = set()
         """The names by `tag_for_digest` that stand for their images on this engine."""
         self.fetch: Callable[[str, str, str], Awaitable[bool]] | None = None
+        self.backups: ImageBackups | None = None
+        self._loads: WeakValueDictionary[str, trio.Lock] = WeakValueDictionary()
         self.lent_names = lent_names or LentNames()
         self._limiter = trio.CapacityLimiter(parallel_pulls)
 
@@ -159,8 +179,8 @@ class ImagePulls:
         """The progress of the pulls that have begun, by image."""
         return {key.image: pull.progress for key, pull in self._pulls.items() if pull.progress is not None}
 
-    async def ensure(self, request: ImageRequest, on_progress: Listener) -> ImageRef:
-        """Make the image available on the engine.
+    async def ensure(self, request: ImageRequest, on_progress: Listener, *, restores: bool = True) -> ImageRef:
+        """Make the image available on the engine. Without `restores`, it is never loaded from a backup.
 
         Raises the errors of `Engine.ensure_image`, and LoginUnavailable. RegistryRefused names the login.
         """
@@ -175,9 +195,44 @@ class ImagePulls:
                 reason = reason.format(place=source.login.place)
                 raise ImagePullFailed(f"cannot pull {request.image}, which the cluster holds: {reason}") from error
         else:
-            found = await self._from_registry(request, on_progress)
+            try:
+                found = await self._from_registry(request, on_progress)
+            except EngineError as error:
+                if self.backups is None or not restores or not _may_replace(request, error):
+                    raise
+                found = await self._restore(self.backups, request, on_progress, error)
         self._resolved[self.name_on_engine(request.image, request.namespace)] = found
         return found
+
+    async def _restore(
+        self, backups: ImageBackups, request: ImageRequest, notify: Listener, failure: EngineError
+    ) -> ImageRef:
+        """Load the image from a backup, after the `failure` of all other sources."""
+        is_pinned = bool(digest_in(request.image))
+        if not is_pinned and request.policy == "always" and not backups.is_restoring(request.namespace):
+            raise failure
+        name, problem = tag_for_digest(request.image) if is_pinned else tagged(request.image), ""
+        async with self._loads.setdefault(name, trio.Lock()):
+            present = None
+            with suppress(ImageNotFound):
+                present = await self._engine.ensure_image(name, policy="never")
+            if present and not is_pinned and self._keeper and self._keeper.must_ask(present, request.namespace, name):
+                present = None  # The tag is another namespace's private image.
+            try:
+                async with self._limiter:
+                    is_private = await backups.load(request, name, notify, is_present=present is not None)
+            except ImagePullFailed as error:
+                is_private, problem = None, f"; {error}"
+            if is_private is not None:
+                image = present or replace(await self._engine.ensure_image(name, policy="never"), pulled=True)
+                if self._keeper is not None and (is_pinned or present is None):
+                    await self._keeper.note_pull(image, request.namespace, name, login=is_private)
+                self._fetched.update([name] if is_pinned else ())
+                return image
+        if not (advice := backups.advise(request.namespace)) and not problem:
+            raise failure
+        cause, has_advice, _ = str(failure).partition(_LOOK_UP_AGAIN)
+        raise type(failure)(f"{cause}{problem}{f'; {advice}' if advice else has_advice}") from failure
 
     async def is_available(self, request: ImageRequest) -> bool:
         """Return whether this node or the registry has the image, without pulling it. Raises EngineError."""
@@ -287,9 +342,7 @@ class ImagePulls:
 
     def _may_fetch(self, request: ImageRequest, failure: EngineError) -> bool:
         """Return whether another source could help. A digest names the same image everywhere, unlike a tag."""
-        is_local = isinstance(failure, EngineUnavailable | ForeignImage) or _DISK_FULL in str(failure)
-        is_pinned = bool(digest_in(request.image))
-        return self.fetch is not None and is_pinned and not (is_local or request.by_user or request.platform)
+        return self.fetch is not None and bool(digest_in(request.image)) and _may_replace(request, failure)
 
     async def _fetch(
         self, request: ImageRequest, login: RegistryLogin | None, notify: Listener, failure: EngineError
@@ -309,7 +362,7 @@ class ImagePulls:
         is_dropped = isinstance(failure, ImageNotFound)
         if not await self.fetch(request.image, request.namespace, name):
             if is_dropped:
-                raise ImageNotFound(f"{failure}; {_DROPPED}") from failure
+                raise ImageNotFound(f"{failure}; no other node has it either{_LOOK_UP_AGAIN}") from failure
             raise failure
         image = replace(await self._engine.ensure_image(name, policy="never"), pulled=True)
         if self._keeper is not None:
@@ -353,6 +406,12 @@ class ImagePulls:
                 if _DISK_FULL not in str(error) or self._keeper is None or not await self._keeper.make_room():
                     raise
             return await ensure()
+
+
+def _may_replace(request: ImageRequest, failure: EngineError) -> bool:
+    """Return whether the request can do without its registry, and has not failed because of this node."""
+    is_local = isinstance(failure, EngineUnavailable | ForeignImage) or _DISK_FULL in str(failure)
+    return not (is_local or request.by_user or request.platform)
 
 
 def _same_image(image: str) -> str:

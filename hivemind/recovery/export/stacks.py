@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import os
+import platform
 import re
 import shlex
+import shutil
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager
 from functools import partial
@@ -13,9 +15,11 @@ from pathlib import Path
 import yaml
 from msgspec import Struct
 
+from consensus.model.architecture import architecture
+from consensus.model.cluster_image import tagged
 from consensus.model.image_pin import images_of
 from consensus.model.namespace import name_from, short
-from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
+from consensus.model.recovery_point import RecoveryPoint, SavedImage, VolumeEntry
 from consensus.model.stack_contents import StackContents, decode_contents
 from hivemind.recovery.export.compose import VOLUMES, ComposeProject, ProjectFile
 from hivemind.recovery.export.images import StoredImages, list_blobs
@@ -29,6 +33,11 @@ from runtime.registry.manifests import Manifest
 from runtime.volumes.backups.commands import build_environment, build_preset_command
 
 _DUMPS, _HOST_PATHS, _IMAGES, _LOAD = "dumps", "host-paths", "images", "load.sh"
+_REGISTRY_IMAGES = "registry-images"
+_WITHOUT_REGISTRY = (
+    f"If a registry lacks an image, run `tar -C {_REGISTRY_IMAGES} -cf - . | docker load`, and remove the digest from"
+    " its name in compose.yaml."
+)
 _SUFFIXES = {"postgres": "sql", "mysql": "sql", "redis": "rdb"}
 _LOAD_START = """#!/bin/sh
 # Loads the images and database dumps. Run it once, before the first `docker compose up`.
@@ -146,10 +155,22 @@ class StackPoint(Point):
                 (directory / _IMAGES).mkdir()
                 with reading(self._point.id):
                     await self._images.save(plan.images, directory / _IMAGES)
+            if by_tag := {tagged(each.name): each.blobs for each in self._list_engine_images()}:
+                (directory / _REGISTRY_IMAGES).mkdir()
+                try:
+                    await self._images.save(by_tag, directory / _REGISTRY_IMAGES)
+                    plan.notes.append(_WITHOUT_REGISTRY)
+                except RepositoryDamaged as error:
+                    shutil.rmtree(directory / _REGISTRY_IMAGES)
+                    plan.notes.append(f"The registry images are not exported: {error}.")
         if os.geteuid() != 0:
             plan.notes.append("All files belong to you. Export as root to keep their owners, which most images need.")
         steps = [f"cd {shlex.quote(str(destination))}", *[f"./{_LOAD}"] * (_LOAD in plan.files), "docker compose up -d"]
         return [*plan.notes, f"The project contains secrets in plain text. To start it: {' && '.join(steps)}"]
+
+    def _list_engine_images(self) -> list[SavedImage]:
+        """Those for this machine come last."""
+        return sorted(self._point.engine_images, key=lambda each: each.architecture == architecture(platform.machine()))
 
     def _map_entries(self) -> dict[str, VolumeEntry]:
         """Return the volumes by path. If each node had its own data, the first one's has the plain name."""

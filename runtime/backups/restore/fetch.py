@@ -109,6 +109,9 @@ class Fetcher:
         replay, server = None, self._find_database(row, volume) if volume.replays_wal else None
         if server is not None:
             replay, tally.warnings = await plan_replay(repository, point, entry)
+        if replay is not None and server is not None:
+            # Without the image, the download would be in vain.
+            await self._workbench.ensure_image(server)
         if replay is not None and replay.chain.backup != point.id:
             _, point, entry = await self._find_entry(row, volume, replay.chain.backup)
         present_bytes = (await trio.to_thread.run_sync(contents, Path(copy.path))).size_bytes

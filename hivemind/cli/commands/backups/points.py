@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from hivemind.cli.commands.backups.status import describe_stack_gaps
 from hivemind.cli.commands.volumes.losses import add_yes_option, confirm
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.client.address import path_part
@@ -47,6 +48,8 @@ def run(session: Session, stack: Sequence[str], detach: bool) -> None:
     for result in results:
         if result["status"] != "failed" and result["message"]:
             warn(f"{result['stack']}: {result['message']}")
+        for gap in describe_stack_gaps(result["stack"], result.get("uncovered", ())):
+            warn(gap)
     if errors:
         raise click.ClickException("\n".join(errors))
 

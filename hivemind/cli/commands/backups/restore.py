@@ -42,6 +42,8 @@ detach_option = click.option("-d", "--detach", is_flag=True, help="Do not wait. 
 @click.option("--salvage", is_flag=True, help="Restore a damaged backup, and list the damaged files.")
 @click.option("--host-path", "host_paths", multiple=True, metavar="[NODE:]PATH", help="Also restore this host path.")
 @click.option("--only-host-paths", is_flag=True, help="Leave the code, secrets and volumes as they are.")
+@click.option("--pull", is_flag=True, help="Use a tag's current image if the backup and the registry lack the old one.")
+@click.option("--image", "images", multiple=True, metavar="SERVICE=IMAGE", help="Restore a service with this image.")
 @dry_run_option
 @detach_option
 @add_yes_option
@@ -56,6 +58,8 @@ def restore(
     salvage: bool,
     host_paths: Sequence[str],
     only_host_paths: bool,
+    pull: bool,
+    images: Sequence[str],
     dry_run: bool,
     detach: bool,
     yes: bool,
@@ -72,6 +76,7 @@ def restore(
         body |= {"host_paths": list(host_paths), "only_host_paths": only_host_paths}
     elif only_host_paths:
         raise click.UsageError("expected --host-path PATH with --only-host-paths")
+    body |= ({"pull": True} if pull else {}) | ({"images": dict(map(_parse_image, images))} if images else {})
     if location is not None and passphrase is not None:
         body["repository"] = {"target": parse_location(location, s3).body, "passphrase": passphrase}
     elif location is not None:
@@ -139,6 +144,13 @@ async def wait_for_restore(client: Client, started: Mapping[str, Any]) -> dict[s
         outcome = "failed:" if row["status"] == "failed" else "was"
         raise click.ClickException(escape_controls(f"the restore of {row['stack']} {outcome} {row['message']}"))
     return row
+
+
+def _parse_image(text: str) -> tuple[str, str]:
+    service, _, image = text.partition("=")
+    if not (service and image):
+        raise click.UsageError(f"--image: expected SERVICE=IMAGE, such as db=postgres:17, got {text!r}")
+    return service, image
 
 
 def _make_path(stack: str) -> str:

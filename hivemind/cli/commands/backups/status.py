@@ -82,7 +82,7 @@ def status(session: Session, stack: str | None) -> None:
     remarks += (f"{e['name']}: restore test: {text}" for e in stacks if (text := e["restore_test"]["message"]))
     if policy is not None and policy["state_error"]:
         remarks.append(f"the last upload of the cluster state failed: {policy['state_error']}")
-    for remark in (*remarks, *_describe_gaps(stacks)):
+    for remark in (*remarks, *_describe_gaps([_add_uncovered(each) for each in stacks])):
         print_remark(escape_controls(remark))
 
 
@@ -121,6 +121,7 @@ def print_backup_summary(session: Session) -> None:
         if error.status not in (401, 403, 404):
             raise
         return
+    stacks = [_add_uncovered(each, lists_excluded=False) for each in stacks]
     stacks = [each for each in stacks if each["unprotected"] or each["status"] != "unprotected"]
     stacks.sort(key=lambda each: (each["status"] != "failed", not each["unprotected"], each["last_success_at"] or ""))
     if any(each["status"] != "unprotected" for each in stacks):
@@ -144,10 +145,20 @@ def warn_of_unprotected_data(session: Session, stack: str) -> None:
             print_remark(escape_controls(remark))
 
 
+def _add_uncovered(stack: Mapping[str, Any], *, lists_excluded: bool = True) -> dict[str, Any]:
+    """Add what the last recovery point lacks to the data that no backup will have."""
+    gaps = (each for each in stack.get("uncovered", ()) if lists_excluded or each["reason"] != "excluded")
+    return {**stack, "unprotected": list({each["name"]: each for each in (*gaps, *stack["unprotected"])}.values())}
+
+
+def describe_stack_gaps(stack: str, gaps: Sequence[Mapping[str, Any]]) -> Iterator[str]:
+    for reason in dict.fromkeys(each["reason"] for each in gaps):
+        names = [each["name"] for each in gaps if each["reason"] == reason]
+        more = f" and {len(names) - _MOST_NAMES} more" if names[_MOST_NAMES:] else ""
+        yield f"{stack}: no backup of {', '.join(names[:_MOST_NAMES])}{more} ({reason})"
+
+
 def _describe_gaps(stacks: Sequence[Mapping[str, Any]]) -> Iterator[str]:
     for stack in stacks:
-        for reason in dict.fromkeys(each["reason"] for each in stack["unprotected"]):
-            names = [each["name"] for each in stack["unprotected"] if each["reason"] == reason]
-            more = f" and {len(names) - _MOST_NAMES} more" if names[_MOST_NAMES:] else ""
-            yield f"{stack['name']}: no backup of {', '.join(names[:_MOST_NAMES])}{more} ({reason})"
+        yield from describe_stack_gaps(stack["name"], stack["unprotected"])
     yield from {each["message"] for each in stacks if each["status"] == "unprotected"}

@@ -1,0 +1,104 @@
+"""Has the nodes store the registry images and local images of a stack for one recovery point."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from consensus.model.image import digest_in
+from consensus.model.image_pin import images_of
+from consensus.model.node import Node, NodeStatus
+from consensus.model.recovery_point import SavedImage
+from consensus.model.stack_contents import StackContents
+from consensus.queries.backup_images import list_outside_images, name_gap
+from consensus.queries.stack_backups import list_workloads
+from consensus.store.state import State
+from runtime.backups.engine_images import STORE_IMAGE, StoreRequest
+from runtime.backups.repository.image_blobs import BlobFolder
+from runtime.backups.repository.repository import Repository
+from runtime.container_access import GatewayError
+from runtime.peers.nodes import Nodes
+from runtime.tasks.image_pulls import ImageRequest
+from runtime.volumes.backups.store import StoreError
+
+_MAX_REASON = 500
+
+
+class StackImages:
+    """No failure to get an image is an error of the backup.
+
+    Attributes:
+        saved: the images that the repository has.
+        gaps: the reason for each other one, as in `RecoveryPoint.uncovered`.
+    """
+
+    def __init__(self, nodes: Nodes, state: State, contents: StackContents) -> None:
+        self._nodes, self._contents = nodes, contents
+        self._ready = [node for _, node in sorted(state.nodes.items()) if node.status is NodeStatus.READY]
+        self._users: dict[str, set[str | None]] = {}
+        for row in list_workloads(state, contents.namespace):
+            node_ids = {task.node_id for task in state.list_app_tasks(row.name)}
+            for image in images_of(row.spec):
+                self._users.setdefault(image, set()).update(node_ids)
+        self.saved: list[SavedImage] = []
+        self.gaps: dict[str, str] = {}
+
+    async def store(self, repository: Repository) -> None:
+        """Below feature level 7, nothing is stored."""
+        if (names := list_outside_images(self._contents)) and repository.writes_restic:
+            try:
+                await self._store_all(repository, names)
+            except StoreError as error:
+                self.gaps = dict.fromkeys(map(name_gap, names), str(error)[:_MAX_REASON])
+
+    async def _store_all(self, repository: Repository, names: Sequence[str]) -> None:
+        contents = self._contents
+        points = (await repository.list_points(contents.namespace, repository.incarnation)).points
+        # The newest of each name and architecture comes last, and so stays.
+        earlier = (each for point in points[::-1] if point.tenant == contents.tenant for each in point.engine_images)
+        known = {(each.name, each.architecture): each for each in earlier if each.name in names}.values()
+        folder = await BlobFolder.open(repository) if known else None
+        intact = [each for each in known if folder is not None and await _is_intact(folder, each)]
+        for name in names:
+            self.saved += await self._store_one(name, tuple(each for each in intact if each.name == name))
+
+    async def _store_one(self, name: str, known: tuple[SavedImage, ...]) -> Sequence[SavedImage]:
+        """Store the image once for each architecture that runs it. A tag without a digest may have moved."""
+        saved, problems = list(known if digest_in(name) else ()), list[str]()
+        stack_nodes = {node_id for each in self._users.values() for node_id in each}
+        nodes = sorted(self._ready, key=lambda node: (node.id not in stack_nodes, node.id != self._nodes.node_id))
+        users = [node for node in nodes if node.id in self._users.get(name, ())]
+
+        async def ask(node: Node, *, pulls: bool = False) -> bool:
+            """Return False if the node's engine has no images."""
+            request = ImageRequest(name, self._contents.namespace, "missing" if pulls else "never")
+            try:
+                result = await self._nodes.call(node.id, STORE_IMAGE, StoreRequest(request, known))
+            except GatewayError as error:
+                problems.append(f"node {node.id}: {error}")
+                return True
+            saved.extend(filter(None, [result.image]))
+            return result.has_images
+
+        without_images = set()
+        for node in (*users, *(each for each in nodes if each not in users)):
+            is_covered = any(node.facts.runs(each.architecture) for each in saved) if node in users else saved
+            if not is_covered and not await ask(node):
+                without_images.add(node.id)
+        if not (able := [node for node in users or nodes if node.id not in without_images]) and without_images:
+            return saved
+        if able and not (saved or known or problems or self._is_never_pulled(name)):
+            await ask(able[0], pulls=True)
+        if not saved and (problems or not known):
+            self.gaps[name_gap(name)] = next(iter(problems), "no node has it")[:_MAX_REASON]
+            return ()
+        return saved or known
+
+    def _is_never_pulled(self, name: str) -> bool:
+        return all(spec.pull_policy == "never" for spec in self._contents.workloads if name in images_of(spec))
+
+
+async def _is_intact(folder: BlobFolder, image: SavedImage) -> bool:
+    for digest in image.blobs:
+        if await folder.measure(digest) is None:
+            return False
+    return True

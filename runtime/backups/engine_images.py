@@ -1,0 +1,257 @@
+"""Stores the images of this node's engine in the backup repository, and loads them from it.
+
+The engine is the source, because a registry may have dropped an image that still runs, and some images are in none.
+"""
+
+from __future__ import annotations
+
+import io
+import tempfile
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
+from contextlib import aclosing
+from pathlib import Path
+
+import trio
+from msgspec import Struct
+from msgspec.structs import replace
+
+from consensus.model.image import digest_in, repository
+from consensus.model.node import NodeFacts
+from consensus.model.recovery_point import RecoveryPoint, SavedImage
+from consensus.queries.backup_images import advise_other_image
+from consensus.queries.restores import find_newest_restore, find_open_restore
+from consensus.store.state import State
+from runtime.backups.image_archives import (
+    LayersMissing,
+    build_archive,
+    list_layers,
+    store_archive,
+    store_layer,
+)
+from runtime.backups.opening import Repositories
+from runtime.backups.repository.image_blobs import BlobFolder, ImageBlobs
+from runtime.backups.repository.repository import Repository
+from runtime.container_access import EngineTrouble
+from runtime.engine.base import Engine, ImageRef, PullProgress
+from runtime.engine.errors import EngineError, ImageNotFound, ImagePullFailed
+from runtime.engine.registry_access import open_registry
+from runtime.engine.registry_client import MAX_DOCUMENT_BYTES, RegistryError
+from runtime.engine.registry_login import RegistryLogins
+from runtime.images.needs import reference
+from runtime.images.records import ImageRecords
+from runtime.peers.nodes import Nodes, Service
+from runtime.tasks.image_pulls import ImagePulls, ImageRequest, Listener
+from runtime.volumes.archive import ArchiveError
+from runtime.volumes.backups.retries import fail_fast
+from runtime.volumes.backups.store import StoreError
+
+_STALL_S = 900.0
+"""The longest pause of an archive. An engine packs a large image before it sends the first byte."""
+_PULL_S = 600.0
+_DOWNLOAD_S = 3600.0
+_MISS_S = 60.0
+"""How long a repository is not searched again for an image. Tasks try again after fractions of a second at first."""
+
+
+class StoreRequest(Struct, frozen=True):
+    """Store an image. `known` are intact images of that name from earlier backups of the stack."""
+
+    image: ImageRequest
+    known: tuple[SavedImage, ...] = ()
+
+
+class StoreResult(Struct, frozen=True):
+    """`image` is None if the node lacks it. `has_images` is False for an engine that runs plain processes."""
+
+    image: SavedImage | None = None
+    has_images: bool = True
+
+
+STORE_IMAGE = Service("backup.store_image", StoreRequest, StoreResult, timeout_s=24 * 3600.0)
+
+
+class EngineImageDeps(Struct, frozen=True, kw_only=True):
+    """`load` is `EngineImages.load`, or None if the engine has no images. `scratch` is a directory on disk."""
+
+    get_state: Callable[[], State]
+    facts: NodeFacts
+    engine: Engine
+    load: Callable[[AsyncIterator[bytes], str, str], Awaitable[None]] | None
+    pulls: ImagePulls
+    records: ImageRecords
+    logins: RegistryLogins
+    repositories: Repositories
+    scratch: Path
+
+
+class ImageSaver:
+    def __init__(self, deps: EngineImageDeps, nodes: Nodes) -> None:
+        self._deps = deps
+        self._one_at_a_time = trio.Lock()
+        nodes.serve(STORE_IMAGE, self.store)
+
+    async def store(self, request: StoreRequest) -> StoreResult:
+        """Raises EngineTrouble."""
+        deps, wanted = self._deps, request.image
+        if deps.load is None:
+            return StoreResult(has_images=False)
+        try:
+            try:
+                with trio.fail_after(_PULL_S):
+                    found = await deps.pulls.ensure(wanted, lambda _: None, restores=wanted.policy != "never")
+            except ImageNotFound:
+                if wanted.policy == "never":
+                    return StoreResult()
+                raise
+            saved = next((each for each in request.known if each.image_id == found.image_id), None)
+            return StoreResult(saved or await self._upload(wanted, found))
+        except trio.TooSlowError:
+            raise EngineTrouble("the engine or the registry did not respond in time") from None
+        except (EngineError, StoreError, ArchiveError, OSError) as error:
+            raise EngineTrouble(str(error)) from error
+
+    async def _upload(self, request: ImageRequest, found: ImageRef) -> SavedImage:
+        deps = self._deps
+        # Stacks share layers, and each upload takes memory.
+        async with self._one_at_a_time:
+            folder = await BlobFolder.open(deps.repositories.open())
+            try:
+                async with deps.engine.export_image(found.image_id) as pieces, aclosing(_watch(pieces)) as archive:
+                    blobs = await store_archive(folder, archive)
+            except LayersMissing as error:
+                try:
+                    blobs = await self._copy_from_registry(folder, request, found)
+                except RegistryError as failure:
+                    raise ArchiveError(f"{error}, and its registry {failure}") from failure
+        record = deps.records.get(found.image_id)
+        return SavedImage(
+            name=request.image,
+            blobs=tuple(digest for digest, _ in blobs),
+            sizes=tuple(size for _, size in blobs),
+            architecture=found.architecture,
+            image_id=found.image_id,
+            is_private=record is not None and record.login,
+        )
+
+    async def _copy_from_registry(
+        self, folder: BlobFolder, request: ImageRequest, found: ImageRef
+    ) -> list[tuple[str, int]]:
+        """Return as `store_archive`. Also raises RegistryError."""
+        deps, (host, _, path) = self._deps, repository(request.image).partition("/")
+        if not (digest := digest_in(request.image) or found.digest):
+            raise RegistryError("is unknown")
+        login = await deps.logins.login_for(request.image, request.namespace)
+        async with open_registry(host, login, deps.engine) as registry:
+            with trio.fail_after(_PULL_S):
+                manifest = await registry.fetch_manifest(path, digest)
+                for each in manifest.manifests or ():
+                    if (each.platform or {}).get("architecture") == found.architecture:
+                        manifest = await registry.fetch_manifest(path, each.digest)
+                        break
+                if manifest.config is None:
+                    raise RegistryError(f"has no image for {found.architecture}")
+                config = await registry.fetch_blob(path, manifest.config, max_bytes=MAX_DOCUMENT_BYTES)
+            layers = []
+            for layer in manifest.layers or ():
+                with tempfile.TemporaryFile(dir=deps.scratch) as file:
+                    with trio.fail_after(_DOWNLOAD_S):
+                        await registry.copy_blob(path, layer, trio.wrap_file(file).write)
+                    file.seek(0)
+                    layers.append(await store_layer(folder, file))
+        if [digest for digest, _ in layers] != list_layers(config):
+            raise RegistryError("sent layers that do not match the image")
+        return [await store_layer(folder, io.BytesIO(config)), *layers]
+
+
+class ImageLoader:
+    """Implements `runtime.tasks.image_pulls.ImageBackups`.
+
+    A namespace gets only the images of its own recovery points, and of the point that is restored into it.
+    """
+
+    def __init__(self, deps: EngineImageDeps) -> None:
+        self._deps = deps
+        self._misses: dict[tuple[str, str, object], tuple[float, str]] = {}
+
+    def advise(self, namespace: str) -> str:
+        return advise_other_image(self._deps.get_state(), namespace)
+
+    def is_restoring(self, namespace: str) -> bool:
+        return find_open_restore(self._deps.get_state(), namespace) is not None
+
+    async def load(self, request: ImageRequest, name: str, on_progress: Listener, *, is_present: bool) -> bool | None:
+        state, now_s = self._deps.get_state(), trio.current_time()
+        row = find_newest_restore(state, request.namespace)
+        key = request.namespace, request.image, row and (row.id, row.created_at_s)
+        self._misses = {key: miss for key, miss in self._misses.items() if miss[0] > now_s}
+        if key not in self._misses:
+            try:
+                # Otherwise an unreachable repository would hide the registry's error for minutes.
+                with fail_fast():
+                    found = await self._find(state, request)
+                if found is not None:
+                    if not is_present:
+                        await self._load(*found, name, on_progress)
+                    return found[1].is_private
+                problem = ""
+            except (StoreError, EngineError) as error:
+                problem = f"it cannot be loaded from the backup either: {error}"
+            self._misses[key] = trio.current_time() + _MISS_S, problem
+        if problem := self._misses[key][1]:
+            raise ImagePullFailed(problem)
+        return None
+
+    async def _find(self, state: State, request: ImageRequest) -> tuple[Repository, SavedImage] | None:
+        deps, stack = self._deps, request.namespace
+        if deps.load is None:
+            return None
+        row = find_newest_restore(state, stack) if stack in state.clones else find_open_restore(state, stack)
+        if row is not None and row.source.point and (row.source.access or state.backup_policy):
+            source, opened = row.source, deps.repositories.open(row.source.access)
+            points = (await opened.list_points(source.stack, source.incarnation)).points
+            if image := self._choose([each for each in points if each.id == source.point], request.image):
+                return opened, image
+        if state.backup_policy is None:
+            return None
+        opened, tenant = deps.repositories.open(), state.tenant_by_namespace.get(stack, "")
+        points = [each for each in (await opened.list_points(stack)).points if each.tenant == tenant]
+        return None if (image := self._choose(points, request.image)) is None else (opened, image)
+
+    def _choose(self, points: list[RecoveryPoint], name: str) -> SavedImage | None:
+        images = (each for point in points for each in point.engine_images if reference(each.name) == reference(name))
+        return next((each for each in images if self._deps.facts.runs(each.architecture)), None)
+
+    async def _load(self, opened: Repository, image: SavedImage, name: str, on_progress: Listener) -> None:
+        load, failures = self._deps.load, list[StoreError]()
+        assert load is not None
+
+        async def send() -> AsyncGenerator[bytes, None]:
+            progress = PullProgress(status="Downloading", current_bytes=0, total_bytes=sum(image.sizes))
+            try:
+                async with aclosing(build_archive(ImageBlobs(opened), image)) as pieces:
+                    async for piece in pieces:
+                        sent_bytes = min(progress.total_bytes, progress.current_bytes + len(piece))
+                        on_progress(progress := replace(progress, current_bytes=sent_bytes))
+                        yield piece
+            except StoreError as error:
+                # The engine then refuses the truncated archive, without knowing the cause.
+                failures.append(error)
+
+        try:
+            async with aclosing(send()) as archive:
+                await load(archive, image.blobs[0], name)
+        except EngineError:
+            if not failures:
+                raise
+        if failures:
+            raise failures[0]
+
+
+async def _watch(pieces: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
+    """Raises trio.TooSlowError if the pieces stall."""
+    while True:
+        with trio.fail_after(_STALL_S):
+            piece = await anext(pieces, None)
+        if piece is None:
+            return
+        yield piece
