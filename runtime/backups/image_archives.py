@@ -117,6 +117,8 @@ def _read_members(source: IO[bytes]) -> Iterator[tuple[str, bytes | IO[bytes]]]:
                 # The headers of a tar have zeros, which text does not.
                 is_layer = data.startswith((_GZIP, _ZSTD)) or b"\0" in data or member.name.endswith("/layer.tar")
                 yield member.name, io.BytesIO(data) if is_layer else data
+    while source.read(PIECE_BYTES):
+        continue
 
 
 def _decompress(layer: IO[bytes]) -> Iterator[bytes]:

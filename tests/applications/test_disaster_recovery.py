@@ -1,4 +1,4 @@
-"""Real applications are backed up under writes, all machines are destroyed, and one command brings them back."""
+"""Real applications are backed up under writes, all machines and the registry are lost, and they return."""
 
 import shutil
 import time
@@ -8,6 +8,7 @@ from functools import partial
 
 import pytest
 
+from tests.applications import images
 from tests.applications.gitea import Gitea
 from tests.applications.guestbook import Guestbook
 from tests.applications.miniflux import Miniflux
@@ -44,23 +45,35 @@ def start_backups(platform, location):
     return kept
 
 
-def restore_on_empty_host(platform, applications, *arguments):
-    """Run the steps of `install --restore`, which tests/e2e/test_install_restore.py runs under systemd."""
+def start_on_empty_host(platform, *arguments):
+    """Return the options that name the new node's directory, and the output of the restore."""
     platform.destroy()
-    node, began_s = platform.cluster.node(1), time.monotonic()
+    node = platform.cluster.node(1)
     place = ("--data-dir", str(node.data_dir))
-    assert "the data of volume" not in platform.run("admin", "restore", *arguments, *place, "--name", node.name)
+    output = platform.run("admin", "restore", *arguments, *place, "--name", node.name)
+    assert "the data of volume" not in output
     with platform.trust_registry():
         platform.cluster.restart_host(1)
+    return place, output
+
+
+def wait_until_served(platform, application, place):
+    visitor = application.visitor
+    visitor.ca.write_text(platform.run("admin", "ca", *place))
+    visitor.tls.load_verify_locations(visitor.ca)
+    application.wait_until_served()
+
+
+def restore_on_empty_host(platform, applications, *arguments):
+    """Run the steps of `install --restore`, which tests/e2e/test_install_restore.py runs under systemd."""
+    began_s = time.monotonic()
+    place, _ = start_on_empty_host(platform, *arguments)
     output = platform.run("admin", "wait-restored", *place)
     print(f"restored in {time.monotonic() - began_s:.0f} s")
     for application in applications:
         (restore,) = platform.get(f"/stacks/{application.name}/restores")["restores"]
         assert restore["status"] == "succeeded", restore
-        visitor = application.visitor
-        visitor.ca.write_text(platform.run("admin", "ca", *place))
-        visitor.tls.load_verify_locations(visitor.ca)
-        application.wait_until_served()
+        wait_until_served(platform, application, place)
     return output
 
 
@@ -89,6 +102,7 @@ def test_restore_of_a_recovery_point(kinds, hosts, open_location, tmp_path):
         later = [each.write() for each in applications]
         for application in applications:
             shutil.rmtree(tmp_path / application.name)
+        platform.registry.stop()
 
         restore_on_empty_host(platform, applications, *kept, "--point", point)
         for application, keys, key in zip(applications, saved, later, strict=True):
@@ -97,7 +111,7 @@ def test_restore_of_a_recovery_point(kinds, hosts, open_location, tmp_path):
             assert key not in application.read_keys()
             application.run_journey()
         platform.wait_until_healthy()
-        platform.run("backup", "run")
+        assert "no backup of" not in platform.run("backup", "run")
         platform.run("status")
 
 
@@ -128,3 +142,32 @@ def test_by_default_a_database_gets_its_last_commits_and_the_code_that_matches_t
             assert "database" in restore_on_empty_host(platform, [miniflux], *kept)
             miniflux.check_data()
             assert platform.list_running_releases() == {2}
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("option", ["--pull", "--image"])
+def test_the_advice_for_a_dropped_image_that_the_backup_lacks_keeps_the_last_commits(option, tmp_path):
+    with open_platform(Hivemind, tmp_path) as platform, open_directory(platform) as location:
+        kept = start_backups(platform, location)
+        miniflux = platform.install(Miniflux)
+        miniflux.set_up()
+        platform.run("backup", "set", "miniflux", "--no-images")
+        assert "postgres:18 (excluded)" in platform.run("backup", "run")
+        miniflux.write()
+        wait_until(partial(is_saved, platform, datetime.now(UTC)), WAIT_S, "the upload of the WAL", poll_s=3)
+        (dropped,) = (tmp_path / "registry").glob("data/**/postgres/_manifests/revisions/sha256/*")
+        images.push(platform.registry, "postgres:18", 2)
+        shutil.rmtree(dropped)
+
+        place, output = start_on_empty_host(platform, *kept)
+        assert "postgres:18 (excluded)" in output
+        output = platform.run("admin", "wait-restored", *place, status=1)
+        assert "stack deploy" not in output
+        assert "`hivemind backup restore miniflux --pull`" in output
+        assert "repeating the restore with `--pull`" in platform.run("backup", "restore", "miniflux", "--yes", status=1)
+        other = [f"db={platform.registry.host}/library/postgres:18"] if option == "--image" else []
+        output = platform.run("backup", "restore", "miniflux", "--yes", option, *other)
+        assert "has all commits" in output
+        assert "web gets" not in output
+        wait_until_served(platform, miniflux, place)
+        miniflux.check_data()

@@ -90,6 +90,8 @@ def test_domain_secret_and_commit_survive_pushes_a_failed_migration_and_the_loss
         assert joe.wait_for_result(joe.push("Break a migration")) == "rolled_back"
         guestbook.write()
         joe.run("backup", "run", STACK)
+        git.stop()
+        platform.registry.stop()
 
         restore_on_empty_host(platform, [guestbook], *kept)
         guestbook.check_data()

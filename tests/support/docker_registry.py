@@ -204,11 +204,14 @@ class DockerRegistry:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
+        self.stop()
+        if self.tokens is not None:
+            self.tokens.close()
+
+    def stop(self) -> None:
         if self._process is not None:
             self._process.terminate()
             self._process.wait()
-        if self.tokens is not None:
-            self.tokens.close()
 
 
 def _put_blob(client: httpx2.Client, media_type: str, content: bytes) -> dict[str, object]:

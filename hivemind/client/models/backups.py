@@ -116,8 +116,18 @@ class RestoreTest(Struct, frozen=True, kw_only=True):
     next_test_at: datetime | None
 
 
+class UnprotectedData(Struct, frozen=True, kw_only=True):
+    """A volume, host path or image without a backup. `pending`: whether the next backup will have it."""
+
+    name: str
+    reason: str
+    pending: bool = False
+
+
 class StackBackupResult(Struct, frozen=True, kw_only=True):
-    """A backup that has ended. `point` is null if nothing was stored. `message` is its error or its warning."""
+    """A backup that has ended. `point` is null if nothing was stored. `message` is its error or its warning.
+    `uncovered` is what the stack needs and the recovery point lacks.
+    """
 
     number: int
     status: str
@@ -128,14 +138,7 @@ class StackBackupResult(Struct, frozen=True, kw_only=True):
     bytes: int
     added_bytes: int
     message: str
-
-
-class UnprotectedData(Struct, frozen=True, kw_only=True):
-    """A volume or a host path without a backup. `pending`: whether the next backup will have it."""
-
-    name: str
-    reason: str
-    pending: bool = False
+    uncovered: list[UnprotectedData] = field(default_factory=list)
 
 
 class StackBackup(Struct, frozen=True, kw_only=True):
@@ -147,6 +150,7 @@ class StackBackup(Struct, frozen=True, kw_only=True):
         last_success_at: when the last successful backup started.
         last_good_point: the recovery point of that backup.
         consistency: the weakest method of that backup; null without volumes.
+        uncovered: what the stack needs and `last_good_point` lacks.
         done_bytes: how much of `total_bytes` the running backup has read.
     """
 
@@ -162,6 +166,7 @@ class StackBackup(Struct, frozen=True, kw_only=True):
     settings: dict[str, Any]
     last: StackBackupResult | None
     restore_test: RestoreTest
+    uncovered: list[UnprotectedData] = field(default_factory=list)
     done_bytes: int | None = None
     total_bytes: int | None = None
 

@@ -17,7 +17,7 @@ const COLUMNS = [
   { title: "Stack", value: (row) => row.name },
   { title: "Status", wraps: true, value: (row) => row.status, show: (row) => html`<${RunStatus} of=${row.status} why=${row.status === "unprotected" ? "" : row.message} />` },
   { title: "Last good backup", value: (row) => row.last_success_at, show: (row) => html`<${LastTime} at=${row.last_success_at} />` },
-  { title: "Without a backup", wraps: true, value: (row) => row.unprotected.map((/** @type {any} */ data) => data.name).join(", ") },
+  { title: "Without a backup", wraps: true, value: (row) => listGaps(row).map((/** @type {any} */ data) => data.name).join(", ") },
   { title: "Restore test", value: (row) => row.restore_test.status, show: (row) => html`<${TestStatus} test=${row.restore_test} />` },
 ];
 

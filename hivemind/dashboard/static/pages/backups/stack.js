@@ -35,6 +35,9 @@ const Verify = ({ stack, point }) =>
   html`<${Action} needs="POST /backups/verify" namespace=${stack} label="Verify" title=${`Test a restore of ${stack}`} done="Restore test queued" command=${["backup", "verify", stack, ...pointFlags(point)]}
     about="An isolated copy is restored, started, checked and deleted. The stack keeps running." run=${() => post("/backups/verify", { stacks: [stack], point })} />`;
 
+/** What has no backup yet, and what the last recovery point lacks. @param {any} backup @returns {any[]} */
+export const listGaps = (backup) => [...new Map([...(backup.uncovered ?? []).filter((/** @type {any} */ data) => data.reason !== "excluded"), ...backup.unprotected].map((data) => [data.name, data])).values()];
+
 /** @param {{backup: any}} props */
 const Summary = ({ backup }) => html`<${Facts} rows=${[
     ["Status", html`<${RunStatus} of=${backup.status} />`],
@@ -49,7 +52,7 @@ const Summary = ({ backup }) => html`<${Facts} rows=${[
   ]} />
   ${backup.message && html`<p>${prose(backup.message)}</p>`}
   ${backup.restore_test.message && html`<p>Restore test: ${prose(backup.restore_test.message)}</p>`}
-  ${backup.unprotected.map((/** @type {any} */ data) => html`<p key=${data.name} class="caution" role="note"><b>${data.name}</b> has no backup${data.reason !== backup.message && html`: ${prose(data.reason)}`}</p>`)}`;
+  ${listGaps(backup).map((/** @type {any} */ data) => html`<p key=${data.name} class="caution" role="note"><b>${data.name}</b> has no backup${data.reason !== backup.message && html`: ${prose(data.reason)}`}</p>`)}`;
 
 export const SetUpLink = () => may("PUT /backups/policy") && html`<a class="button primary" href="backups">Set up backups</a>`;
 

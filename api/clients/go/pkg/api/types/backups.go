@@ -145,12 +145,14 @@ type StackBackup struct {
 	Settings     StackBackupSettings `json:"settings"`
 	Last         *StackBackupResult  `json:"last"`
 	RestoreTest  RestoreTest         `json:"restore_test"`
+	// Uncovered: what the stack needs and LastGoodPoint lacks.
+	Uncovered []UnprotectedData `json:"uncovered"`
 	// DoneBytes: how much of TotalBytes the running backup has read.
 	DoneBytes  *int `json:"done_bytes"`
 	TotalBytes *int `json:"total_bytes"`
 }
 
-// UnprotectedData is a volume or a host path without a backup. Pending: whether the next backup will have it.
+// UnprotectedData is a volume, host path or image without a backup. Pending: whether the next backup will have it.
 type UnprotectedData struct {
 	Name    string `json:"name"`
 	Reason  string `json:"reason"`
@@ -176,17 +178,18 @@ type StackBackupSettings struct {
 }
 
 // StackBackupResult is a backup that has ended. Point is null if nothing was stored. Message is its error or its
-// warning.
+// warning. Uncovered is what the stack needs and the recovery point lacks.
 type StackBackupResult struct {
-	Number      int       `json:"number"`
-	Status      string    `json:"status"`
-	Point       string    `json:"point"`
-	StartedAt   time.Time `json:"started_at"`
-	FinishedAt  time.Time `json:"finished_at"`
-	Consistency string    `json:"consistency"`
-	Bytes       int       `json:"bytes"`
-	AddedBytes  int       `json:"added_bytes"`
-	Message     string    `json:"message"`
+	Number      int               `json:"number"`
+	Status      string            `json:"status"`
+	Point       string            `json:"point"`
+	StartedAt   time.Time         `json:"started_at"`
+	FinishedAt  time.Time         `json:"finished_at"`
+	Consistency string            `json:"consistency"`
+	Bytes       int               `json:"bytes"`
+	AddedBytes  int               `json:"added_bytes"`
+	Message     string            `json:"message"`
+	Uncovered   []UnprotectedData `json:"uncovered"`
 }
 
 // RestoreTest is the current or last restore test of a stack.

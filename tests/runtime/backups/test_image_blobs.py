@@ -1,0 +1,159 @@
+"""Image layers in a repository: bounded parts, resumed uploads, damage, pruning, and the archives of engines."""
+
+import gzip
+import io
+import json
+import random
+import tarfile
+
+import msgspec
+import pytest
+import zstandard
+
+from consensus.model.recovery_point import SavedImage
+from runtime.backups.image_archives import LayersMissing, build_archive, store_archive
+from runtime.backups.images import check_images
+from runtime.backups.repository import image_blobs
+from runtime.backups.repository.errors import RepositoryDamaged
+from runtime.backups.repository.image_blobs import BlobFolder, ImageBlobs
+from runtime.backups.repository.repository import Repository
+from runtime.backups.repository.sealed_store import SealedStore
+from runtime.registry.blobs import digest_of
+from tests.support.repositories import back_up, make_repository
+
+PART = 4096
+LAYER = random.Random(1).randbytes(3 * PART + 100)
+
+
+@pytest.fixture
+async def repository(tmp_path, monkeypatch):
+    monkeypatch.setattr(image_blobs, "PART_BYTES", PART)
+    monkeypatch.setattr("runtime.volumes.sealing.MEMORY_BYTES", 1 << 16)
+    return await make_repository(tmp_path / "repository")
+
+
+@pytest.fixture
+def uploads(monkeypatch):
+    names, put = [], SealedStore.put
+
+    async def record(store, name, data):
+        names.append(name)
+        return await put(store, name, data)
+
+    monkeypatch.setattr(SealedStore, "put", record)
+    return names
+
+
+async def stream(data):
+    for start in range(0, len(data), 1000):
+        yield data[start : start + 1000]
+
+
+async def write(repository, data):
+    return (await (await BlobFolder.open(repository)).write(stream(data)))[0]
+
+
+async def read(repository, digest):
+    return b"".join([piece async for piece in ImageBlobs(repository).read(digest)])
+
+
+def list_objects(tmp_path):
+    return sorted(tmp_path.glob("repository/clusters/first/layers/*"))
+
+
+async def test_blobs_of_any_size_are_stored_once_in_bounded_objects(repository, tmp_path, uploads):
+    blobs = [LAYER[:size] for size in (0, 1, PART - 1, PART, PART + 1, 2 * PART, len(LAYER))] + [bytes(3 * PART)]
+    for data in blobs * 2:
+        assert await read(repository, await write(repository, data)) == data
+    assert len(uploads) == len(set(uploads))
+    assert max(each.stat().st_size for each in list_objects(tmp_path)) < PART + 200
+
+
+async def test_an_interrupted_upload_resumes(repository, tmp_path, uploads):
+    await write(repository, LAYER)
+    for name in (uploads[1], uploads[-1]):
+        (list_objects(tmp_path)[0].parent / name).unlink()
+    missing, uploads[:] = [uploads[1], uploads[-1]], []
+    assert await (await BlobFolder.open(repository)).measure(digest_of(LAYER)) is None
+    assert await read(repository, await write(repository, LAYER)) == LAYER
+    assert uploads == missing
+
+
+async def test_the_next_backup_replaces_any_damaged_objects_without_deleting(repository, tmp_path, monkeypatch):
+    digest = await write(repository, LAYER)
+    point = await back_up(repository, "shop", {}, images=(SavedImage(name="web:1", blobs=(digest,)),))
+    files = list_objects(tmp_path)
+    monkeypatch.delattr(SealedStore, "remove_many")
+    for damaged in (*([each] for each in files), [each for each in files if not each.suffix]):
+        for file in damaged:
+            file.write_bytes(file.read_bytes()[:-1] + b"??")
+        for reads in (True, False):
+            with pytest.raises(RepositoryDamaged, match="image web:1: "):
+                await check_images(repository, point, reads=reads)
+        assert await (await BlobFolder.open(repository)).measure(digest) is None
+        await write(repository, LAYER)
+        assert await check_images(repository, point) > len(LAYER)
+
+
+async def test_a_reader_continues_from_another_incarnation_or_the_old_format(repository, tmp_path):
+    former = Repository(repository.location, repository.key, "former")
+    former.writes_restic = False
+    await (await BlobFolder.open(former)).write_known(stream(LAYER), digest_of(LAYER), len(LAYER))
+    digest = await write(repository, LAYER)
+    next(tmp_path.glob(f"repository/**/*{digest_of(LAYER[2 * PART : 3 * PART])[7:]}")).write_bytes(b"damaged")
+    assert await read(repository, digest) == LAYER
+
+
+async def test_a_prune_keeps_the_parts_that_needed_blobs_share(repository, tmp_path):
+    kept = await write(repository, LAYER)
+    before = list_objects(tmp_path)
+    for data in (LAYER[:PART], LAYER[: 2 * PART] + b"other", b"small"):
+        await write(repository, data)
+    await (await BlobFolder.open(repository)).prune({kept}.__contains__)
+    assert list_objects(tmp_path) == before
+    assert await read(repository, kept) == LAYER
+
+
+async def test_the_previous_release_rejects_a_point_with_stored_images(repository):
+    class ReleasedPoint(msgspec.Struct):
+        images: tuple[str, ...] = ()
+
+    point = await back_up(repository, "shop", {}, images=(SavedImage(name="web:1", blobs=(digest_of(b""),)),))
+    with pytest.raises(msgspec.ValidationError):
+        msgspec.json.decode(msgspec.json.encode(point), type=ReleasedPoint)
+
+
+def pack(files):
+    packed = io.BytesIO()
+    with tarfile.open(fileobj=packed, mode="w") as tar:
+        for name, data in files.items():
+            member = tarfile.TarInfo(name)
+            member.size = len(data)
+            tar.addfile(member, io.BytesIO(data))
+    return packed.getvalue()
+
+
+def compress_in_frames(data):
+    return zstandard.compress(data[:700]) + zstandard.compress(data[700:])
+
+
+@pytest.mark.parametrize("compress", [bytes, gzip.compress, compress_in_frames])
+async def test_an_archive_gives_the_same_blobs_however_its_layers_are_compressed(repository, compress):
+    base, empty = pack({"{odd": LAYER}), bytes(1024)
+    layers = [base, empty, empty]
+    config = json.dumps({"rootfs": {"diff_ids": list(map(digest_of, layers))}}).encode()
+    files = {"a": compress(empty), "b": config, "VERSION": b"1.0", "c": compress(base)}
+    files["manifest.json"] = b'[{"Config": "b", "Layers": ["c", "a", "a"]}]'
+    folder = await BlobFolder.open(repository)
+    found = await store_archive(folder, stream(pack(files)))
+    assert found == [(digest_of(each), len(each)) for each in (config, *layers)]
+
+    image = SavedImage(name="web", blobs=tuple(each for each, _ in found), sizes=tuple(each for _, each in found))
+    archive = b"".join([piece async for piece in build_archive(ImageBlobs(repository), image)])
+    with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
+        (entry,) = json.load(tar.extractfile("manifest.json"))
+        assert [tar.extractfile(name).read() for name in (entry["Config"], *entry["Layers"])] == [config, *layers]
+
+    for lacking in ("b", "c", "manifest.json"):
+        with pytest.raises(LayersMissing):
+            await store_archive(folder, stream(pack({name: files[name] for name in files if name != lacking})))
