@@ -9,7 +9,7 @@ import { Loading, Problem, RunStatus } from "../parts/state.js";
 import { Table } from "../parts/table.js";
 import { Policy } from "./backups/policy.js";
 import { RestoreFrom } from "./backups/restores.js";
-import { LastTime, RunBackup, StackBackups, TestStatus, fetchPoints } from "./backups/stack.js";
+import { LastTime, RunBackup, StackBackups, TestStatus, fetchPoints, listGaps } from "./backups/stack.js";
 import { Schedules } from "./volumes/schedules.js";
 
 /** @type {import("../parts/table.js").Column[]} */
