@@ -21,6 +21,7 @@ from runtime.backups.repository.sealed_store import SealedStore
 from runtime.registry.blobs import digest_of
 from tests.support.repositories import back_up, make_repository
 
+pytestmark = pytest.mark.slow
 PART = 4096
 LAYER = random.Random(1).randbytes(3 * PART + 100)
 
