@@ -160,8 +160,10 @@ async def set_backup_settings(call: Call) -> Response:
     """Replace the backup settings of a stack."""
     stack, settings = _require_stack(call), await call.decode_body(StackBackupSettings)
     present = get_stack_backup(call.state, stack).settings
-    # Version 0.6.0 rejects settings with this field.
+    # Version 0.6.0 rejects settings with these fields.
     settings = replace(settings, include=(present.include if settings.include is UNSET else settings.include) or UNSET)
+    has_images = (present if settings.images is UNSET else settings).images is not False
+    settings = replace(settings, images=UNSET if has_images else False)
     if not set(settings.include or ()).issubset(present.include or ()):
         authorise_host_paths(call, "include")
     # A deploy has checked the names, and may create their volumes later.

@@ -125,6 +125,8 @@ async def restore_stack(call: Call) -> Response:
     paths = host_paths.plan_paths(call.state, found.point, found.contents, body.host_paths)
     warnings = tuple(host_paths.warn_of_paths(call.state, found.point, paths))
     if body.only_host_paths:
+        if body.images or body.pull:
+            raise InvalidRequest("images, pull: expected neither with only_host_paths, which changes no service")
         if not is_covered(call.state, stack):
             raise Conflict(f"only_host_paths: there is no stack {stack!r}; restore it together with its host paths")
         author = submission.name_author(call)

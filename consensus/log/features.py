@@ -654,6 +654,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (RestoreTestResult, "total_bytes"): GUARDED_BACKUPS,
     (RestoreTestResult, "cursor"): GUARDED_BACKUPS,
     (RestoreTestResult, "has_failed_start"): GUARDED_BACKUPS,
+    (StackBackupSettings, "images"): RESTIC_FORMAT,
     (StackBackupSettings, "include"): SELECTED_FILES,
     (SetStackBackupSettings, "included_by"): SELECTED_FILES,
     (PointReport, "host_paths"): SELECTED_FILES,

@@ -100,6 +100,7 @@ class StackBackupSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fiel
             matching files of one, as ``uploads:*.tmp`` does.
         include: the host paths to back up, as ``/PATH`` or ``NODE:/PATH``. Adding one needs permission
             ``nodes:update``. A request without this field keeps them.
+        images: false leaves out registry images and local images. A request without this field keeps its value.
         max_freeze: how long the stack's containers may be frozen, so that all volumes are captured at one instant.
         from_file: whether the compose file declares these settings, so that a deploy without them resets them.
     """
@@ -109,6 +110,7 @@ class StackBackupSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     max_freeze: Duration = "2s"
     from_file: bool = False
     include: HostPathChoices | UnsetType = UNSET
+    images: bool | UnsetType = UNSET
 
     @property
     def included(self) -> frozenset[str]:

@@ -230,8 +230,11 @@ def explain_unreadable(state: State, volume: Volume) -> str:
     return ""
 
 
-def list_uncovered(state: State, stack: str) -> Iterator[tuple[str, str]]:
-    """Yield the data that recovery points never have, with the reason. Data that a user has excluded is left out."""
+def list_uncovered(state: State, stack: str, *, read_only: bool = False) -> Iterator[tuple[str, str]]:
+    """Yield the data that recovery points never have, with the reason. Data that a user has excluded is left out.
+
+    With `read_only`, also yield the host paths that the stack only reads, which a new server lacks too.
+    """
     settings = get_stack_backup(state, stack).settings
     advice = f"an admin can add host paths with `hivemind backup set {stack} --include PATH`"
     for volume in list_data_volumes(state, stack):
@@ -243,7 +246,7 @@ def list_uncovered(state: State, stack: str) -> Iterator[tuple[str, str]]:
         elif len(list_live_copies(state, volume.name)) > 1:
             yield short(volume.name), f"each node has its own data, and only node {volume.node_id} is backed up"
     containers = (each for row in list_workloads(state, stack) for each in (row.spec, *row.spec.side_containers))
-    paths = {bind.host_path for each in containers for bind in each.binds if not bind.read_only}
+    paths = {bind.host_path for each in containers for bind in each.binds if read_only or not bind.read_only}
     for path in sorted(paths.difference(settings.exclude)):
         if not f"{path}/".startswith(_SYSTEM_PATHS) and normal(path) not in settings.included:
             yield path, advice

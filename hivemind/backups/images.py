@@ -44,7 +44,10 @@ class StackImages:
 
     async def store(self, repository: Repository) -> None:
         """Below feature level 7, nothing is stored."""
-        if (names := list_outside_images(self._contents)) and repository.writes_restic:
+        names = list_outside_images(self._contents)
+        if self._contents.backup_settings.images is False:
+            self.gaps = dict.fromkeys(map(name_gap, names), "excluded")
+        elif names and repository.writes_restic:
             try:
                 await self._store_all(repository, names)
             except StoreError as error:

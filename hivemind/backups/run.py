@@ -184,13 +184,14 @@ class StackRun:
         excluded = {name: "excluded" for name in settings.exclude if ":" not in name}
         for name, patterns in _map_excludes(state, stack, settings.included).items():
             excluded[f"{', '.join(patterns)} in {name if name.startswith('/') else short(name)}"] = "excluded"
+        uncovered = dict(stack_backups.list_uncovered(state, stack, read_only=True))
         return RecoveryPoint(
             id=self._run.point,
             incarnation=repository.incarnation,
             name=stack,
             number=self._run.number,
             at_s=at_s,
-            uncovered=dict(stack_backups.list_uncovered(state, stack)) | excluded | unread,
+            uncovered=uncovered | excluded | unread,
         )
 
 

@@ -61,7 +61,7 @@ def list_unrestored(state: State, volumes: Collection[str], blobs: Collection[st
             else:
                 yield _describe_volume(state, volume)
     for stack in list_stacks(state):
-        for path in (what for what, _ in list_uncovered(state, stack) if what.startswith("/")):
+        for path in (what for what, _ in list_uncovered(state, stack, read_only=True) if what.startswith("/")):
             yield Lack(f"the host path {path} of stack {stack}", f"cp -a YOUR_COPY {shlex.quote(path)}")
     for _, image in sorted(state.cluster_images.items()):
         if image.current is not None and any(digest not in blobs for digest in image.current.blobs):

@@ -169,10 +169,10 @@ class _ClusterPrune:
                 raise RepositoryDamaged(f"an unreadable recovery point may need them: {listing.problems[0]}")
             # A blob that no point has ever had may be one that a running backup has just uploaded.
             unused = {digest for point in earlier for digest in point.image_blobs}
-            unused.difference_update(digest for point in listing.points for digest in point.image_blobs)
+            needed = {digest for point in listing.points for digest in point.image_blobs}
             versions = (each for row in self.state.cluster_images.values() for each in row.versions)
-            unused.difference_update(digest for each in versions for digest in each.blobs)
-            await (await BlobFolder.open(repository)).remove(unused)
+            needed.update(digest for each in versions for digest in each.blobs)
+            await (await BlobFolder.open(repository)).remove(unused, needed)
             await saved_states.prune_states(repository, [point.at_s for point in listing.points])
         except StoreError as error:
             message = f"old cluster states and images were not deleted: {error}"

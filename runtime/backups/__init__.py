@@ -1,6 +1,6 @@
 """Backups of whole stacks.
 
-images.py     copies the cluster's own images to and from a repository, and checks and prunes all images there
+images.py     copies the cluster's own images to and from a repository, and prunes all images there
 engine_images.py    stores the images of this node's engine, and loads them
 image_archives.py   converts between an engine's image archives and a repository's blobs
 repository/   the encrypted repository of recovery points

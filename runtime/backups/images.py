@@ -10,11 +10,9 @@ import trio
 
 from consensus.commands import Holders, ReportImageHolders
 from consensus.model.cluster_image import ImageVersion
-from consensus.model.recovery_point import RecoveryPoint
 from consensus.replica.attempts import insist
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
-from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.image_blobs import BlobFolder, ImageBlobs
 from runtime.backups.repository.repository import Repository
 from runtime.registry.blobs import BlobError
@@ -57,27 +55,6 @@ async def load_images(repository: Repository, content: Content, versions: Iterab
                         await content.receive(pieces, digest)
     except (BlobError, OSError) as error:
         raise StoreError(f"an image cannot be stored on this node: {error}") from error
-
-
-async def check_images(repository: Repository, point: RecoveryPoint, *, reads: bool = True) -> int:
-    """Read the images of a point from the repository alone, and return their stored size. Raises StoreError.
-
-    The next backup replaces what is found damaged. Without `reads`, only check that no object is missing or known to
-    be damaged.
-    """
-    blobs, size_bytes, problems = ImageBlobs(repository), 0, dict[str, RepositoryDamaged]()
-    for digest in sorted(point.image_blobs):
-        try:
-            if reads:
-                await blobs.check(digest)
-            size_bytes += await blobs.measure(digest)
-        except RepositoryDamaged as error:
-            problems[digest] = error
-    if problems:
-        names = (each.name for each in point.images if not isinstance(each, str) and problems.keys() & set(each.blobs))
-        what = ", ".join(f"image {name}" for name in dict.fromkeys(names)) or "an image"
-        raise RepositoryDamaged(f"{what}: {next(iter(problems.values()))}")
-    return size_bytes
 
 
 async def reload_images(

@@ -39,12 +39,15 @@ def plan_backup_settings(
             raise InvalidRequest(f"{_PLACE}: {error}") from None
         exclude = tuple(each if each.startswith("/") else _lower_volume(each) for each in wanted.exclude)
         wanted = replace(wanted, exclude=exclude, include=wanted.include or UNSET, from_file=True)
+        wanted = replace(wanted, images=False if wanted.images is False else UNSET)
         known = {*volumes, *map(short, list_keys(state, "volumes", stack))}
         refuse_problems((f"{_PLACE}.{field}", text) for field, text in wanted.list_problems(known))
     if wanted == present or stack in state.previews:
         return {}
     if present.include:
         wanted = replace(wanted, include=wanted.include or ())
+    if present.images is False:
+        wanted = replace(wanted, images=wanted.images is not False)
     return {"backup settings": Operation("PUT", f"/backups/stacks/{stack}", msgspec.to_builtins(wanted))}
 
 

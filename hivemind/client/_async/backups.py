@@ -65,6 +65,7 @@ class AsyncBackupMethods(AsyncOperations):
         max_freeze: str | int | float | None = None,
         from_file: bool | None = None,
         include: Sequence[str] | None = None,
+        images: bool | None = None,
     ) -> models.Done:
         """Replace the backup settings of a stack."""
         body = given(
@@ -74,6 +75,7 @@ class AsyncBackupMethods(AsyncOperations):
                 "max_freeze": max_freeze,
                 "from_file": from_file,
                 "include": include,
+                "images": images,
             }
         )
         return typed(await self.put(f"/backups/stacks/{path_part(name)}", body), models.Done)

@@ -35,6 +35,8 @@ class AsyncRestoreMethods(AsyncOperations):
         salvage: bool | None = None,
         host_paths: Sequence[str] | None = None,
         only_host_paths: bool | None = None,
+        images: Mapping[str, str] | None = None,
+        pull: bool | None = None,
     ) -> models.RestoreStarted:
         """Restore the specs, secrets and data of a stack or namespace from a recovery point. It need not exist.
 
@@ -49,6 +51,8 @@ class AsyncRestoreMethods(AsyncOperations):
                 "salvage": salvage,
                 "host_paths": host_paths,
                 "only_host_paths": only_host_paths,
+                "images": images,
+                "pull": pull,
             }
         )
         return typed(await self.post(f"/stacks/{path_part(name)}/restores", body), models.RestoreStarted)

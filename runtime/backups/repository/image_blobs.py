@@ -182,13 +182,13 @@ class BlobFolder:
             await self._layers.put(f"{name}.replaced-{self._marks[name, 'damaged']}", b"")
             self._marks[name, "replaced"] = self._marks[name, "damaged"]
 
-    async def remove(self, digests: Collection[str]) -> None:
-        """Delete these blobs and their unshared parts, and nothing that a running backup may have uploaded."""
-        unused = set(digests)
-        for digest in digests:
+    async def remove(self, digests: Collection[str], needed: Collection[str]) -> None:
+        """Delete these blobs with their parts unless `needed`, and nothing that a running backup may have uploaded."""
+        unused = set(digests).difference(needed)
+        for digest in sorted(unused):
             with suppress(RepositoryDamaged):
                 unused.update(await self._list_parts(digest))
-        await self.prune(lambda digest: digest not in unused)
+        await self.prune(lambda digest: digest not in unused or digest in needed)
 
     async def prune(self, is_needed: Callable[[str], bool]) -> None:
         """Delete unneeded blobs, the parts that no other blob has, and the remains of interrupted uploads."""

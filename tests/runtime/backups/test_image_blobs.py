@@ -12,7 +12,6 @@ import zstandard
 
 from consensus.model.recovery_point import SavedImage
 from runtime.backups.image_archives import LayersMissing, build_archive, store_archive
-from runtime.backups.images import check_images
 from runtime.backups.repository import image_blobs
 from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.image_blobs import BlobFolder, ImageBlobs
@@ -82,18 +81,17 @@ async def test_an_interrupted_upload_resumes(repository, tmp_path, uploads):
 
 async def test_the_next_backup_replaces_any_damaged_objects_without_deleting(repository, tmp_path, monkeypatch):
     digest = await write(repository, LAYER)
-    point = await back_up(repository, "shop", {}, images=(SavedImage(name="web:1", blobs=(digest,)),))
     files = list_objects(tmp_path)
     monkeypatch.delattr(SealedStore, "remove_many")
     for damaged in (*([each] for each in files), [each for each in files if not each.suffix]):
         for file in damaged:
             file.write_bytes(file.read_bytes()[:-1] + b"??")
-        for reads in (True, False):
-            with pytest.raises(RepositoryDamaged, match="image web:1: "):
-                await check_images(repository, point, reads=reads)
-        assert await (await BlobFolder.open(repository)).measure(digest) is None
+        for check in (ImageBlobs.check, ImageBlobs.measure):
+            with pytest.raises(RepositoryDamaged, match=digest):
+                await check(ImageBlobs(repository), digest)
         await write(repository, LAYER)
-        assert await check_images(repository, point) > len(LAYER)
+        assert await read(repository, digest) == LAYER
+        assert await ImageBlobs(repository).measure(digest) > len(LAYER)
 
 
 async def test_a_reader_continues_from_another_incarnation_or_the_old_format(repository, tmp_path):

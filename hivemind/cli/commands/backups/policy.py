@@ -123,6 +123,7 @@ def _describe_recovery(policy: Mapping[str, Any]) -> str:
 @click.option("--no-exclude", multiple=True, metavar="NAME[:PATTERN]", help="Remove an exclusion.")
 @click.option("--include", multiple=True, metavar="[NODE:]PATH", help="Host path to back up.")
 @click.option("--no-include", multiple=True, metavar="PATH", help="Stop backing up a host path.")
+@click.option("--images/--no-images", default=None, help="Store registry images (initially: yes).")
 @click.option("--max-freeze", metavar="DURATION", help="Maximum time to freeze the stack's containers (initially: 2s).")
 @pass_session
 def set_settings(
@@ -142,9 +143,9 @@ def set_settings(
     selects = bool(exclude or no_exclude or include or no_include)
     if not (given or selects):
         raise click.UsageError("expected a setting to change, such as --schedule")
-    if stack is None and (selects or "max_freeze" in given):
-        raise click.UsageError("--exclude, --include, their opposites and --max-freeze need a STACK")
-    if stack is not None and given - {"schedule", "max_freeze"}:
+    if stack is None and (selects or given & {"max_freeze", "images"}):
+        raise click.UsageError("--exclude, --include, --images, their opposites and --max-freeze need a STACK")
+    if stack is not None and given - {"schedule", "max_freeze", "images"}:
         raise click.UsageError("--time-zone, --verify-… and --keep-… are cluster-wide: expected no STACK")
 
     async def change_policy(client: AsyncRequests) -> Any:
@@ -152,7 +153,7 @@ def set_settings(
 
     async def change_stack(client: AsyncRequests) -> Any:
         path = f"/backups/stacks/{path_part(stack or '')}"
-        settings = (await client.get(path))["settings"] | pick_given(options, ("schedule", "max_freeze"))
+        settings = (await client.get(path))["settings"] | pick_given(options, ("schedule", "max_freeze", "images"))
         if unknown := sorted(set(no_exclude).difference(settings["exclude"])):
             raise click.UsageError(f"--no-exclude: {unknown[0]!r} is not excluded")
         # The order of patterns matters.

@@ -47,17 +47,19 @@ function Replace({ stack, operation, point, ...action }) {
 }
 
 /** @param {{stack: string, point?: string}} props */
-export const Restore = ({ stack, point }) =>
-  html`<${Replace} stack=${stack} operation="restores" point=${point} label=${point ? "Restore" : "Restore latest"} title=${`Restore ${stack}?`} command=${["backup", "restore", stack, ...pointFlags(point)]} />`;
-
-/** @param {{stack: string, point: string, volumes: any[]}} props `volumes`: those of the recovery point */
-export function RestoreHostPath({ stack, point, volumes }) {
-  const paths = volumes.map((volume) => volume.host_path).filter(Boolean);
-  const { values: form, field, reset } = useFields({ all: false });
-  const [path, body] = [locate(stack, "restores"), { point, host_paths: paths, only_host_paths: !form.all }];
-  return paths.length > 0 && html`<${Action} needs="PUT /backups/policy" kind="danger" label="Restore host paths" title=${`Restore the host paths of ${stack}?`} opened=${() => reset()}
-    command=${["backup", "restore", stack, ...pointFlags(point), ...paths.flatMap((one) => ["--host-path", one]), ...(form.all ? [] : ["--only-host-paths"])]}
-    run=${() => goAfter(post(path, body), to("backups", stack))}>${field("all", "Also restore the code, secrets and volumes")}<${Plan} path=${path} body=${body} /><//>`;
+export function Restore({ stack, point }) {
+  const { values: form, field, reset } = useFields({ pull: false, images: "" });
+  const pairs = form.images.split(/\s+/).filter(Boolean);
+  const images = Object.fromEntries(pairs.map((/** @type {string} */ pair) => [pair.split("=")[0], pair.split("=").slice(1).join("=")]));
+  const [path, body] = [locate(stack, "restores"), { point, pull: form.pull || undefined }];
+  return html`<${Action} needs=${NEEDS} namespace=${stack} kind="danger" label=${point ? "Restore" : "Restore latest"} title=${`Restore ${stack}?`} opened=${() => reset()}
+    command=${["backup", "restore", stack, ...pointFlags(point), ...(form.pull ? ["--pull"] : []), ...pairs.flatMap((/** @type {string} */ pair) => ["--image", pair])]}
+    run=${() => goAfter(post(path, { ...body, images: pairs.length ? images : undefined }), to("backups", stack))}><${Plan} path=${path} body=${body} />
+    <details><summary>If an image is no longer available</summary>
+      ${field("pull", "Pull the current image of its tag")}
+      ${field("images", "Other images", { type: "area", hint: "One SERVICE=IMAGE per line, such as db=postgres:17." })}
+    </details>
+  <//>`;
 }
 
 /** @param {{stack: string}} props */

@@ -48,7 +48,7 @@ const Summary = ({ backup }) => html`<${Facts} rows=${[
     ["Restore test", backup.last_good_point && html`<${TestStatus} test=${backup.restore_test} />`],
     ["Last passed test", backup.last_good_point && html`<${LastTime} at=${backup.restore_test.last_passed_at} />`],
     ["Host paths", backup.settings.include?.join(", ")],
-    ["Excluded", backup.settings.exclude.join(", ")],
+    ["Excluded", [...backup.settings.exclude, ...(backup.settings.images === false ? ["registry images"] : [])].join(", ")],
   ]} />
   ${backup.message && html`<p>${prose(backup.message)}</p>`}
   ${backup.restore_test.message && html`<p>Restore test: ${prose(backup.restore_test.message)}</p>`}
@@ -85,14 +85,15 @@ export function StackBackups({ stack }) {
 
 /** @param {{stack: string, settings: any}} props */
 function Settings({ stack, settings }) {
-  const { values: form, field, reset } = useFields({ schedule: settings.schedule ?? "", exclude: settings.exclude.join("\n"), include: settings.include?.join("\n") ?? "", freeze: String(settings.max_freeze) });
+  const { values: form, field, reset } = useFields({ schedule: settings.schedule ?? "", exclude: settings.exclude.join("\n"), include: settings.include?.join("\n") ?? "", images: settings.images ?? true, freeze: String(settings.max_freeze) });
   const [exclude, include] = [form.exclude, form.include].map((text) => text.split("\n").map((/** @type {string} */ line) => line.trim()).filter(Boolean));
   return html`<${Action} needs="PUT /backups/stacks/{stack_name}" namespace=${stack} label="Edit" title=${`Backups of ${stack}`} opened=${() => reset()} done="Settings saved"
     about=${settings.from_file && "The compose file has these settings, so the next deploy overwrites your changes."}
-    run=${() => put(locate(stack), { schedule: form.schedule.trim() || null, exclude, include, max_freeze: form.freeze.trim() })}>
+    run=${() => put(locate(stack), { schedule: form.schedule.trim() || null, exclude, include, images: form.images, max_freeze: form.freeze.trim() })}>
     ${field("schedule", "Schedule", { hint: "A cron expression, or off. Leave empty to follow the policy." })}
     ${field("exclude", "Exclude", { type: "area", hint: "Volumes and host paths that need no backup, one per line. With a pattern, as in uploads:*.tmp, only the matching files." })}
     ${field("include", "Host paths", { type: "area", hint: "Host paths to back up, one per line. Only admins can add one." })}
+    ${field("images", "Store registry images", { hint: "Otherwise a restore needs their registries." })}
     ${field("freeze", "Maximum freeze time", { required: true, hint: "How long containers may pause so that all volumes are captured together." })}
   <//>`;
 }

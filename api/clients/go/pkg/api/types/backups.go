@@ -173,6 +173,8 @@ type StackBackupSettings struct {
 	// Include: the host paths to back up, as /PATH or NODE:/PATH. Adding one needs permission nodes:update. A request
 	// without this field keeps them.
 	Include []string `json:"include,omitempty"`
+	// Images: false leaves out registry images and local images. A request without this field keeps its value.
+	Images bool `json:"images,omitempty"`
 
 	rest string // of a newer server
 }

@@ -76,6 +76,10 @@ type StackRestore struct {
 	// OnlyHostPaths: whether to leave the volumes, specs and secrets as they are. By default, it then uses the newest
 	// point that has these paths.
 	OnlyHostPaths bool `json:"only_host_paths,omitempty"`
+	// Images: other images than those of the point, by service, or by SERVICE/CONTAINER for a side container.
+	Images map[string]string `json:"images,omitempty"`
+	// Pull: whether to use the current image of a tag if neither the point nor the registry has the saved digest.
+	Pull bool `json:"pull,omitempty"`
 }
 
 // RestoreRepository is a backup repository, such as another cluster's. It is only read, and its keys are dropped after
