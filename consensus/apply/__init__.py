@@ -68,7 +68,7 @@ volume.py          volumes; anonymous_volume.py: those that no spec names
 volume_data.py     other data for volumes; copy_record.py: the records of their copies
 volume_group.py    volumes with copies on other nodes; volume_writer.py: their handovers and failovers
 database.py        databases and the streams of their WAL; database_data.py: their restores and major upgrades
-wording.py         the wording of refusals while nodes of version 0.2.0 may be in the cluster
+wording.py         the wording of refusals and stored alerts at each feature level
 """
 
 from __future__ import annotations

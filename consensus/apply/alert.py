@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from consensus.apply.draft import Draft
+from consensus.apply.wording import standardize
 from consensus.commands import AcknowledgeAlert, RaiseAlert, ResolveAlert
 from consensus.log.features import ALERT_KINDS_SINCE
 from consensus.model.alert import Alert, AlertKind, Severity
@@ -37,7 +38,7 @@ def raise_kind(draft: Draft, kind: AlertKind, subject: str, severity: Severity, 
         id=kind.id_of(subject),
         severity=severity,
         resource=resource,
-        message=message,
+        message=standardize(message, draft.state.feature_level),
         created_at_s=draft.time_s,
         kind=kind,
         subject=subject,

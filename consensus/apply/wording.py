@@ -1,17 +1,18 @@
-"""The wording of refusals.
+"""The wording of refusals, and of the alerts that commands raise.
 
-Refusals are part of the fingerprint and of the audit log, so all nodes must word them equally. While nodes of
-version 0.2.0 may be in the cluster, refusals have its wording.
+They are part of the fingerprint and of the audit log, so all nodes must word them equally. A text therefore changes
+only from a feature level on.
 """
 
 from __future__ import annotations
 
 from msgspec.structs import replace
 
+from consensus.log.features import STANDARD_TERMS
 from consensus.outcomes import Refusal
 
 REWORDED_SINCE = 3
-"""The feature level from which on refusals have today's wording."""
+"""The feature level from which on refusals no longer have the wording of version 0.2.0."""
 
 RELEASED = {
     " already exists": " exists already",
@@ -22,11 +23,73 @@ RELEASED = {
 """Today's phrases, and those of version 0.2.0."""
 
 
+STANDARD = {
+    " does not go on": " is not in progress",
+    " goes on, and concurrency_policy": " is still running, and concurrency_policy",
+    " is away": " is unreachable",
+    "while the node was away": "while the node was unreachable",
+    "wait for its end": "wait for it to finish",
+    "waits for its end": "waits for it to finish",
+    "no reboot is under way": "no reboot is in progress",
+    "the reboot has gone on meanwhile": "the reboot has advanced meanwhile",
+    " counts as lost, or": " is marked as lost, or",
+    " is no longer to have a copy": " is no longer assigned a replica",
+    "has not run with its present data": "has not run with its current data",
+    "the volume has got other data meanwhile": "the volume's data was replaced meanwhile",
+    "the volume got other data": "the volume's data was replaced",
+    "the volume went on with a copy on another node": "the volume failed over to a replica on another node",
+    "as when its disk is put back": "for example from a disk snapshot",
+    "` ends this alert": "` resolves this alert",
+    "go on with the copy on node": "promote the replica on node",
+    "go back to the data from before, which": "return to the previous data, which",
+    "take an upgrade back with": "undo an upgrade with",
+    "no copy is known to have all commits": "no replica is known to have all commits",
+    " has no copy on another node": " has no replica on another node",
+    " has no copy yet, because": " has no replica yet, because",
+    "until the copy is complete": "until the replica is complete",
+    "is out of reach, and no copy has taken over": "is unreachable, and no replica has taken over",
+    ", or has no copy": ", or has no replica",
+    "expected one with a copy (": "expected one with a replica (",
+    "the new writer lacks a copy of a volume": "the new writer lacks a replica of a volume",
+    "a node for a copy has left": "a node for a replica has left",
+    "a user has ordered": "a user has requested",
+    "have got another writer or another group": "have a different writer or group",
+    "is no longer remembered": "is no longer stored",
+    "it was executed already": "it was already executed",
+    " has its winner already": " already has a winner",
+    "could not be told apart": "would have the same names",
+    "the pipeline got another owner or power during": "the pipeline's owner or node access changed during",
+    "give the pipeline that power": "give the pipeline node access",
+    " wait already": " are already queued",
+    " is a member already, at": " is already a member, at",
+    "every node answers domains at port": "every node serves domains on port",
+    "the second factor is on already": "two-factor authentication is already enabled",
+    "the second factor was removed or replaced": "two-factor authentication was disabled or reset",
+    " has no second factor": " has not set up two-factor authentication",
+    "this one was used already; expected the next one": "this code was already used; wait for the next one",
+    " got another value meanwhile": " was changed meanwhile",
+    " has changed since; get it again": " was modified since it was read; read it again",
+    "needs the network between containers": "needs the overlay network",
+}
+"""Phrases of version 0.6.0, and what replaces them from the level `STANDARD_TERMS` on.
+
+The sources keep the older phrase, because messages also quote the errors of nodes. Replacing in the other direction
+would change those quotations while older nodes, which do not replace them, are in the cluster.
+"""
+
+
+def standardize(message: str, feature_level: int) -> str:
+    """Return `message` with the phrases of `STANDARD` replaced, if all nodes do that."""
+    if feature_level >= STANDARD_TERMS:
+        for released, standard in STANDARD.items():
+            message = message.replace(released, standard)
+    return message
+
+
 def reworded(refusal: Refusal, feature_level: int) -> Refusal:
     """`refusal` in the words of the cluster's feature level."""
-    if feature_level >= REWORDED_SINCE:
-        return refusal
-    message = refusal.message
-    for today, released in RELEASED.items():
-        message = message.replace(today, released)
+    message = standardize(refusal.message, feature_level)
+    if feature_level < REWORDED_SINCE:
+        for today, released in RELEASED.items():
+            message = message.replace(today, released)
     return refusal if message == refusal.message else replace(refusal, message=message)

@@ -428,6 +428,8 @@ CORRECTED_TIMES = 7
 """From this level on, the leader corrects the timestamps that a wrong clock has dated in the future."""
 SAFE_RESTARTS = 7
 """From this level on, no move stops a replica that is initializing its data, and such replicas keep their hostname."""
+STANDARD_TERMS = 7
+"""Refusals and stored alerts have the wording of `STANDARD` in consensus/apply/wording.py."""
 SYNC_INTERVALS = 7
 VERIFIED_POOLS = 7
 COMMANDS_SINCE: Mapping[type[Struct], int] = {

@@ -129,7 +129,7 @@ def describe_absent(state: State, volume: Volume) -> str:
         return ""
     if copy is not None and copy.status == "new":
         return ""
-    data = f"Node {home} is away, and may have newer data of volume {short(volume.name)}."
+    data = f"Node {home} is unreachable, and may have newer data of volume {short(volume.name)}."
     if not records_copies(state):
         return f"{data} Upgrade that machine before it returns: an older version deletes the data."
     return (

@@ -169,7 +169,7 @@ def _explain_remaining(state: State, task: Task) -> Remaining:
         stack = state.resolve_spec(task).namespace
         claims = list_claims(state, stack, [Activity.MIGRATION])
         advice = next((f" (`{each.cancel}` ends it)" for each in claims if each.id == task.app), "")
-        return Remaining(task.id, task.app, f"it is a migration, which runs to its end{advice}", stack=stack)
+        return Remaining(task.id, task.app, f"it is a migration, which runs to completion{advice}", stack=stack)
     if app is not None and app.rollout and state.nodes[str(task.node_id)].interrupted.get(app.name) == app.rollout:
         return Remaining(task.id, task.app, f"its deployment {app.rollout} finishes first")
     if state.is_initializing(task):
@@ -184,14 +184,13 @@ def _explain_remaining(state: State, task: Task) -> Remaining:
     for successor in successors:
         if successor.node_id is None and successor.placement_message:
             return Remaining(
-                task.id, task.app, f"its successor finds no place: {successor.placement_message}", blocked=True
+                task.id, task.app, f"its replacement fits on no node: {successor.placement_message}", blocked=True
             )
-        return Remaining(task.id, task.app, f"its successor {successor.id} is not healthy yet")
+        return Remaining(task.id, task.app, f"its replacement {successor.id} is not healthy yet")
     if app is not None and is_held(state, app, task, count_available(state, app)):
         reason = (
-            "it must not run twice and so would stop first,"
-            f" but min_available ({app.spec.min_available}) lets none be missing;"
-            " more replicas, a lower min_available, or a restart of the app move it"
+            f"it must not run twice and so would stop first, but min_available ({app.spec.min_available}) does not"
+            " allow that; more replicas, a lower min_available, or a restart of the app move it"
         )
         return Remaining(task.id, task.app, reason, blocked=True)
     return Remaining(task.id, task.app, "waits for its turn")

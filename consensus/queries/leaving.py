@@ -34,7 +34,7 @@ def describe_left_behind(state: State, node_id: str) -> list[str]:
     ]
     left = [each for each in volumes if (group := find_group(state, each.name)) is None or not group.mirrors]
     warnings = [
-        f"volume {each.name} has no copy, so its data stays on this machine and its apps cannot run: move it with"
+        f"volume {each.name} has no replica, so its data stays on this machine and its apps cannot run: move it with"
         f" `hivemind volume move {in_command(each.name, each.namespace)} NODE`"
         for each in left[:_MOST_NAMED]
     ]

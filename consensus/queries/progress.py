@@ -14,7 +14,7 @@ from consensus.queries.endings import has_ended, list_awaited_apps, must_complet
 from consensus.store.state import State
 
 _ROUNDING = 1e-6
-FAILURE_OUTCOMES = {"rollback": "is rolled back", "pause": "is paused", "continue": "goes on without it"}
+FAILURE_OUTCOMES = {"rollback": "is rolled back", "pause": "is paused", "continue": "continues without it"}
 """What becomes of a deployment with a replica that fails, by the strategy's `failure_action`."""
 
 
@@ -179,7 +179,7 @@ def describe_hindrance(state: State, app: App, deployment: Deployment, seen: Pro
             keeper = "max_unavailable"
         elif app.spec.min_available is not None and app.spec.least_available >= app.spec.replicas:
             keeper = "min_available"
-    held = f", and no old replica stops first, since {keeper} lets none be missing" if keeper else ""
+    held = f", and no old replica stops first, since {keeper} does not allow that" if keeper else ""
     until = format_utc(seen.deadline_at_s)
     outcome = FAILURE_OUTCOMES[strategy.failure_action]
     return f"{unplaced.placement_message}{held}; awaited until {until}, then it {outcome}"

@@ -62,7 +62,7 @@ class Recovery(Struct, frozen=True, kw_only=True):
         """What this way does not bring back, as a noun phrase."""
         if self.data_at_s == math.inf:
             return f"the commits of about the last {ARCHIVE_PERIOD_S:g} s"
-        return f"all that was written since {format_utc(self.data_at_s)}"
+        return f"everything written since {format_utc(self.data_at_s)}"
 
     @property
     def source(self) -> str:

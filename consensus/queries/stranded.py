@@ -40,7 +40,7 @@ def describe_stranded(state: State, task: Task) -> str:
     activate = f"`hivemind node activate {node_id}`"
     is_inactive = node is not None and (node.draining or node.maintenance)
     if is_away(state, node_id) and _is_taking_over(state, volumes[0]):
-        return f"{place}, which is down: a copy on another node is about to take over"
+        return f"{place}, which is down: a replica on another node is about to take over"
     if node is None or node.status is NodeStatus.LEFT:
         cause, ways = "has left the cluster", ["let that machine join again", *_suggest_recovery(state, task, volumes)]
     elif node.status is NodeStatus.LOST:
@@ -60,7 +60,7 @@ def describe_stranded(state: State, task: Task) -> str:
 def describe_takeover(state: State, volume: Volume) -> str:
     """Say in a sentence how a copy replaces a volume's node that is away; "" if the volume has no copy."""
     if _is_taking_over(state, volume):
-        return "A copy on another node is about to take over."
+        return "A replica on another node is about to take over."
     way = _suggest_copy(state, volume)
     return way and f"Start node {volume.node_id}, or {way}."
 
@@ -78,7 +78,7 @@ def _suggest_copy(state: State, volume: Volume) -> str:
     if group is None or not group.mirrors:
         return ""
     away = " or ".join(each for each in group.mirror_ids if is_away(state, each))
-    ways = (away and f"start node {away}, which has a copy", suggest_kept_copy(state, volume))
+    ways = (away and f"start node {away}, which has a replica", suggest_kept_copy(state, volume))
     return suggest_promotion(state, volume) or ", or ".join(filter(None, ways))
 
 
@@ -96,7 +96,7 @@ def suggest_kept_copy(state: State, volume: Volume) -> str:
         *(f"`hivemind start {app}`" for app in apps),
     )
     data = f"the older data that node {copy.node_id} has kept since {format_utc(copy.kept_at_s)}"
-    return f"go on with {data} with {', then '.join(commands)}"
+    return f"continue from {data} with {', then '.join(commands)}"
 
 
 def _suggest_recovery(state: State, task: Task, volumes: Sequence[Volume]) -> list[str]:

@@ -285,9 +285,9 @@ def find_mass_loss(state: State) -> Alert | None:
 def explain_held_failover(state: State, group: VolumeGroup, wall_s: float) -> str:
     """Say why no copy replaces the group's writer at Unix time `wall_s` without an order; "" if a new one may."""
     if not explain_outage(state, group):
-        return "the node is up, and its data may turn up again"
+        return "the node is up, and its data may reappear"
     if group.fence != "armed":
-        return f"it does not fail over by itself ({group.unfenced or 'the writer had not confirmed its fence'})"
+        return f"it does not fail over automatically ({group.unfenced or 'the writer had not confirmed its fence'})"
     if spread := explain_spread(state, group.volumes, group.mirror_ids):
         return spread
     if find_mass_loss(state) is not None:

@@ -153,7 +153,7 @@ def list_mirrored(state: State, node_id: str) -> Iterator[Hold]:
         if node_id not in group.mirror_ids or has_lost_writer(state, group):
             continue
         policy = merge_policies(state, group.volumes)
-        copy = f"the copy of volume {short(policy.volume)}"
+        copy = f"the replica of volume {short(policy.volume)}"
         others = [each for each in group.mirrors if each.node_id != node_id and not is_away(state, each.node_id)]
         staying = [each for each in others if not state.nodes[each.node_id].draining]
         if coming := [each.node_id for each in staying if not each.current]:
@@ -162,7 +162,7 @@ def list_mirrored(state: State, node_id: str) -> Iterator[Hold]:
             yield Hold(policy.volume, f"{copy} is about to be removed")
         else:
             fewer = _suggest_copies(policy.volume, group.namespace, len(staying) + 1)
-            message = f"no other node can take {copy}: add one, or do without it by {fewer}"
+            message = f"no other node can take {copy}: add one, or drop it with {fewer}"
             yield Hold(policy.volume, message, blocked=True)
 
 

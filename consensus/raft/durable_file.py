@@ -96,7 +96,7 @@ def read_sealed(path: Path, magic: bytes) -> memoryview:
 def unseal(path: Path, data: bytes, magic: bytes) -> memoryview:
     """The payload of the sealed bytes `data`. Raises StorageDamaged, which names `path`."""
     if len(data) < _SEAL.size:
-        raise StorageDamaged(path, f"the file is cut off ({len(data)} bytes)")
+        raise StorageDamaged(path, f"the file is truncated ({len(data)} bytes)")
     magic_in_file, length, checksum = _SEAL.unpack_from(data)
     if magic_in_file != magic:
         raise StorageDamaged(path, f"it does not begin with {magic!r}")

@@ -122,8 +122,8 @@ def describe_rejoin(folder: Path) -> str:
     """Return how a node goes on without its log in `folder`. Its name, volumes and images stay."""
     move = f"run `mv {shlex.quote(str(folder))} {shlex.quote(f'{folder}.old')}`, and " if folder.exists() else ""
     return (
-        f"Way out: if other nodes run, {move}start this daemon once with `--join MEMBER --token TOKEN`; it keeps its"
-        " name and its volumes. If none does, see `hivemind help recovery`."
+        f"To recover: if other nodes run, {move}start this daemon once with `--join MEMBER --token TOKEN`; it keeps"
+        " its name and its volumes. If none does, see `hivemind help recovery`."
     )
 
 

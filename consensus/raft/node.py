@@ -401,7 +401,7 @@ class RaftNode(StateTransfer):
             if still_leads():
                 return index
             raise NotLeader(self.leader_id)
-        raise BarrierFailed(f"no quorum answered within {timeout_s} s")
+        raise BarrierFailed(f"no quorum responded within {timeout_s} s")
 
     async def transfer_leadership(self, successor: str | None = None, *, timeout_s: float) -> None:
         """Transfer the leadership to the voter `successor`, by default to the one with the longest log.

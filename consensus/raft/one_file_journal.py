@@ -62,7 +62,7 @@ def _read(path: Path) -> list[Entry]:
 
 def _check_header(path: Path, data: bytes) -> int:
     if len(data) < _HEADER.size:
-        raise StorageDamaged(path, f"the file is cut off ({len(data)} bytes)")
+        raise StorageDamaged(path, f"the file is truncated ({len(data)} bytes)")
     magic, generation, checksum = _HEADER.unpack_from(data)
     if magic != _MAGIC or zlib.crc32(struct.pack("<Q", generation)) != checksum:
         raise StorageDamaged(path, "its header is damaged")

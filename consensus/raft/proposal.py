@@ -54,7 +54,7 @@ class Proposal:
                 leader = self._core._getLeader()
                 raise NotLeader(None if leader is None else leader.id)
             case FAIL_REASON.REQUEST_DENIED:
-                raise ChangeRefused("another change of the voters is under way, or this one changes nothing")
+                raise ChangeRefused("another change of the voters is in progress, or this one changes nothing")
             case FAIL_REASON.DISCARDED:
                 raise ProposalRefused("another leader's entry took its place")
             case _:

@@ -124,7 +124,7 @@ def _read(folder: Path, number: int, data: bytes) -> tuple[Segment, list[Entry]]
 def _decode_header(folder: Path, number: int, data: bytes) -> Segment:
     path = segment_path(folder, number)
     if len(data) < HEADER_BYTES:
-        raise StorageDamaged(path, f"the file is cut off ({len(data)} bytes)", folder.parent)
+        raise StorageDamaged(path, f"the file is truncated ({len(data)} bytes)", folder.parent)
     magic, number_in_header, first_index, restarts, checksum = _HEADER.unpack(data)
     if magic != _MAGIC or _checksum(number_in_header, first_index, restarts) != checksum:
         raise StorageDamaged(path, "its header is damaged", folder.parent)

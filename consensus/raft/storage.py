@@ -102,7 +102,7 @@ def create_storage(data_dir: Path, node_id: str, voters: Sequence[str]) -> None:
         segments.close()
         used = len(entries) > 1
     if used:
-        raise StorageMisused(f"{data_dir} already has a node's files; start that node without founding or joining")
+        raise StorageMisused(f"{data_dir} already has a node's files; start that node without bootstrapping or joining")
     save_votes(data_dir / "votes", Votes())
     write_commit_mark(data_dir, 0, 0)
     create_segments(data_dir / "log", [Entry(NO_OP, 1, 0)])
@@ -130,7 +130,7 @@ def _lock(data_dir: Path) -> int:
     import fcntl
 
     if not data_dir.is_dir():
-        raise StorageMisused(f"{data_dir} does not exist; found a cluster or join one first")
+        raise StorageMisused(f"{data_dir} does not exist; bootstrap a cluster or join one first")
     lock = os.open(data_dir / "lock", os.O_RDWR | os.O_CREAT, 0o600)
     try:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -164,7 +164,7 @@ def _identity(data_dir: Path, node_id: str) -> Identity:
     except FileNotFoundError:
         if _has_log(data_dir) or (data_dir / "snapshot").exists():
             raise StorageDamaged(path, "the file with this node's identity is missing") from None
-        raise StorageMisused(f"{data_dir} is empty; found a cluster or join one first") from None
+        raise StorageMisused(f"{data_dir} is empty; bootstrap a cluster or join one first") from None
     if identity.node_id != node_id:
         raise StorageMisused(f"{data_dir} belongs to node {identity.node_id}, not to {node_id}")
     return identity

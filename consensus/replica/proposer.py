@@ -174,7 +174,7 @@ class ClusterProposer:
         if waiter.answer is not None:
             return waiter.answer
         if ambiguous:
-            raise OutcomeUnknown(f"the command was sent, but no answer came within {timeout_s:g} s: {problem}")
+            raise OutcomeUnknown(f"the command was sent, but no response came within {timeout_s:g} s: {problem}")
         if storage_full:
             raise StorageFull(f"nothing can be written now: {problem}")
         raise Unavailable(f"the cluster has no leader now: {problem}")

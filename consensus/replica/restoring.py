@@ -50,7 +50,7 @@ def restore_image(
     """
     before = image.state.cluster
     if before is None:
-        raise ValueError("its cluster was not founded yet, so there is nothing to restore")
+        raise ValueError("its cluster was not bootstrapped yet, so there is nothing to restore")
     if before.feature_level < GUARDED_PLACEMENT <= cluster.feature_level:
         before = replace(before, unguarded=find_unguarded(image.state))
     index = image.index + 1

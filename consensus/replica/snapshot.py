@@ -146,10 +146,10 @@ def _split_pieces(data: bytes | memoryview) -> Iterator[tuple[str, memoryview]]:
         try:
             (length,) = _LENGTH.unpack_from(view, at)
         except struct.error as error:
-            raise ValueError("not a snapshot: it is cut off") from error
+            raise ValueError("not a snapshot: it is truncated") from error
         at += _LENGTH.size
         if at + length > len(view):
-            raise ValueError("not a snapshot: it is cut off")
+            raise ValueError("not a snapshot: it is truncated")
         yield _piece_decoder.decode(view[at : at + length])
         at += length
 

@@ -488,7 +488,7 @@ _SELDOM: list[_Maker] = [
     lambda rng, _: c.RecordPullRequest("site", _pull_request(rng)),
     lambda rng, _: c.EndPreview(f"site-pr-{rng.randint(1, 2)}"),
     lambda rng, _: c.AdvancePreview(f"site-pr-{rng.randint(1, 2)}"),
-    lambda rng, _: c.ReportPoll(rng.choice(_PIPELINES), rng.choice(["", "the login is refused"])),
+    lambda rng, _: c.ReportPoll(rng.choice(_PIPELINES), rng.choice(["", "the credentials were rejected"])),
     lambda rng, _: c.SetStackCheckpoint("default", None),
     *[_step_restore] * 3,
     _begin_deploy,

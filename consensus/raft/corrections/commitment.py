@@ -45,7 +45,7 @@ class Commitment(Library):
         self._quorum_checked_s = now_s
         answering = {node.id for node in self._SyncObj__otherNodes if self.answers(node)}
         if not self.is_quorum(answering | {self.node_id}):
-            self.step_down(self.raftCurrentTerm, "no quorum answers")
+            self.step_down(self.raftCurrentTerm, "no quorum responds")
 
     def answers(self, node: Node) -> bool:
         """Whether `node` answered this leader within `leader_fallback_s`."""

@@ -127,8 +127,8 @@ class Replication(Library):
         last, had = message.get("last_log_index"), self._acknowledged.get(node.id, 0)
         if message.get("objects"):
             self.reversions[self.node_id] = (
-                f"node {node.id} has changes from entry {message['next_node_idx']} on that the leader lacks. Its daemon"
-                " stops, and keeps them: `hivemind help recovery` says how to go on"
+                f"node {node.id} has changes from entry {message['next_node_idx']} on that the leader lacks. Its"
+                " daemon stops, and keeps them: `hivemind help recovery` says how to continue"
             )
         elif isinstance(last, int) and last < had and message["exchange"] > progress.matched_after:
             del self._acknowledged[node.id]

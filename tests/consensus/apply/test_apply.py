@@ -52,7 +52,7 @@ class TestNodes:
     def test_the_name_and_address_of_a_member_cannot_be_reused(self) -> None:
         feed = Feed()
         feed.add_nodes(1)
-        refused(feed(c.AddNode("n1", facts(9))), "member already", "--name")
+        refused(feed(c.AddNode("n1", facts(9))), "already a member", "--name")
         refused(feed(c.AddNode("n9", facts(1))), "'n1' is a member at 10.0.0.2:7946")
 
     def test_a_lost_node_may_join_again_and_keeps_its_labels(self) -> None:

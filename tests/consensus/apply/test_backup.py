@@ -68,7 +68,7 @@ def test_a_repeated_begin_command_starts_no_second_backup() -> None:
     feed.accepted(c.BeginBackup("nightly", 2, 1020.0))
     assert row(feed).running is None
     assert row(feed).next_number == 2
-    assert "does not go on" in refused(feed, c.EndBackup("nightly", 1))
+    assert "is not in progress" in refused(feed, c.EndBackup("nightly", 1))
 
 
 def test_a_failed_backup_raises_an_alert_until_the_next_success() -> None:

@@ -231,13 +231,13 @@ def test_a_late_confirmation_does_not_count_for_a_later_stream(site):
 
 def test_only_the_writer_opens_a_stream_and_only_to_a_mirror(site):
     assert "no longer writes" in site.refused(c.OpenWalStream("db", "n2", "n3"))
-    assert "no longer to have a copy" in site.refused(c.OpenWalStream("db", "n1", "n1"))
+    assert "no longer assigned a replica" in site.refused(c.OpenWalStream("db", "n1", "n1"))
 
 
 def test_a_writer_that_counts_as_lost_cannot_go_on_alone(site):
     site.confirm()
     site.lose_writer()
-    assert "counts as lost" in site.refused(c.OpenWalStream("db", "n1"))
+    assert "is marked as lost" in site.refused(c.OpenWalStream("db", "n1"))
 
 
 def test_a_stream_ends_with_its_mirror(site):
@@ -260,7 +260,7 @@ def test_without_a_confirmed_stream_only_a_person_promotes(site, node_id):
     site.confirm()
     site.accepted(c.OpenWalStream("db", "n1", node_id))
     site.lose_writer()
-    assert "no copy is known" in site.refused(site.make_failover("n2"))
+    assert "no replica is known" in site.refused(site.make_failover("n2"))
     site.accepted(c.PromoteCopy("data"))
     site.accepted(site.make_failover("n2"))
     assert find_present_data(site.state, site.row) is None
@@ -305,7 +305,7 @@ def test_a_stream_can_outlast_its_confirmation_until_the_writer_is_lost(site):
     assert site.row.stream == replace(stream, is_confirmed=False)
     site.accepted(c.ConfirmWalStream("db", stream.id))
     site.lose_writer()
-    assert "counts as lost" in site.refused(c.UnconfirmWalStream("db", "n1"))
+    assert "is marked as lost" in site.refused(c.UnconfirmWalStream("db", "n1"))
 
 
 @pytest.mark.parametrize(
@@ -353,7 +353,7 @@ def test_a_restore_restarts_the_app_ends_the_stream_and_can_be_undone(site):
 
 def test_a_refused_restore_does_not_switch_the_image(site):
     site.accepted(c.SetNodeStatus(node_id="n2", expected=NodeStatus.READY, status=NodeStatus.LOST))
-    assert "is away" in site.refused(site.make_restore(node_id="n2", image=ServerImage(image="postgres:14")))
+    assert "is unreachable" in site.refused(site.make_restore(node_id="n2", image=ServerImage(image="postgres:14")))
     assert "no longer a database with that volume" in site.refused(site.make_restore(volume="other"))
 
 

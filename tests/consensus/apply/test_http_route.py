@@ -47,7 +47,7 @@ def test_apps_share_a_domain_by_paths() -> None:
 def test_the_ports_of_domains_are_not_published() -> None:
     feed = cluster()
     feed.accepted(c.DeployApp(spec("old", ports=[Port(80, 80)])), app("web"))
-    refusal = "every node answers domains at port 443"
+    refusal = "every node serves domains on port 443"
     assert refusal in message(feed(c.DeployApp(spec("new", ports=[Port(80, 8080), Port(443, 443)]))))
     own = replace(app("own", "/own").spec, ports=[Port(80, 443)])
     assert refusal in message(feed(c.DeployApp(own)))

@@ -247,7 +247,7 @@ def test_a_drain_lets_a_hook_finish(stage):
     site.accepted(c.SetMaintenance(node_id="n2", enable=True, drain=True))
     assert runs.plan(site.state, site.state.run_ids_by_owner, 1000.0) == []
     [remaining] = measure_drain_progress(site.state, site.state.nodes["n2"]).remaining
-    assert re.fullmatch(r"it is a migration, which runs to its end \(`hivemind .*` ends it\)", remaining.message)
+    assert re.fullmatch(r"it is a migration, which runs to completion \(`hivemind .*` ends it\)", remaining.message)
 
 
 @pytest.mark.parametrize("stage", ["upgrade, converting", "restore, stopping", "move, stopping"])

@@ -1,14 +1,17 @@
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
 
 import consensus.apply
 from consensus import commands as c
-from consensus.apply.wording import RELEASED, REWORDED_SINCE
+from consensus.apply.wording import RELEASED, REWORDED_SINCE, STANDARD
+from consensus.log.features import STANDARD_TERMS
 from consensus.outcomes import Refusal
 from tests.consensus.making import Feed, spec
+from tests.tidy.sources import read_texts
 
 
 @pytest.mark.parametrize(
@@ -31,3 +34,20 @@ def test_every_phrase_is_in_use() -> None:
     folder = Path(consensus.apply.__file__).parent
     sources = "".join(path.read_text() for path in folder.glob("*.py") if path.name != "wording.py")
     assert [phrase for phrase in RELEASED if phrase not in sources] == []
+
+
+def test_every_replaced_phrase_is_in_use() -> None:
+    sources = "".join(text for name, text in read_texts("consensus") if not name.endswith("/wording.py"))
+    joined = re.sub(r'"\n +f?"', "", sources)
+    assert [phrase for phrase in STANDARD if phrase not in joined] == []
+
+
+@pytest.mark.parametrize(
+    ("level", "message"),
+    [(STANDARD_TERMS - 1, "no reboot is under way"), (STANDARD_TERMS, "no reboot is in progress")],
+)
+def test_standard_terms_wait_for_all_nodes(level: int, message: str) -> None:
+    feed = Feed(level=level)
+    refusal = feed(c.CancelReboot())
+    assert isinstance(refusal, Refusal)
+    assert refusal.message == message

@@ -64,7 +64,7 @@ async def test_alone(cluster, kind):
         with pytest.raises((StorageDamaged, StorageMisused)) as refused:
             await cluster["a"].start()
         assert str(folder) in str(refused.value)
-        assert kind == "everything missing" or "Way out" in str(refused.value)
+        assert kind == "everything missing" or "To recover" in str(refused.value)
         with pytest.raises((StorageDamaged, StorageMisused)):
             await cluster["a"].start()
         return

@@ -157,7 +157,7 @@ def test_any_damage_to_any_segment_is_refused_or_costs_nothing(no_syncs, whole, 
         if kind == "missing" and path.name.startswith("00000001"):
             assert read(folder)[0].index > 1
             continue
-        with pytest.raises(StorageDamaged, match="Way out") as refused:
+        with pytest.raises(StorageDamaged, match="To recover") as refused:
             read(folder)
         assert str(folder) in str(refused.value)
         assert f"run `mv {folder.parent} " in str(refused.value)
@@ -198,7 +198,7 @@ def test_a_flipped_bit_in_the_middle_is_refused_without_the_mark_too(tmp_path, w
     edit(last, lambda data: data.__setitem__(HEADER_BYTES + offset, data[HEADER_BYTES + offset] ^ 4))
     if not with_mark:
         (folder / MARK).unlink()
-    with pytest.raises(StorageDamaged, match="Way out") as refused:
+    with pytest.raises(StorageDamaged, match="To recover") as refused:
         read(folder)
     assert str(last) in str(refused.value)
 

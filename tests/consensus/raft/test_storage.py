@@ -74,7 +74,7 @@ def test_damaged_small_files_are_refused(data_dir, name, damage):
     path.write_bytes(data)
     if damage == "missing":
         path.unlink()
-    with pytest.raises(StorageDamaged, match="Way out") as refused:
+    with pytest.raises(StorageDamaged, match="To recover") as refused:
         reopen(data_dir)
     assert str(path) in str(refused.value)
 
@@ -190,7 +190,7 @@ def test_a_damaged_log_in_one_file_is_refused_and_left_as_it_is(data_dir, at):
     content = bytearray((data_dir / "journal").read_bytes())
     content[at] ^= 1
     (data_dir / "journal").write_bytes(content)
-    with pytest.raises(StorageDamaged, match="Way out") as refused:
+    with pytest.raises(StorageDamaged, match="To recover") as refused:
         reopen(data_dir)
     assert str(data_dir / "journal") in str(refused.value)
     assert not (data_dir / "log").exists()
