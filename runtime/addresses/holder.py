@@ -380,7 +380,7 @@ class AddressHolder:
     async def _forward(self, request: ForwardRequest) -> None:
         address, instance = request.address, self._instances.get(request.address)
         if instance is None:
-            raise EngineRefusal(f"node {self._node_id} is no candidate for {address}")
+            raise EngineRefusal(f"node {self._node_id} is not a candidate for {address}")
         try:
             if request.take and (problem := next(self._list_problems(address, self._own), "")):
                 raise EngineRefusal(problem)
@@ -421,7 +421,7 @@ class AddressHolder:
         """Yield why this node cannot hold the address or does so only as the last resort, the worst reason first."""
         row = next((row for row in self._list_rows() if row.address == address), None)
         if row is None:
-            yield "the node is no candidate"
+            yield "the node is not a candidate"
             return
         site, foreign = self._find_site(row, own), self._find_foreign(address, own)
         if foreign is not None:
@@ -439,7 +439,7 @@ class AddressHolder:
         if has_domains(self._fsm.state) and not self._proxy.is_alive():
             yield "HAProxy does not run"
         if self._gateways.is_lost((site.interface, row.is_ipv6)):
-            yield f"the router on {site.interface} no longer answers"
+            yield f"the router on {site.interface} no longer responds"
         if not self._is_willing(address):
             yield "the node is drained, in maintenance or shutting down"
 

@@ -93,16 +93,16 @@ async def probe(request: ProbeRequest) -> ProbeResult:
     # Without a carrier, questions are lost without an error.
     statistics = (await trio.to_thread.run_sync(psutil.net_if_stats)).get(link.name)
     if statistics is None or not statistics.isup:
-        return replace(result, problem=f"cannot ask for it, because {link.name} is down")
+        return replace(result, problem=f"cannot probe it, because {link.name} is down")
     try:
         return replace(result, used_by=await _ask(link, address))
     except OSError as error:
-        return replace(result, problem=f"cannot ask for it on {link.name}: {error.strerror}")
+        return replace(result, problem=f"cannot probe it on {link.name}: {error.strerror}")
 
 
 def _list_problems(link: Link, subnet: Subnet | None, address: Address) -> Iterator[str]:
     if not link.mac:
-        yield f"{link.name} is no Ethernet interface, so an address cannot move on it"
+        yield f"{link.name} is not an Ethernet interface, so an address cannot move on it"
     if subnet is not None and subnet.num_addresses > 2:
         if address == subnet.network_address:
             yield f"it is the address of the network {subnet} itself"

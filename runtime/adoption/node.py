@@ -199,7 +199,7 @@ class NodeAdoptions:
         """Return the project's containers as they are now. Other ones than those of the plan may have other data."""
         found = await list_containers(self._engine, row.stack)
         if {each.engine_id for each in found} != {each.engine_id for each in adoption.containers}:
-            raise _Failed("the compose project has got other containers since the plan was made")
+            raise _Failed("the containers of the compose project changed after the plan was made")
         return tuple(each.as_adopted() for each in found)
 
     async def _revert(self, deploy: str) -> None:

@@ -155,7 +155,7 @@ class NodeBuilder:
         options = replace(request.options, pull=bases.builder_pulls, labels=labels, extra_hosts=hosts)
         held = bases.held
         if request.confined and any(map(is_usual_frontend, held)):
-            raise BuildFailed("an image of the namespace may not stand for the frontend docker/dockerfile")
+            raise BuildFailed("an image of the namespace may not replace the frontend docker/dockerfile")
         for image in (*request.bases, *options.cache_from):
             if tagged(image) not in held:
                 await self._check_image(engine, image, request.namespace)

@@ -141,7 +141,7 @@ class _Events(AsyncIterator[BuildEvent]):
 
 
 def _describe_break(node_id: str, error: Exception) -> BuildEvent:
-    return BuildEvent(error=f"the build on node {node_id} broke off: {error}")
+    return BuildEvent(error=f"the build on node {node_id} was interrupted: {error}")
 
 
 SUBMIT: StreamingService[[BuildRequest, AsyncIterator[bytes]], RunningBuild] = StreamingService(

@@ -40,8 +40,8 @@ _LOOK_S = 5.0
 _LIST_AGAIN_S = 6 * 3600.0
 _READ_BYTES = 1 << 20
 """So much takes the event loop a few milliseconds to decode."""
-_DELETED = "WAL was deleted from the target, so some times may be lost"
-_DAMAGED = "objects in the target are damaged, so some times may be lost"
+_DELETED = "WAL was deleted from the target, so the recovery window may have gaps"
+_DAMAGED = "objects in the target are damaged, so the recovery window may have gaps"
 
 
 def name_slot(schedule: str) -> str:
@@ -310,7 +310,7 @@ class Archiver:
         self._last_run = run
         if run.position > (await self._server.read_moment()).flushed:
             await self._deps.renew_line()
-            raise VolumeError("the data went back to an earlier state, and begins a new archive")
+            raise VolumeError("the data was reverted to an earlier state, which starts a new archive")
         if gap:
             await self._report_gap(gap)
         await self._rewind(run)
@@ -353,7 +353,9 @@ class Archiver:
         last_ms = max((chain.until_ms for chain in run.catalog.list_chains(run.history)), default=0)
         since = f" after {format_utc(last_ms / 1000)}" if last_ms else ""
         if archived is not None and archived < kept_from:
-            return f"the server no longer had WAL that the target lacks, so some times{since} cannot be restored"
+            return (
+                f"the server no longer had WAL that the target lacks, so some points in time{since} cannot be restored"
+            )
         if self._last_run is None:
             # A new archiver knows no earlier listing, but sees WAL that no base leads to any more.
             is_cut = last_ms > 0 and not run.has_base

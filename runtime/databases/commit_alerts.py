@@ -42,7 +42,7 @@ class CommitAlerts:
             self._confirmed_s = trio.current_time()
         is_late = trio.current_time() - self._confirmed_s > (UNCONFIRMED_S if is_serving else STARTING_S)
         if blocked_s > BLOCKED_S:
-            cause = status.problem or "its copy cannot keep up"
+            cause = status.problem or "its standby cannot keep up"
             message = f"the commits of database {short(self._app)} are blocked, waiting for a standby: {cause}"
             await self._match(kind, Severity.CRITICAL, message)
         elif is_well:
@@ -59,7 +59,7 @@ class CommitAlerts:
                 Severity.CRITICAL,
                 ("Commits continue despite `without_copy: wait`, with no automatic failover"),
             )
-        cause = status.problem or "its copy is not complete yet"
+        cause = status.problem or "its volume replica is still syncing"
         message = f"database {short(self._app)} has no synchronous standby: {cause}. {effect}"
         await self._match(AlertKind.COMMITS_UNCONFIRMED, severity, message)
 

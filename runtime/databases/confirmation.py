@@ -169,7 +169,7 @@ class Confirmation:
     def risk(self) -> str:
         """What slows the commits, or may soon; "" if nothing is known to."""
         if self._last is not None and self._last.reload_error:
-            return f"{_describe_reload_error(self._last)}. It may not start again, and its copy cannot be replaced"
+            return f"{_describe_reload_error(self._last)}. It may not start again, and its standby cannot be replaced"
         if trio.current_time() - self._applied_s < _APPLY_S:
             return "a session commits with synchronous_commit = remote_apply, which delays each commit: set it to on"
         return ""
@@ -221,13 +221,13 @@ class Confirmation:
         node_id, lack = ("", hindrance) if hindrance else self._choose_mirror()
         wanted = NOBODY if self._waits() and not seen.obstacle else ""
         is_ours = seen.standby.startswith(PREFIX) or not seen.standby
-        self._note(seen, self._failure if lack == "paused" else lack or "a copy is about to confirm them")
+        self._note(seen, self._failure if lack == "paused" else lack or "a synchronous standby is starting")
         # An earlier ConfirmWalStream may still be on its way, so the state alone does not allow commits to go on.
         if node_id or database.stream is not None or (self._may_have_record and seen.standby not in ("", wanted)):
             attempt = await try_command(self._deps.proposer, OpenWalStream(self._app, self._deps.node_id, node_id))
             self._may_have_record = bool(node_id) or not attempt.is_accepted
             if not attempt.is_accepted and not needs_no_record(self._deps, self._app, attempt):
-                self._note(seen, f"the cluster cannot record that their copy is gone: {attempt.problem}")
+                self._note(seen, f"the cluster cannot record the loss of the standby: {attempt.problem}")
                 return
         if is_ours and seen.standby != wanted:
             await self._require(wanted, seen)
@@ -244,17 +244,17 @@ class Confirmation:
         state, now_s = self._deps.get_state(), trio.current_time()
         group = find_data_group(state, state.databases[self._app]) if self._app in state.databases else None
         if group is None or not group.mirrors:
-            return "", "its volume has no copy on another node"
+            return "", "its volume has no replica on another node"
         lacks = {}
         for node_id in group.mirror_ids:
             link = self._deps.find_link(group.id, group.epoch, node_id)
             is_fresh = link is not None and link.delivered is not None and now_s - link.delivered.at_s < _FRESH_S
             if is_away(state, node_id):
-                lacks[node_id] = f"node {node_id}, which has the copy, is down"
+                lacks[node_id] = f"node {node_id}, which has the replica, is down"
             elif link is not None and link.problem:
-                lacks[node_id] = f"the copy is late: {link.problem}"
+                lacks[node_id] = f"the replica is lagging: {link.problem}"
             elif not is_fresh and not self._waits():
-                lacks[node_id] = f"the copy on node {node_id} is not up to date yet"
+                lacks[node_id] = f"the replica on node {node_id} has not caught up yet"
             elif node_id == but or now_s < self._again_at_s.get(node_id, -math.inf):
                 lacks[node_id] = "paused"
         # Databases whose volumes fail over together need the same mirror.
@@ -292,7 +292,7 @@ class Confirmation:
                 nursery.cancel_scope.cancel()
         except* (_GivenUp, VolumeError, QueryFailed) as errors:
             reason = describe_first(errors)
-            self._failure = f"node {stream.node_id} cannot confirm them: {reason}"
+            self._failure = f"node {stream.node_id} cannot be the synchronous standby: {reason}"
             log.warning("wal_stream_given_up", app=self._app, node=stream.node_id, reason=reason)
             pauses = self._pauses.setdefault(stream.node_id, Backoff(first_s=_FIRST_PAUSE_S, last_s=_LAST_PAUSE_S))
             if trio.current_time() - began_s > _LAST_PAUSE_S:
@@ -318,12 +318,12 @@ class Confirmation:
             if not positions or seen.position - positions[-1][1] >= _TRIM_BYTES:
                 positions.append((trio.current_time(), seen.position))
             if seen.position - positions[0][1] > _MOST_UNTRIMMED_BYTES:
-                raise _GivenUp("its copy is too far behind")
+                raise _GivenUp("its standby is too far behind")
             if _has_moved(before, seen, farthest) or self._is_awaited(stream):
                 moved_s = trio.current_time()
             is_patient = not seen.standby or (not has_streamed and self._is_last_resort(stream))
             if asked_s - moved_s > (_START_S if is_patient else STALL_S):
-                raise _GivenUp("its receiver does not answer")
+                raise _GivenUp("its WAL receiver does not respond")
             if receiver is None and started_s < moved_s and not self._is_awaited(stream):
                 started_s = trio.current_time()
                 password = await self._server.admit(stream.id)
@@ -359,8 +359,8 @@ class Confirmation:
 
     def _explain_waiting(self, stream: WalStream, seen: Progress) -> str:
         if self._is_awaited(stream):
-            return f"node {stream.node_id}, which has the copy, is down"
-        return "" if seen.receiver and seen.receiver.is_synchronous else "a copy is about to confirm them"
+            return f"node {stream.node_id}, which has the replica, is down"
+        return "" if seen.receiver and seen.receiver.is_synchronous else "a synchronous standby is starting"
 
     def _is_awaited(self, stream: WalStream) -> bool:
         """Whether commits wait for a node that is down in any case. It then stays the one that may take over."""

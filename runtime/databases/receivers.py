@@ -108,13 +108,13 @@ class Receivers:
         """Handle RECEIVE."""
         state, stream = self._get_state(), self._find_own_stream(request.app)
         if stream is None or stream.id != request.stream or request.task_id not in state.tasks:
-            raise VolumeBusy("it does not know of this stream")
+            raise VolumeBusy("it does not know this WAL stream")
         database, task = state.databases[request.app], state.tasks[request.task_id]
         group = find_data_group(state, database)
         assert group is not None
         assert database.data is not None
         if group.failover is not None:
-            raise VolumeBusy(f"node {group.writer} counts as lost")
+            raise VolumeBusy(f"node {group.writer} is marked as lost")
         if task.node_id != group.writer:
             # The WAL of a former writer would replace commits that its successor has acknowledged.
             raise VolumeBusy(f"node {group.writer} writes the data, and this server is on node {task.node_id}")
@@ -134,7 +134,7 @@ class Receivers:
         folder = self._root / stream_id
         # Without its earlier files, a receiver would begin at the end of the WAL.
         if resumes and not ((folder / _ABOUT).exists() and replay.is_unbroken(folder / _SEGMENTS, about.segment_bytes)):
-            raise VolumeNotHere("it has lost the WAL that it had")
+            raise VolumeNotHere("its received WAL is missing")
         self._root.mkdir(mode=0o700, exist_ok=True)
         for name in (_SEGMENTS, _SOCKET):
             (folder / name).mkdir(parents=True, exist_ok=True)
@@ -150,7 +150,7 @@ class Receivers:
             with trio.move_on_after(_CONNECT_S) as scope:
                 await server.connect((request.address, request.port))
             if scope.cancelled_caught:
-                raise VolumeError(f"it does not reach the server at {request.address}")
+                raise VolumeError(f"it cannot connect to the server at {request.address}")
             server.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             await _listen(listener, folder / _SOCKET)
             engine_id = await self._helpers.start(_name_helper(request.stream), spec, _describe(request, folder))

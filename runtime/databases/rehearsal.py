@@ -122,8 +122,8 @@ class Rehearsals:
             with trio.move_on_after(START_S) as waiting:
                 while not await observer.run("print_ready", ROOT, DATA=data_path):
                     if not await bench.is_running():
-                        raise StartFailed(await bench.explain("the server has ended"))
+                        raise StartFailed(await bench.explain("the server exited"))
                     await trio.sleep(_POLL_S)
             if waiting.cancelled_caught:
-                raise StartFailed(await bench.explain(f"no server runs on its data after {START_S:.0f} s"))
+                raise StartFailed(await bench.explain(f"the server did not start within {START_S:.0f} s"))
             yield bench

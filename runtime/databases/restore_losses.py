@@ -38,8 +38,8 @@ def describe_losses(found: Affected, *, replaces: bool) -> list[str]:
     warnings = []
     if replaces and found.slots:
         warnings.append(
-            f"replication slots are dropped: {_join(found.slots)}. Their consumers have rows that the restore takes"
-            " back: create the slots again, and have the consumers copy all data again"
+            f"replication slots are dropped: {_join(found.slots)}. Their consumers have rows that the restore removes:"
+            " create the slots again, and have the consumers copy all data again"
         )
     if replaces and found.subscriptions:
         warnings.append(

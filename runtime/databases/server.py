@@ -149,7 +149,7 @@ async def _select(session: Session, columns: str, kind: type[T]) -> T:
     try:
         return msgspec.json.decode(await session.ask(f"SELECT to_json(one) FROM (SELECT {columns}) one"), type=kind)
     except msgspec.MsgspecError as error:
-        raise QueryFailed(f"unexpected answer: {error}") from error
+        raise QueryFailed(f"unexpected response: {error}") from error
 
 
 async def read_facts(session: Session) -> Facts:
@@ -229,7 +229,7 @@ class Server:
         try:
             return binascii.a2b_base64(text)
         except binascii.Error as error:
-            raise QueryFailed(f"unexpected answer: {error}") from error
+            raise QueryFailed(f"unexpected response: {error}") from error
 
     async def _read(self, path: str) -> str:
         return (await self.read_file(path, 0, 1 << 20)).decode(errors="surrogateescape")

@@ -73,7 +73,7 @@ class Session:
                     while number != self._asked:
                         number, has_failed, rows = await self._answers.receive()
             except trio.TooSlowError:
-                raise SessionLost("the server does not answer") from None
+                raise SessionLost("the server does not respond") from None
             except (EngineError, trio.EndOfChannel) as error:
                 raise SessionLost(self._problem or str(error)) from error
             finally:

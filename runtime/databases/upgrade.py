@@ -90,7 +90,7 @@ class Upgrader:
         free_bytes = self._pool.measure().free
         room = f"the storage pool of node {self._node_id} has {size_text(free_bytes)} free"
         if free_bytes < size_bytes:
-            raise DatabaseFailed(f"the new data needs about {size_text(size_bytes)} beside the old, and {room}")
+            raise DatabaseFailed(f"the new data needs about {size_text(size_bytes)} in addition to the old, and {room}")
         has_room = free_bytes >= 2 * size_bytes + _SPARE_BYTES
         spec, has_rows = self._fsm.state.apps[app].spec, has_room and not upgrade.is_rehearsed
         began_s = trio.current_time()

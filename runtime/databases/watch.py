@@ -135,7 +135,7 @@ class ServerWatch:
     async def _try_to_attend(self) -> bool:
         """Return whether `_attend` has returned. However it ends, the fallback then has the server."""
         has_returned = is_unfit = is_lost = False
-        problem = "the server does not answer"
+        problem = "the server does not respond"
         try:
             with trio.CancelScope() as self._attempt:
                 await self._attend()
@@ -346,5 +346,6 @@ class ServerWatch:
     def _describe_login(self) -> str:
         return self._login_problem and (
             f"a new login fails: {self._login_problem}. Hivemind logs in with POSTGRES_USER and POSTGRES_PASSWORD."
-            " Once its present session ends, as at a restart, there is no automatic failover and no WAL is archived"
+            " Once its current session ends, for example at a restart, there is no automatic failover and no WAL is"
+            " archived"
         )

@@ -274,7 +274,7 @@ class RegistryClient:
         realm = _join(url, challenge.realm)
         is_local = _is_loopback(realm) and _is_loopback(url)
         if realm.scheme != "https" and not is_local and not (self._is_plain and realm.host == self._url.host):
-            raise RegistryError(f"is not safe: its login would go to {_server(realm)} in plain text")
+            raise RegistryError(f"is not safe: its credentials would go to {_server(realm)} in plain text")
         service: Mapping[str, str] = {"service": challenge.service} if challenge.service else {}
         query = realm.copy_merge_params({**service, "scope": list(challenge.scopes)})
 
@@ -288,7 +288,7 @@ class RegistryClient:
 
         answer = await self._follow(build, realm if login is not None and not login[0] else query, MAX_DOCUMENT_BYTES)
         if answer.response.status_code == 404:
-            raise RegistryError(f"names the token server {_server(realm)}, which answered 404")
+            raise RegistryError(f"names the token server {_server(realm)}, which responded with 404")
         if not answer.response.is_success:
             raise self._explain(answer, url)
         document = _decode(answer.body, _Token, "token")
@@ -358,7 +358,9 @@ class RegistryClient:
         if _server(url) != _server(self._url):
             return RegistryError(f"redirects to {_server(url)}, which failed {said}")
         if status in (401, 403):
-            return AccessRefused(f"refused {'access without a login' if self._login is None else 'the login'} {said}")
+            return AccessRefused(
+                f"refused {'access without credentials' if self._login is None else 'the credentials'} {said}"
+            )
         wait_s = parse_retry_after_s(answer.response)
         advice = f"; try again in {wait_s:.0f} s" if wait_s else ""
         return RegistryError(f"{'limits the rate of requests' if status == 429 else 'failed'} {said}{advice}")

@@ -95,6 +95,6 @@ def refusal(image: str, namespace: str, login: RegistryLogin | None, reason: str
     """The message for an image that its registry does not give to `login`."""
     host = host_of(image)
     if login is not None:
-        return f"no access to {image}: registry {host} refuses the login of {login.source}: {reason}"
+        return f"no access to {image}: registry {host} rejects the credentials of {login.source}: {reason}"
     command = f"hivemind registry login {host} -n {namespace}"
-    return f"no access to {image}: {reason}; namespace {namespace!r} has no login for {host}: `{command}`"
+    return f"no access to {image}: {reason}; namespace {namespace!r} has no credentials for {host}: `{command}`"

@@ -124,9 +124,9 @@ def run_systemctl(arguments: Sequence[str]) -> None:
             command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False, timeout=_SYSTEMCTL_TIMEOUT_S
         )
     except subprocess.TimeoutExpired as error:
-        raise OSError(f"systemctl did not answer within {_SYSTEMCTL_TIMEOUT_S:g} s") from error
+        raise OSError(f"systemctl did not respond within {_SYSTEMCTL_TIMEOUT_S:g} s") from error
     if done.returncode != 0:
-        raise OSError(" ".join(done.stderr.split()) or f"systemctl ended with exit code {done.returncode}")
+        raise OSError(" ".join(done.stderr.split()) or f"systemctl exited with code {done.returncode}")
 
 
 class Reserve:

@@ -70,7 +70,7 @@ async def _connected(container: ContainerState, address: str, port: int) -> trio
         with trio.fail_after(CONNECT_TIMEOUT_S):
             return await trio.open_tcp_stream(address, port)
     except trio.TooSlowError:
-        raise GatewayError(f"{address}:{port} does not answer within {CONNECT_TIMEOUT_S:g} s") from None
+        raise GatewayError(f"{address}:{port} does not respond within {CONNECT_TIMEOUT_S:g} s") from None
     except OSError:
         pid = container.pid
     # Debuggers and admin pages often listen on the container's loopback address only.

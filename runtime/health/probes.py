@@ -63,7 +63,7 @@ class Probes:
                             return await self._grpc(target)
                         case TcpTarget():
                             return await _tcp(target)
-                return ProbeResult(f"no answer within {timeout_s:g} s")
+                return ProbeResult(f"no response within {timeout_s:g} s")
 
     async def run(self, action: Action, *, awaits_server: bool = False) -> ProbeResult | None:
         """Run an action once. The result is as for `probe`, and a failed command's last line is in its message.

@@ -130,4 +130,4 @@ class NodeImages:
             try:
                 await self._engine.check_login(login)
             except RegistryRefused as error:
-                raise LoginRefused(f"registry {place} refuses the login: {error}") from None
+                raise LoginRefused(f"registry {place} rejects the credentials: {error}") from None

@@ -96,7 +96,7 @@ class Dialer:
                 with trio.move_on_after(2 * CONNECT_TIMEOUT_S):
                     upstream = await _await_ready(label, stream)
                 if upstream is None:
-                    raise DialFailed(f"{label}: no answer within {2 * CONNECT_TIMEOUT_S:g} s")
+                    raise DialFailed(f"{label}: no response within {2 * CONNECT_TIMEOUT_S:g} s")
                 opened = True
                 yield upstream
         except PeerError as error:

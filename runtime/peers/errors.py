@@ -58,7 +58,7 @@ class PeerTimeout(PeerError):
     """No answer arrived within the caller's timeout. `ambiguous` is false only if the request was not sent."""
 
     def __init__(self, node_id: str, service: str, timeout_s: float, *, ambiguous: bool) -> None:
-        super().__init__(f"{node_id}: no answer from {service} within {timeout_s:g} s")
+        super().__init__(f"{node_id}: no response from {service} within {timeout_s:g} s")
         self.node_id = node_id
         self.service = service
         self.ambiguous = ambiguous

@@ -70,11 +70,11 @@ class ErrorFamily(Struct, frozen=True):
         try:
             yield
         except PeerError as error:
-            raise self.unreachable(f"node {node_id} does not answer: {error}") from error
+            raise self.unreachable(f"node {node_id} does not respond: {error}") from error
         except (FrameError, msgspec.MsgspecError) as error:
             if not decodes:
                 raise
-            raise self.base(f"invalid answer from node {node_id}: {error}") from error
+            raise self.base(f"invalid response from node {node_id}: {error}") from error
 
     async def read(self, frames: FrameReader, node_id: str) -> Response | None:
         """Read the next frame of a stream, and raise the error in it. Return None at the end of the stream."""

@@ -65,7 +65,7 @@ async def _measured(
         command = f"du -sk {shlex.join(paths)}"
         code = await place.run(command, image=image, env={}, mounts=mounts, limits=limits, show=note)
         if code:
-            return 0, f"du ended with exit code {code}: {' '.join(output)[:200]}"
+            return 0, f"du exited with code {code}: {' '.join(output)[:200]}"
         return sum(int(line.split()[0]) * 1024 for line in output if line.strip()), ""
     return 0, f"du was not finished within {_MEASURE_S:g} s"
 

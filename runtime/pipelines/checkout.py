@@ -367,10 +367,10 @@ class Repository:
                 return await ask()
         except _LoginRefused as error:
             if self._personal:
-                raise CheckoutFailed("the repository does not exist, or git has no valid login for it") from error
+                raise CheckoutFailed("the repository does not exist, or git has no valid credentials for it") from error
             if not self._login:
                 raise
-            raise CheckoutFailed("the server refuses the login in repository_secret") from error
+            raise CheckoutFailed("the server rejects the credentials in repository_secret") from error
 
     async def _connect(self, folder: Path, show: Show, *arguments: str) -> str:
         """Return the output of a git command that connects to the repository's server."""
@@ -408,7 +408,8 @@ class Repository:
             raise CheckoutFailed(f"{self._url}: {describe_error(error)}") from error
         if self._login and not git_urls.keeps_server(self._url, str(found)):
             raise CheckoutFailed(
-                f"the repository has moved to {found.netloc.decode()}: the login is only for the server in the URL"
+                f"the repository has moved to {found.netloc.decode()}: the credentials are only sent to the server in"
+                " the URL"
             )
         if found.scheme != "https" and found.scheme != urlsplit(self._url).scheme:
             raise CheckoutFailed("the repository has moved to a URL without HTTPS")
@@ -542,10 +543,10 @@ def _explain(lines: list[str], exit_code: int) -> CheckoutFailed:
     if _REDIRECTED.search(last):
         return _Moved(last)
     if "could not read Username" in last or "Authentication failed" in last:
-        return _LoginRefused("the repository does not exist, or it needs a login: expected one in repository_secret")
+        return _LoginRefused("the repository does not exist, or it requires credentials: set repository_secret")
     if "find remote ref" in _reason(lines):
         return RefMissing(_reason(lines))
-    return CheckoutFailed(_reason(lines) or f"git ended with exit code {exit_code}")
+    return CheckoutFailed(_reason(lines) or f"git exited with code {exit_code}")
 
 
 def _reason(lines: list[str]) -> str:

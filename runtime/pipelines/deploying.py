@@ -51,5 +51,5 @@ async def _rollout_ended(pipeline: Pipeline, tools: Tools, progress: Progress) -
     while rollout := tools.rollout(pipeline):
         if rollout != shown:
             shown = rollout
-            await progress.line(f"waiting for {rollout}, which changes the app now")
+            await progress.line(f"waiting for {rollout}, which is changing the app")
         index = await tools.watch.wait_past(index)

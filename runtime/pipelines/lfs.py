@@ -107,7 +107,7 @@ class LfsServer:
                     for name in others:
                         await trio.to_thread.run_sync(shutil.copyfile, folder / first, folder / name)
         except REQUEST_ERRORS as error:
-            raise CheckoutFailed(str(error) or "the server does not answer") from error
+            raise CheckoutFailed(str(error) or "the server does not respond") from error
 
     async def _locate(self, pointers: Sequence[Pointer]) -> dict[str, _Object]:
         headers = {**(self._link.header or {}), "Accept": _MEDIA_TYPE, "Content-Type": _MEDIA_TYPE}
@@ -115,17 +115,17 @@ class LfsServer:
         data = bytearray()
         async with self._open("POST", Link(f"{self._link.href.rstrip('/')}/objects/batch", headers), body) as answer:
             if answer.status_code == 401:
-                raise LoginNeeded("the server needs a login, or another one")
+                raise LoginNeeded("the server requires valid credentials")
             if not answer.is_success:
-                raise CheckoutFailed(f"the server answers with status {answer.status_code}")
+                raise CheckoutFailed(f"the server responded with status {answer.status_code}")
             async for piece in answer.aiter_bytes():
                 data += piece
                 if len(data) > _LARGEST_ANSWER:
-                    raise CheckoutFailed(f"the server's answer has more than {_LARGEST_ANSWER} bytes")
+                    raise CheckoutFailed(f"the server's response has more than {_LARGEST_ANSWER} bytes")
         try:
             return {item.oid: item for item in msgspec.json.decode(data, type=_Answer).objects}
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
-            raise CheckoutFailed(f"the server's answer is invalid: {error}") from None
+            raise CheckoutFailed(f"the server's response is invalid: {error}") from None
 
     def _choose_link(self, item: _Object | None, name: str) -> Link:
         link = None if item is None else (item.actions or {}).get("download")
@@ -141,7 +141,7 @@ class LfsServer:
         digest, size = hashlib.sha256(), 0
         async with self._open("GET", link) as answer:
             if not answer.is_success:
-                raise CheckoutFailed(f"the server answers with status {answer.status_code} for {name!r}")
+                raise CheckoutFailed(f"the server responded with status {answer.status_code} for {name!r}")
             async with await trio.open_file(folder / name, "wb") as file:
                 async for piece in answer.aiter_bytes():
                     digest.update(piece)

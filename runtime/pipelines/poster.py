@@ -76,7 +76,9 @@ async def _send(client: httpx2.AsyncClient, notice: Notice, method: str, url: st
         place = answer.next_request.url
         if not keeps_server(url, str(place)):
             server = f"{place.scheme}://{place.netloc.decode()}"
-            raise NotTaken(f"the server redirects to {server}, and the token is only for itself", temporary=False)
+            raise NotTaken(
+                f"the server redirects to {server}, but the token is only sent to the original server", temporary=False
+            )
         url = str(place)
     raise NotTaken(f"the server redirects more than {_MOST_REDIRECTS} times", temporary=False)
 
@@ -99,7 +101,7 @@ def _check(notice: Notice, answer: httpx2.Response) -> None:
     code, is_gitlab = answer.status_code, notice.server_type == "gitlab"
     if answer.is_success:
         if notice.server_type and answer.headers.get("content-type", "").startswith("text/html"):
-            raise NotTaken("the server answers with a web page: expected its API at api_url", temporary=False)
+            raise NotTaken("the server responded with a web page: expected its API at api_url", temporary=False)
         return
     text = " ".join(answer.text.split())[:200]
     if is_gitlab and code == 400 and "via :run from :running" in text:

@@ -44,7 +44,9 @@ class Progress:
 
     async def give_way(self, newer: PipelineRun) -> None:
         """End the run as canceled. Raises StepFailed if it has ended."""
-        await self._tools.report(CancelPipelineRun(self._run.id, f"it only waited, and gave way to run {newer.number}"))
+        await self._tools.report(
+            CancelPipelineRun(self._run.id, f"it was still queued, and was superseded by run {newer.number}")
+        )
 
     async def cancel_deploy(self, command: AdvanceStackDeploy) -> None:
         """Cancel the stack deploy that an earlier run has left. Raises StepFailed if the cluster refuses."""

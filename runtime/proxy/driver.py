@@ -618,7 +618,7 @@ class ProxyDriver:
         processes = await self._haproxy.processes()
         if processes is None:
             self._forget()
-            raise ProxyError("haproxy has ended")
+            raise ProxyError("haproxy has exited")
         if not processes.workers:
             # The next update loads the configuration.
             self._serving = None

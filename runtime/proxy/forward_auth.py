@@ -255,7 +255,7 @@ def write_rules(target: RouteTarget, auth: ForwardAuth) -> Iterator[str]:
     # The server may let `/public/../admin` pass by a rule for `/public`.
     yield f"http-request deny deny_status 400 if {{ path -m reg {quoted(CLIMBS)} }} || !{{ path -m beg / }}"
     yield f"http-request lua.forward_auth {name_backend(target)}"
-    text = "The login server of this address does not answer.\\n"
+    text = "The login server of this address does not respond.\\n"
     is_verified = "{ var(txn.verified) -m bool }"
     yield f'http-request return status 503 content-type text/plain string "{text}" unless {is_verified}'
     if auth.cookies:

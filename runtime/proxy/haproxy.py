@@ -127,7 +127,7 @@ class Haproxy:
                 if self._pid() is None:
                     return None
                 await trio.sleep(_POLL_S)
-        raise ProxyError("haproxy runs, and does not answer")
+        raise ProxyError("haproxy runs, and does not respond")
 
     def _pid(self) -> int | None:
         """The process that was started last, if it is still there."""
@@ -160,9 +160,9 @@ class Haproxy:
                     await stream.send_eof()
                     return b"".join([part async for part in stream]).decode(errors="replace").strip()
         except trio.TooSlowError as error:
-            raise ProxyError(f"haproxy does not answer within {_COMMAND_TIMEOUT_S:g} s") from error
+            raise ProxyError(f"haproxy does not respond within {_COMMAND_TIMEOUT_S:g} s") from error
         except (OSError, trio.BrokenResourceError) as error:
-            raise ProxyError(f"haproxy does not answer: {error}") from error
+            raise ProxyError(f"haproxy does not respond: {error}") from error
 
     async def use(self, config: str) -> None:
         """Start HAProxy with `config`, or reload it, and return when it serves.
@@ -189,7 +189,7 @@ class Haproxy:
         if checked.returncode == 1 and (problem := _problem(checked.stderr)):
             raise ConfigRefused(problem.replace(f"{self._folder}/", ""))
         if checked.returncode:
-            raise ProxyError(f"haproxy -c ended with status {checked.returncode}")
+            raise ProxyError(f"haproxy -c exited with status {checked.returncode}")
         return new
 
     async def save(self, config: str) -> None:

@@ -26,7 +26,7 @@ _TEMPLATE = """<!doctype html>
 </body>
 </html>
 """
-_UNAVAILABLE = _TEMPLATE.format(title="This site is unavailable", text="Its server does not answer at the moment.")
+_UNAVAILABLE = _TEMPLATE.format(title="This site is unavailable", text="Its server does not respond at the moment.")
 _MAINTENANCE = _TEMPLATE.format(title="This site is under maintenance", text="It will be back soon.")
 
 

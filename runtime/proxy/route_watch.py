@@ -122,7 +122,7 @@ def _describe_probe(probe: Probe) -> str:
     if probe.is_error:
         return f"the node's own requests get the status {probe.status}"
     took_s = probe.ended_s - probe.began_s
-    return f"the node's own requests {'take' if probe.status else 'get no answer within'} {took_s:.0f} s"
+    return f"the node's own requests {'take' if probe.status else 'get no response within'} {took_s:.0f} s"
 
 
 def _add_up(buckets: list[tuple[int, int]]) -> tuple[int, int]:

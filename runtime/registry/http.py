@@ -169,7 +169,7 @@ class _Incoming(BulkPieces[Bytes]):
                 self._chunks = None
             event = await self._connection.receive()
         except (*_BROKEN, ChunkError) as error:
-            raise BodyBroken(f"the request's body broke off: {error}") from error
+            raise BodyBroken(f"the request's body was interrupted: {error}") from error
         if isinstance(event, h11.Data):
             return bytes(event.data)
         raise StopAsyncIteration
@@ -183,7 +183,7 @@ class _Incoming(BulkPieces[Bytes]):
             async for piece in self:
                 await transfer(take(piece))
         except (*_BROKEN, ChunkError) as error:
-            raise BodyBroken(f"the request's body broke off: {error}") from error
+            raise BodyBroken(f"the request's body was interrupted: {error}") from error
 
     def _pouring(self, chunks: ChunkedBuffer, take: Callable[[Bytes], Steps[None]]) -> Steps[None]:
         while piece := (yield from self._decoding(chunks)):
@@ -194,7 +194,7 @@ class _Incoming(BulkPieces[Bytes]):
         while not (piece := chunks.take()) and not chunks.ended:
             count = yield from self._connection.reading(chunks.room, in_large_body=self._received >= PIECE_BYTES)
             if not count:
-                raise BodyBroken("the request's body broke off")
+                raise BodyBroken("the request's body was interrupted")
             self._received += count
             chunks.add(count)
         return piece

@@ -77,7 +77,7 @@ class IncomingBlob:
             try:
                 yield from limited(self._stream.sending(data), PEER_IDLE_S)
             except trio.TooSlowError:
-                self._leave_second(f"the node took nothing for {PEER_IDLE_S:g} s")
+                self._leave_second(f"the node accepted no data for {PEER_IDLE_S:g} s")
             except PeerError as error:
                 self._leave_second(str(error))
 
@@ -126,7 +126,7 @@ class IncomingBlob:
                 answer = msgspec.msgpack.decode(received, type=Response)
                 GATEWAY_ERRORS.check(answer.error, answer.message)
             if waiting.cancelled_caught:
-                log.info("blob_not_copied", digest=digest, reason="the node did not answer in time")
+                log.info("blob_not_copied", digest=digest, reason="the node did not respond in time")
         except failures as error:
             # The image is copied again when it is complete, or refused with the reason.
             log.info("blob_not_copied", digest=digest, reason=str(error))

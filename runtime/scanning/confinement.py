@@ -64,7 +64,7 @@ async def offline() -> Confinement:
         if probe.returncode == 0:
             return Confinement(prefix)
         return _with_network(" ".join(probe.stderr.decode(errors="replace").split()) or "unshare failed")
-    return _with_network("unshare did not answer")
+    return _with_network("unshare did not respond")
 
 
 def _with_network(problem: str) -> Confinement:

@@ -163,7 +163,7 @@ def _find_cdi_devices(replica: Replica, container: AppSpec | SideContainer) -> t
     if not (container.gpus or any(map(is_cdi_name, container.devices))):
         return ()
     if replica.holding is None:
-        raise InvalidSpec(f"the replica has got no devices on node {replica.node_id}")
+        raise InvalidSpec(f"the replica was assigned no devices on node {replica.node_id}")
     return replica.holding.names["" if container is replica.spec else container.name]
 
 

@@ -38,7 +38,7 @@ _LOOK_UP_AGAIN = "; `stack deploy --pull always` or `app update --image` looks i
 _HINTS = {
     "connection refused": "this node's engine does not reach {place}: it is rootless, or on another machine",
     "HTTP response to HTTPS": "Podman needs `insecure = true` for {place} in /etc/containers/registries.conf",
-    "status: 503": "no node that has it answers; if `hivemind image held` shows it as lost, build or push it again",
+    "status: 503": "no node that has it responds; if `hivemind image held` shows it as lost, build or push it again",
 }
 """What to say where an engine cannot use this node's registry, by the words of its error."""
 
@@ -377,7 +377,7 @@ class ImagePulls:
             image = await self._pull_into_room(request, login, notify)
             if keeper is not None and not image.pulled and keeper.must_ask(image, request.namespace, request.image):
                 if request.policy == "never":
-                    reason = "other namespaces pulled it with their logins, and its pull_policy is never"
+                    reason = "other namespaces pulled it with their credentials, and its pull_policy is never"
                     raise ImageNotFound(f"no access to {request.image}: {reason}")
                 if request.policy == "missing":
                     request = replace(request, policy="always")

@@ -181,7 +181,7 @@ class TaskLifecycle:
             case EngineAway(reason):
                 self._engine_away = True
                 if self.wanted and self.status.state < TaskState.RUNNING:
-                    self._explain(f"the container engine does not answer: {reason}")
+                    self._explain(f"the container engine does not respond: {reason}")
             case EngineBack():
                 if self._engine_away:
                     self._engine_away = False

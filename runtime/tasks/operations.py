@@ -140,7 +140,7 @@ class Operations:
             return Failed(number, str(error), container_gone=True)
         except EngineUnavailable as error:
             self._doubt()
-            return Failed(number, f"the container engine does not answer: {error}", not_now=True)
+            return Failed(number, f"the container engine does not respond: {error}", not_now=True)
         except ForeignImage as error:
             return Failed(number, str(error), image_architecture=error.architecture)
         except PathNotFound as error:

@@ -106,7 +106,7 @@ class AnonymousVolumes:
             return
         await self._record(ClaimAnonymousVolumes(self._node_id, task.id, name, paths))
         if not self._paths(container_id).issuperset(paths):
-            raise VolumeBusy("its anonymous volumes are on another node, where its successor starts")
+            raise VolumeBusy("its anonymous volumes are on another node, where its replacement starts")
 
     async def wait_for_data(self, task_id: str, volumes: Collection[str], waiting: Waiting) -> None:
         """Wait until those of `volumes` that were adopted have their data.
@@ -236,13 +236,15 @@ class AnonymousVolumes:
         # The engine may not have answered since the daemon's start, so the known containers are not enough.
         listed = await self._engine.list(self._own, seen=self._containers())
         if any(adoption.source in container.writes for container in listed if labels.TASK in container.labels):
-            raise VolumeBusy("a container still has it")
+            raise VolumeBusy("a container still uses it")
         # If the volume does not exist, a user has deleted it, and with it the data.
         if name in self._fsm.state.volumes:
             source = await self._source(adoption) if self._is_unchanged(adoption) else None
             with self._volumes.uses.starting([name]):
                 if source is None or not self._is_unchanged(adoption):
-                    log.warning("engine_volumes_left", volume=name, source=adoption.source, reason="it got other data")
+                    log.warning(
+                        "engine_volumes_left", volume=name, source=adoption.source, reason="its data was replaced"
+                    )
                     await self._record(EndVolumeAdoption(self._node_id, name))
                     return
                 target = await self._volumes.engine_volume(name)

@@ -172,7 +172,7 @@ def translate_archive_errors() -> Iterator[None]:
     except UnsafeMember as error:
         raise ArchiveError(str(error)) from error
     except (tarfile.TarError, EOFError, zlib.error, zstandard.ZstdError, gzip.BadGzipFile) as error:
-        raise ArchiveError(f"not a whole archive: {error}") from error
+        raise ArchiveError(f"incomplete archive: {error}") from error
 
 
 def open_compressor(sink: BinaryIO, compression: Compression) -> IO[bytes]:

@@ -183,7 +183,7 @@ def _check_version(folder: int, name: str, path: str, version: str) -> os.stat_r
         _require_regular(status, path)
     if version not in ("", ABSENT if status is None else _name_version(status)):
         what = "exists already" if version == ABSENT else "has changed since it was read"
-        raise VolumeBusy(f"{path!r} {what}, and stays as it is")
+        raise VolumeBusy(f"{path!r} {what}, and was not changed")
     return status
 
 

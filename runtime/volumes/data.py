@@ -328,7 +328,7 @@ class VolumeData:
         if lack or (volume := self._provider.find(name)) is None:
             return f"the replaced files are not kept: {lack}"
         await self._keep(name, f"the upload of {path[-100:]}", is_sync=True)
-        return f"the data from before is kept {describe_keeping(self._provider.state(), volume)}"
+        return f"the previous data is kept {describe_keeping(self._provider.state(), volume)}"
 
     async def list_files(self, name: str, path: str) -> browsing.Directory:
         with self._reading(name), disk_errors(name):

@@ -108,7 +108,7 @@ class FolderGuard:
             files = Path((await keep()).path)
         if (row := self._provider.find(self._name)) is None:
             raise VolumeBusy(f"volume {short(self._name)!r} was deleted meanwhile")
-        return f"the data from before is kept {describe_keeping(state, row)}", files
+        return f"the previous data is kept {describe_keeping(state, row)}", files
 
     async def _freeze_writers(self) -> None:
         """Keep containers from opening an idle store while it has old and new files."""
@@ -136,7 +136,7 @@ class FolderGuard:
                 raise VolumeBusy(f"the containers of volume {short(name)!r} do not stop, so no file was changed")
             await trio.sleep(_POLL_S)
         if (await provider.engine_volume(name)).name != self._found.name:
-            raise VolumeBusy(f"volume {short(name)!r} has got other data meanwhile")
+            raise VolumeBusy(f"the data of volume {short(name)!r} was replaced during the backup")
         self._is_stopped = True
 
     def _is_user(self, container: ContainerState, *, with_readers: bool) -> bool:
@@ -155,9 +155,9 @@ class FolderGuard:
             raise VolumeBusy(f"container {container.name}, which Hivemind does not manage, writes to volume {name!r}")
         task_id = labels.replica_of(container.labels.get(labels.TASK, ""))
         if (task := state.tasks.get(task_id)) is not None and task.run:
-            raise VolumeBusy(f"volume {name!r} is used by run {task.run}: wait for its end")
+            raise VolumeBusy(f"volume {name!r} is used by run {task.run}: wait for it to finish")
         if (row := self._provider.find(self._name)) is not None and (load := find_load(state, row)) is not None:
-            raise VolumeBusy(f"dump {load.backup} is being restored to volume {name!r}: wait for its end")
+            raise VolumeBusy(f"dump {load.backup} is being restored to volume {name!r}: wait for it to finish")
         return task_id
 
     def _compute_stop_s(self, task_id: str) -> float:

@@ -245,7 +245,7 @@ class VolumeFiles:
             or now.is_open_for_writing(files)
         ):
             raise VolumeBusy(
-                f"a container has just opened the database {store.path!r}, which stays as it is: try again"
+                f"a container has just opened the database {store.path!r}, so it was not replaced: try again"
             )
 
     def _check(self, path: str, folder: int, name: str) -> os.stat_result | None:
@@ -255,7 +255,7 @@ class VolumeFiles:
         except FileNotFoundError:
             return None
         if not stat.S_ISDIR(status.st_mode) and _identify(self._seen.get(path)) != _identify(status):
-            raise VolumeBusy(f"a container has just changed {path!r}, which stays as it is: try again")
+            raise VolumeBusy(f"a container has just changed {path!r}, so it was not replaced: try again")
         return status
 
     def set_mode(self, path: str, mode: int) -> None:
@@ -300,7 +300,7 @@ class VolumeFiles:
                     if entry.kind == "directory":
                         return
                     if self._seen.get(path) is None:
-                        raise VolumeBusy(f"a container has just created {path!r}, which stays as it is: try again")
+                        raise VolumeBusy(f"a container has just created {path!r}, so it was not replaced: try again")
                     shutil.rmtree(name, dir_fd=folder)
                 elif old is not None and entry.kind == "directory":
                     os.unlink(name, dir_fd=folder)

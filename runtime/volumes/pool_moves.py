@@ -303,7 +303,7 @@ class _Move:
 
     async def _create(self, name: str, staged: _Staged) -> None:
         if (await self._parts.data.locate(name)).name != staged.source.name:
-            raise VolumeBusy(f"volume {short(name)!r} has got other data meanwhile")
+            raise VolumeBusy(f"the data of volume {short(name)!r} was replaced during the backup")
         created = await self._provider.create_from(name, self._engine_names[name], staged.subvolume, like=name)
         await trio.to_thread.run_sync(copy_base, Path(staged.source.path), Path(created.path))
         self._provider.uses.note_sent(name, staged.source.name)

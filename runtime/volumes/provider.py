@@ -116,7 +116,7 @@ class VolumeProvider:
         volume = self.find(name)
         if volume is not None and volume.type == "folder":
             if self._provide_folder is None:
-                raise InvalidSpec(f"volume {name}: this node cannot get the files of a folder")
+                raise InvalidSpec(f"volume {name}: this node cannot download the project's files")
             return await self._provide_folder(volume)
         if not records_copies(self.state()):
             return await made_whole(name, await self._provide_legacy(name))
@@ -416,4 +416,4 @@ def _has_vanished(directory: str) -> bool:
 
 
 def _changed(name: str) -> VolumeBusy:
-    return VolumeBusy(f"volume {name!r} has got other data meanwhile")
+    return VolumeBusy(f"the data of volume {name!r} was replaced during the backup")

@@ -141,7 +141,7 @@ def _read_chunk(sealed: IO[bytes]) -> bytes | None:
     if not (length := read_exactly(sealed, _LENGTH_BYTES)):
         return None
     if (size := int.from_bytes(length, "big")) > _MOST_BYTES:
-        raise CryptoError(f"a piece of {size} bytes")
+        raise CryptoError(f"a chunk of {size} bytes")
     return read_exactly(sealed, size)
 
 

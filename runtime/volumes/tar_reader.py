@@ -166,7 +166,7 @@ class _Extraction:
         # tarfile would follow the symbolic link that gets a second name, to set the owner of what it leads to.
         is_second_name = member.islnk() and self._is_inside(os.path.dirname(member.linkname)) and os.path.islink(first)
         if not self._is_inside(name) or (member.islnk() and not (is_second_name or self._is_inside(member.linkname))):
-            raise UnsafeMember(f"{name!r} leads out of the volume")
+            raise UnsafeMember(f"{name!r} points outside the volume")
         # tarfile would write into a device or a pipe, and set the modes of directories through a changed link.
         if not member.isdir() and _find_type(path) not in (None, stat.S_IFREG, stat.S_IFDIR):
             raise UnsafeMember(f"{name!r} would replace a link or a special file of the same archive")

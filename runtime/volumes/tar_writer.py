@@ -150,7 +150,7 @@ class TreeWalker(ABC):
         more = len(self._shrunk) - _NAMED_FILES
         return (
             f"{names}{f' and {more} more' if more > 0 else ''} shrank during the backup, which has zeros in place of"
-            " the missing end; a volume in the storage pool is backed up as of one instant"
+            " the missing end; a volume in the storage pool is backed up from a snapshot"
         )
 
     def _add(self, name: str) -> list[str]:

@@ -125,7 +125,7 @@ class VolumeUses:
         try:
             containers = await self._engine.list(self._own)
         except EngineError as error:
-            raise VolumeUnreachable(f"the container engine does not answer: {error}") from error
+            raise VolumeUnreachable(f"the container engine does not respond: {error}") from error
         mounting = (each for each in containers if each.status in ALIVE and self.is_mounted(name, each))
         users = dict.fromkeys(labels.replica_of(each.labels.get(labels.TASK, "")) for each in mounting)
         if users:

@@ -98,7 +98,7 @@ class FakeChannel:
         await trio.lowlevel.checkpoint()
         with trio.move_on_after(timeout_s):
             return await self._net.reach(node_id)._calls[service](self._node_id, body)
-        raise PeerError(f"{node_id}: no answer within {timeout_s} s")
+        raise PeerError(f"{node_id}: no response within {timeout_s} s")
 
     @asynccontextmanager
     async def open_stream(

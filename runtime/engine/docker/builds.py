@@ -116,7 +116,7 @@ class DockerBuilds(DockerPushes):
         except DockerConnectionError as error:
             raise EngineUnavailable(error.message) from error
         except (DockerError, MessageInvalid) as error:
-            reason = error.message if isinstance(error, DockerError) else f"invalid answer from the engine: {error}"
+            reason = error.message if isinstance(error, DockerError) else f"invalid response from the engine: {error}"
             raise BuildFailed(log.failure(reason)) from error
         return await self.image(name)
 

@@ -52,7 +52,7 @@ class StepLimits(Struct, frozen=True):
 def ending(code: int) -> str:
     """Why a step with this exit code has failed."""
     if code == _KILLED:
-        return f"exit code {code}: it was killed, most likely because it needed more memory than it may have"
+        return f"exit code {code}: it was killed, most likely because it exceeded its memory limit"
     return f"exit code {code}"
 
 

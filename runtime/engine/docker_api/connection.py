@@ -129,7 +129,7 @@ class EngineConnection:
                 method, self._prefix + target, headers, content, timeout_s=timeout_s, own_connection=target == PING
             )
         except BrokenConnection as error:
-            raise DockerConnectionError(f"no answer from the Docker engine at {self.url}: {error}") from error
+            raise DockerConnectionError(f"no response from the Docker engine at {self.url}: {error}") from error
 
     def _negotiate(self, answer: Answer) -> None:
         """Adapt the API version. Each answer names the engine's newest, even one that rejects the requested version."""

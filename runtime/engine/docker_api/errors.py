@@ -24,7 +24,7 @@ class DockerAnswerError(DockerError):
     """The engine's answer does not conform to the API; the message names the place."""
 
     def __init__(self, message: str) -> None:
-        super().__init__(502, f"invalid answer from the engine: {message}")
+        super().__init__(502, f"invalid response from the engine: {message}")
 
 
 class DockerConnectionError(DockerError):

@@ -89,17 +89,17 @@ class AnswerStream(Generic[Item]):
             self._ready.extend(self._decode(chunk) if chunk else ())
         except BrokenConnection as error:
             await self.aclose()
-            raise DockerConnectionError(f"the engine's answer broke off: {error}") from error
+            raise DockerConnectionError(f"the engine's response was interrupted: {error}") from error
         except (FrameError, msgspec.DecodeError) as error:
             await self.aclose()
-            raise DockerConnectionError(f"invalid answer from the engine: {error}") from error
+            raise DockerConnectionError(f"invalid response from the engine: {error}") from error
         except BaseException:
             await self.aclose()
             raise
         if chunk is None:
             await self.aclose()
             if self._pending():
-                raise DockerConnectionError("the engine's answer broke off")
+                raise DockerConnectionError("the engine's response was interrupted")
 
 
 def json_stream(opener: Opener, *, raw: bool = False) -> AnswerStream[dict[str, Any]]:

@@ -100,7 +100,7 @@ async def find_predecessor(path: Path, *, kill_hanging: bool = True) -> Predeces
         except (FileNotFoundError, PermissionError, ConnectionError, EOFError, psutil.NoSuchProcess):
             return None
     if kill_hanging:
-        log.warning("dns_standby_killed", pid=pid, reason="it does not answer")
+        log.warning("dns_standby_killed", pid=pid, reason="it does not respond")
         await _kill(process)
     return None
 
@@ -288,7 +288,7 @@ class StandbyKeeper:
                     await standby_link.send_order(link, standby_link.UPDATE, update)
                 is_confirmed = await link.receive_some(1) == standby_link.CONFIRMATION
         except trio.TooSlowError as error:
-            raise StandbyError(f"the DNS standby has not answered for {_CONFIRMATION_TIMEOUT_S:g} s") from error
+            raise StandbyError(f"the DNS standby has not responded for {_CONFIRMATION_TIMEOUT_S:g} s") from error
         except trio.BrokenResourceError as error:
             raise StandbyError(self._explain_end()) from error
         if not is_confirmed:
@@ -299,7 +299,7 @@ class StandbyKeeper:
             lines = _log_path(self._path).read_text(errors="replace").splitlines()
         except FileNotFoundError:
             lines = []
-        return ": ".join(["the DNS standby has ended", *lines[-1:]])
+        return ": ".join(["the DNS standby has exited", *lines[-1:]])
 
 
 def _log_path(path: Path) -> Path:

@@ -130,7 +130,7 @@ class BridgeFilter:
             return f"there is no bridge {self._bridge} yet"
         except OSError as error:
             self._known_ports = None
-            return f"network policies do not hold between containers of this node: {error}"
+            return f"network policies are not enforced between containers of this node: {error}"
         self._known_ports = ports
         return None
 

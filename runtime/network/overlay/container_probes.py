@@ -120,7 +120,7 @@ def _problems(
 ) -> tuple[str, ...]:
     """`lost_queries`: how many of the last unanswered queries the resolver did answer for the node itself."""
     problems = []
-    no_answer = f"containers get no answer from this node's resolver, {plan.gateway}"
+    no_answer = f"containers get no response from this node's resolver, {plan.gateway}"
     if lost_queries >= MAX_MISSES:
         problems.append(
             f"{no_answer}, but the node does: if `hivemind doctor` finds a firewall, open {DNS_PORT}/udp and"

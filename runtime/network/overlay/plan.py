@@ -230,7 +230,7 @@ def excluding(plan: OverlayPlan, own_networks: Sequence[OwnNetwork]) -> OverlayP
     if (network := overlaps(plan.subnet, inside)) is not None:
         raise OverlayError(
             f"this node's subnet {plan.subnet} overlaps with {network.subnet}, which this machine has on"
-            f" {network.link}: found a cluster with another --overlay-range"
+            f" {network.link}: bootstrap a cluster with another --overlay-range"
         )
     peers, problems = [], list(plan.problems)
     for peer in plan.peers:

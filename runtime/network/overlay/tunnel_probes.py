@@ -89,7 +89,7 @@ def probed_peers(plan: OverlayPlan, should_answer: Callable[[str], bool]) -> lis
 def _unreachable(plan: OverlayPlan, peer: Peer) -> str:
     port = TUNNEL_PORTS.get(plan.tunnel or "")
     cause = f"do packets from {plan.subnet} pass" if port is None else f"is {port}/udp open"
-    return f"{peer.node_id} does not answer through the overlay: {cause} {_between(plan, peer)}?"
+    return f"{peer.node_id} does not respond through the overlay: {cause} {_between(plan, peer)}?"
 
 
 def _between(plan: OverlayPlan, peer: Peer) -> str:

@@ -129,7 +129,7 @@ class DumpRestores:
     async def restore(self, request: RestoreDumpRequest) -> LoadedDump:
         """Check the whole dump, then load it. Returns its size without compression. Raises VolumeError."""
         done = trio.Event()
-        result: LoadedDump | VolumeError = DumpFailed("the node's daemon has stopped during the restore")
+        result: LoadedDump | VolumeError = DumpFailed("the node's daemon stopped during the restore")
 
         async def work() -> None:
             nonlocal result
@@ -156,7 +156,7 @@ class DumpRestores:
         spec, parsed, stderr = self._backups.find_spec(schedule), parse_name(name), StderrTail()
         spec = spec if parsed is None else add_loader(self._fsm.state, spec, parsed.dump)
         if parsed is None or spec.dump is None or parsed.dump != spec.dump.kind:
-            raise DumpFailed(f"the commands of schedule {schedule!r} are not those that have made {name!r}")
+            raise DumpFailed(f"the commands of schedule {schedule!r} differ from those that created {name!r}")
         progress = _Progress()
         with self._commands.reserve(request.volume):
             try:
@@ -215,9 +215,9 @@ class DumpRestores:
         if lack := await self._data.explain_lack(request.volume):
             if request.require_undo:
                 raise VolumeStorageFull(f"nothing was changed, because the current data cannot be kept: {lack}")
-            return "", f"The data from before was not kept: {lack}"
+            return "", f"The previous data was not kept: {lack}"
         undo_id, state = await self._data.keep(request.volume, f"the restore of {request.backup}"), self._fsm.state
-        return undo_id, f"The data from before is kept {describe_keeping(state, state.volumes[request.volume])}"
+        return undo_id, f"The previous data is kept {describe_keeping(state, state.volumes[request.volume])}"
 
     def _require_ended(self, volume: str, engine_name: str) -> None:
         copy = find_live_copy(self._fsm.state, volume, self._provider.node_id)
@@ -253,10 +253,10 @@ class DumpRestores:
         if progress.load.is_atomic:
             return "The database has all of its old data, or all of the dump if the failure came at the very end"
         if not progress.load.undo_id:
-            return "The volume may have only a part of the dump, and the data from before was not kept"
+            return "The volume may have only part of the dump, and the previous data was not kept"
         if copy is not None and copy_id(copy.engine_name) == progress.load.undo_id:
-            return "The volume has its data from before again, and its apps restart with it"
-        return f"The volume may have only a part of the dump: the data from before is kept copy {progress.load.undo_id}"
+            return "The volume was rolled back to its previous data, and its apps restart with it"
+        return f"The volume may have only part of the dump: the previous data is in kept copy {progress.load.undo_id}"
 
 
 def survey_dump(dump: Dump | None, read: IO[bytes]) -> tuple[int, dict[str, str]]:

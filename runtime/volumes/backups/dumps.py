@@ -84,7 +84,7 @@ class DumpCommands:
     def reserve(self, volume: str) -> Iterator[None]:
         """Keep other dumps and restores off a volume: a dump of half a restore would look whole. Raises VolumeBusy."""
         if volume in self._reserved:
-            raise VolumeBusy(f"a dump of volume {volume!r} is being made or restored")
+            raise VolumeBusy(f"a dump of volume {volume!r} is being created or restored")
         self._reserved.add(volume)
         try:
             yield
@@ -118,7 +118,7 @@ class DumpCommands:
         mark, env = secrets.token_hex(16), build_environment(dump.preset, self._state().resolve_spec(task))
         with self.reserve(volume):
             if (copy := find_live_copy(self._state(), volume, self._node_id)) and copy.load:
-                raise VolumeBusy(f"volume {volume!r} is being repaired after a restore that was cut off")
+                raise VolumeBusy(f"volume {volume!r} is being repaired after an interrupted restore")
             async with self._start(task, build_dump_command(dump, mark), env) as command:
                 yield _Output(command, mark.encode(), compression, stderr)
 
@@ -144,7 +144,7 @@ class DumpCommands:
                         given_bytes -= len(piece)
                         return
                 if given_bytes != size_bytes:
-                    raise DumpFailed("the stored dump has changed while it was read")
+                    raise DumpFailed("the stored dump changed while it was read")
             except Exception as error:
                 failure = error
                 scope.cancel()
@@ -164,7 +164,7 @@ class DumpCommands:
                 raise failure
             await _require_success(command)
             if given_bytes != size_bytes:
-                raise DumpFailed("the command has ended before it has read the whole dump")
+                raise DumpFailed("the command exited before it read the whole dump")
 
     async def call_preset(
         self, preset: str, action: str, task: Task, stderr: StderrTail, variables: Mapping[str, str] | None = None
@@ -182,7 +182,7 @@ class DumpCommands:
     def check(self, spec: BackupSpec, task: Task) -> Dump:
         """Return the schedule's dump, if its commands may run in `task`."""
         if spec.dump is None:
-            raise DumpFailed(f"schedule {spec.name!r} makes no dumps")
+            raise DumpFailed(f"schedule {spec.name!r} does not create dumps")
         if reason := explain_unapproved(self._state(), spec, task):
             raise DumpFailed(reason)
         return spec.dump
@@ -220,7 +220,7 @@ class _Output(AsyncIterator[bytes]):
             data = await _receive_stdout(self._command, self._stderr)
             if not data:
                 await _require_success(self._command)
-                raise DumpFailed("the output of the command was cut off")
+                raise DumpFailed("the output of the command was truncated")
             self._waiting += data
             self._is_done = self._waiting.endswith(self._mark)
         # The last bytes may be the beginning of the mark.
@@ -235,10 +235,10 @@ class _Output(AsyncIterator[bytes]):
         with _translate_engine_errors():
             await self._command.send(b"\n")
         if await _receive_stdout(self._command, self._stderr):
-            raise DumpFailed("the command has left a process behind that still prints")
+            raise DumpFailed("the command left a background process that still writes output")
         await _require_success(self._command)
         if not self._size_bytes:
-            raise DumpFailed("the command has printed nothing")
+            raise DumpFailed("the command produced no output")
 
 
 async def _receive_stdout(command: ExecStream, stderr: StderrTail) -> bytes:
@@ -253,9 +253,9 @@ async def _require_success(command: ExecStream) -> None:
     with _translate_engine_errors():
         status = await command.exit_code()
     if status is None:
-        raise DumpFailed("the connection to the command was cut off")
+        raise DumpFailed("the connection to the command was lost")
     if status != 0:
-        raise DumpFailed(f"the command has failed with status {status}")
+        raise DumpFailed(f"the command failed with status {status}")
 
 
 @contextmanager
@@ -263,4 +263,4 @@ def _translate_engine_errors() -> Iterator[None]:
     try:
         yield
     except EngineError as error:
-        raise DumpFailed(f"the command could not be run to its end: {error}") from error
+        raise DumpFailed(f"the command did not complete: {error}") from error

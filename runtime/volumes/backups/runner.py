@@ -42,7 +42,7 @@ class _Turn:
         self.delay = ""
 
     def describe_timeout(self, timeout: Duration) -> str:
-        return f"not begun within {timeout}: {self.delay}" if self.delay else f"not finished within {timeout}"
+        return f"not started within {timeout}: {self.delay}" if self.delay else f"not finished within {timeout}"
 
 
 class BackupRunner:
@@ -100,7 +100,7 @@ class BackupRunner:
     @asynccontextmanager
     async def _take_turn(self, schedule: BackupSchedule, run: BackupRun, turn: _Turn) -> AsyncIterator[None]:
         if (schedule.name, run) in (self._interrupted or ()) and trio.current_time() < self._resume_at_s:
-            turn.delay = f"the daemon of node {self._node_id} has crashed during it, so it was postponed"
+            turn.delay = f"the daemon of node {self._node_id} crashed during the backup, so it was postponed"
             log.warning("backup_postponed", schedule=schedule.name, pause_s=self._pause_s, reason="the daemon crashed")
             await trio.sleep_until(self._resume_at_s)
         turn.delay = f"node {self._node_id} was busy with other backups; give the schedule another time or timeout"

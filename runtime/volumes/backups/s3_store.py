@@ -532,7 +532,7 @@ class S3Store:
             if error.operation_name == "DeleteObject" and (status == _FORBIDDEN or code in _CANNOT_DELETE):
                 kind = DeletionRefused
             raise (ObjectMissing if code == "NoSuchKey" else kind)(
-                f"{where}: {error.operation_name} was answered {code}: {answer.get('Message', '')}"
+                f"{where}: {error.operation_name} failed with {code}: {answer.get('Message', '')}"
             ) from error
         except (
             exceptions.ConnectionError,

@@ -160,7 +160,7 @@ class VolumeBackups:
             if witness is not None and isinstance(pieces, ArchivePieces) and pieces.is_snapshot:
                 await witness.note_snapshot()
             if self._data.line(spec.volume) != line:
-                raise VolumeBusy(f"volume {spec.volume!r} has got other data meanwhile")
+                raise VolumeBusy(f"the data of volume {spec.volume!r} was replaced during the backup")
             if increment is None:
                 size_bytes = await write_stored(store, name, pieces, key)
             else:
@@ -361,7 +361,7 @@ class VolumeBackups:
         try:
             return self._unseal(sealed)
         except CryptoError as error:
-            raise StoreError(f"the {field} was sealed by another cluster: set it in the schedule again") from error
+            raise StoreError(f"the {field} was encrypted by another cluster: set it in the schedule again") from error
 
 
 async def _find_last(store: BackupStore, volume: str, owner: str) -> BackupName | None:

@@ -160,7 +160,7 @@ class FenceKeeper(Fences):
         now_s, before = trio.current_time(), self._closed
         self._closed = {each.task_id for each in self._networks.by_number.values() if each.is_closed(now_s)}
         for task_id in sorted(self._closed - before):
-            log.warning("replica_fenced", task=task_id, reason="nobody has renewed the lease on its volumes")
+            log.warning("replica_fenced", task=task_id, reason="the lease on its volumes has expired")
         # An old writer's fence ends with its containers, which must not read as if it had opened.
         for task_id in sorted((before - self._closed) & {each.task_id for each in self._networks.by_number.values()}):
             log.info("replica_no_longer_fenced", task=task_id)
@@ -349,7 +349,7 @@ class FenceKeeper(Fences):
     async def starting(self, task_id: str, engine_id: str, spec: AppSpec) -> AsyncIterator[None]:
         replica, volumes = labels.replica_of(task_id), frozenset(mount.name for mount in spec.all_volumes)
         if labels.name_beside(task_id) == HOLDER and replica in map(labels.replica_of, self._starts):
-            raise NetworkNotReady("waits for a container that was let into the previous network")
+            raise NetworkNotReady("waits for a container that is still in the previous network")
         if not volumes:
             yield
             return

@@ -84,7 +84,7 @@ class LinuxKernel:
     def open(self, container: ContainerState, network: int) -> NftFence:
         def open_socket() -> socket.socket:
             if _identify_network(_THREAD) != network:
-                raise ProcessLookupError(0, "the container has ended")
+                raise ProcessLookupError(0, "the container has exited")
             return netlink.open_socket()
 
         assert container.pid is not None

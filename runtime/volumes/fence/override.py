@@ -23,7 +23,7 @@ class OverrideFile:
     def take(self) -> bool:
         with suppress(FileNotFoundError):
             self.asked.rename(self.taken)
-            log.warning("fences_overridden", reason="an admin lets the writers serve until a leader answers")
+            log.warning("fences_overridden", reason="an admin has lifted the fence until a leader responds")
         return self.taken.exists()
 
     def end(self) -> None:

@@ -97,7 +97,7 @@ def expects_fence(state: State, volume: str) -> bool:
 def check_runtime(runtime: str) -> None:
     """Raise FenceError unless containers use the host's network stack. Those of gVisor and Kata have their own."""
     if runtime and not any(name in runtime for name in _PLAIN_RUNTIMES):
-        raise FenceError(f"the engine's runtime {runtime!r} may send packets past the kernel's rules")
+        raise FenceError(f"the engine's runtime {runtime!r} may bypass the kernel's packet filter")
 
 
 def is_granted(needed: frozenset[str], grants: Mapping[str, float], length_s: float) -> bool:

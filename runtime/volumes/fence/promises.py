@@ -97,5 +97,5 @@ class Promises:
             if group is None or group.failover is None or group.failover.id != request.failover:
                 raise VolumeBusy(f"node {self._node_id} does not know of this failover")
             if max(map(self._measure_rest_s, group.keys.values()), default=-math.inf) > 0:
-                raise VolumeBusy(f"node {group.writer} may still serve on the word of node {self._node_id}")
+                raise VolumeBusy(f"node {group.writer} may still hold a lease from node {self._node_id}")
         return await self._prepare_rounds(request)

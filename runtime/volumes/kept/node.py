@@ -126,7 +126,7 @@ class KeptFiles:
         await self._store.pool.open()
         base, skipped = self._locate_base(copy.base), copy.base.databases
         if "" not in skipped and not base.exists():
-            raise VolumeNotHere("its node no longer has the snapshot that took over")
+            raise VolumeNotHere("its node no longer has the snapshot that was promoted")
         found = list_changes(self._locate(copy), base, skipped, trio.from_thread.check_cancelled)
         async with self._comparing:
             changes = await trio.to_thread.run_sync(lambda: sorted(islice(found, MOST_CHANGES + 1), key=_rank))

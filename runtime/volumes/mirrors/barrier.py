@@ -96,7 +96,7 @@ class Barrier:
         async with progress.polling:
             while progress.confirmed_s < ticket.at_s:
                 if progress.failures != failures:
-                    raise VolumeUnreachable(f"node {group.writer} does not confirm writes")
+                    raise VolumeUnreachable(f"node {group.writer} does not acknowledge writes")
                 await self._poll(group.writer, ticket, progress)
             return progress.intact_since_s
 

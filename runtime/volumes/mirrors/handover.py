@@ -184,7 +184,7 @@ class HandoverSteps:
 
         await wait_first(deliver, lose_patience)
         if not delivered:
-            raise _GivenUp(link.problem or f"node {link.node_id} has not answered for {patience_s:g} s")
+            raise _GivenUp(link.problem or f"node {link.node_id} has not responded for {patience_s:g} s")
         return delivered[0]
 
     async def _wait_for_tasks(self) -> None:

@@ -112,10 +112,10 @@ def _snapshot_together(pairs: list[tuple[Path, Path]]) -> None:
 
 def _refuse_nested(subvolume: Path) -> None:
     if not btrfs.is_subvolume(subvolume):
-        raise OSError(f"the data is missing: {subvolume} is no btrfs subvolume")
+        raise OSError(f"the data is missing: {subvolume} is not a btrfs subvolume")
     if not btrfs.has_nested(subvolume):
         return
     inner = next(btrfs.find_subvolumes(subvolume), subvolume)
     raise NestedSubvolume(
-        f"{inner} is a btrfs subvolume, which copies would lack: replace it by a plain directory, or delete it"
+        f"{inner} is a btrfs subvolume, which is not replicated: replace it with a plain directory, or delete it"
     )

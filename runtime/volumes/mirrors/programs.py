@@ -43,7 +43,7 @@ class Program:
         if not (status := await self._process.wait()):
             return
         if status < 0:
-            raise ProgramFailed(f"`btrfs {self._verb}` was ended by signal {-status}", blames_stream=False)
+            raise ProgramFailed(f"`btrfs {self._verb}` was killed by signal {-status}", blames_stream=False)
         self._errors.seek(0)
         lines = self._errors.read().decode(errors="replace").splitlines()
         text = "; ".join(line.removeprefix("ERROR: ") for line in lines if line and not line.startswith("Chroot to"))

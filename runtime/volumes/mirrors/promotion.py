@@ -63,12 +63,12 @@ class Promoter:
         await self._open()
         group, node_id = self._provider.state().volume_groups.get(request.group), self._provider.node_id
         if group is None or group.epoch != request.epoch or node_id not in group.mirror_ids:
-            raise VolumeBusy(f"node {node_id} is not to have a copy of the volumes any more")
+            raise VolumeBusy(f"node {node_id} is no longer assigned a replica of the volumes")
         rounds: dict[str, HeldRound] = {}
         for volume, key in group.keys.items():
             held = self._store.get_round(key)
             if held is None or held.id != request.rounds.get(volume):
-                raise VolumeNotHere(f"node {node_id} does not have that state of volume {volume!r}")
+                raise VolumeNotHere(f"node {node_id} does not have that snapshot of volume {volume!r}")
             rounds[key] = held
         # A user may delete the copies of an attempt that was given up, so the next attempt needs other names.
         attempt = f"{group.epoch} {group.failover and group.failover.id} {group.handover and group.handover.since_s}"

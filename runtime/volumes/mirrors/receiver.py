@@ -74,7 +74,7 @@ class Receiver:
         if group is None or (group.writer, group.epoch, group.keys) != (peer, follow.epoch, follow.keys):
             raise _Refused(f"node {peer} is not known as the writer of these volumes")
         if self._node_id not in group.mirror_ids:
-            raise _Refused("this node is not to have a copy")
+            raise _Refused("this node is not assigned a replica")
 
     async def _receive_rounds(self, peer: str, follow: Follow, wire: Wire) -> None:
         self._check_writer(peer, follow)
@@ -112,11 +112,11 @@ class Receiver:
                 snapshot = self._store.get_folder(part.key) / part.snapshot
                 report = Reply(stamp=read_stamp(), is_verifying=True)
                 if await self._health.find_damage(snapshot, keep_alive=partial(wire.send, report)) is not None:
-                    raise OSError("the new copy is damaged, too")
+                    raise OSError("the new replica is damaged, too")
 
     async def _receive_snapshots(self, offer: Offer, held: dict[str, list[str]], wire: Wire) -> None:
         if sorted(part.key for part in offer.parts) != sorted(held):
-            raise _Refused("the round has other volumes than the group")
+            raise _Refused("the sync and the group have different volumes")
         if any(part.is_sent == (part.snapshot in held[part.key]) for part in offer.parts):
             raise _Refused("the writer expects other snapshots on this node")
         sent = [part for part in offer.parts if part.is_sent]
@@ -149,7 +149,7 @@ class Receiver:
                         await program.finish()
                         info = await self._store.run_blocking(btrfs.read_info, folder / part.snapshot)
                         if not (is_last and info.read_only and info.received_uuid == part.uuid):
-                            raise _Refused("`btrfs receive` has ended without the whole snapshot")
+                            raise _Refused("`btrfs receive` exited before the snapshot was complete")
                     await wire.send(Reply(stamp=read_stamp()))
 
     async def _make_room(self) -> OSError | None:

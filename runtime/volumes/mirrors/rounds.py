@@ -221,7 +221,7 @@ class Rounds:
                 self._has_frozen = bool(switches)
                 return taken
             self._are_all_changing = False
-        raise OSError("the volumes change too fast to be copied at one instant")
+        raise OSError("the volumes change too fast for a consistent snapshot")
 
     async def _try(self, not_before_s: float) -> Round | None:
         earlier = {} if self._newest is None else self._newest.snapshots

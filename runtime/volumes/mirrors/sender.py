@@ -151,11 +151,11 @@ class Link:
             self._bad_streams += error.blames_stream
             self._note_failure(f"on node {self.node_id}: {error}")
         except VolumeError as error:
-            self._note_failure(f"node {self.node_id} has newer data than the writer, and cannot keep it aside: {error}")
+            self._note_failure(f"node {self.node_id} has newer data than the writer, and cannot retain it: {error}")
         except trio.TooSlowError:
-            self._note_failure(f"node {self.node_id} takes no data")
+            self._note_failure(f"node {self.node_id} does not accept data")
         except (PeerError, FrameError) as error:
-            self._note_failure(f"node {self.node_id} does not answer: {error}")
+            self._note_failure(f"node {self.node_id} does not respond: {error}")
         if self.failed_s - self.failing_s >= AWAY_S:
             await self._rounds.give_way(self.node_id)
 

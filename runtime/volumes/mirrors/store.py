@@ -112,7 +112,7 @@ class MirrorStore:
             return {}
         except msgspec.DecodeError as error:
             raise OSError(
-                errno.EBADMSG, f"the record of rounds is damaged: {error}", str(self._locate_taken(key))
+                errno.EBADMSG, f"the sync history is damaged: {error}", str(self._locate_taken(key))
             ) from error
 
     async def write_taken(self, key: str, taken: Mapping[str, int]) -> None:
@@ -242,7 +242,7 @@ def lock_folder(folder: Path) -> Iterator[int]:
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            raise OSError(errno.EBUSY, "an earlier `btrfs receive` has not ended yet", str(folder)) from None
+            raise OSError(errno.EBUSY, "an earlier `btrfs receive` is still running", str(folder)) from None
         yield descriptor
     finally:
         os.close(descriptor)
@@ -254,7 +254,7 @@ def _read_record(path: Path) -> dict[str, Received]:
     except FileNotFoundError:
         return {}
     except msgspec.DecodeError as error:
-        raise OSError(errno.EBADMSG, f"the record of copies is damaged: {error}", str(path)) from error
+        raise OSError(errno.EBADMSG, f"the list of replicas is damaged: {error}", str(path)) from error
 
 
 def _remove_unfinished(folder: Path, recorded: Collection[str]) -> list[str]:

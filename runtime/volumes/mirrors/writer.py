@@ -149,5 +149,5 @@ class GroupWriter:
         try:
             containers = await self._deps.engine.list({})
         except EngineError as error:
-            raise OSError(f"the container engine does not answer: {error}") from error
+            raise OSError(f"the container engine does not respond: {error}") from error
         return await self._deps.store.run_blocking(find_switches, containers, set(self._engine_names.values()))

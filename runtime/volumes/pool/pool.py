@@ -36,7 +36,7 @@ RETRY_S = 5.0
 _UPKEEP_S = 60.0
 _MIB = 1 << 20
 _FOLDERS = ("volumes", "mirrors", "tmp")
-_READ_ONLY = "btrfs has made the pool read-only after an error: see `dmesg`, mend the disk, and restart the machine"
+_READ_ONLY = "btrfs has made the pool read-only after an error: see `dmesg`, repair the disk, and restart the machine"
 
 
 class PoolUnavailable(Exception):

@@ -86,7 +86,7 @@ class PooledVolumes:
                 await self._engine.remove_volume(volume.name)
             except VolumeInUse as error:
                 raise EngineError(
-                    f"the engine's volume {volume.name} leads to {found.path}, but the data is in {volume.path}:"
+                    f"the engine's volume {volume.name} points to {found.path}, but the data is in {volume.path}:"
                     " remove the containers that use it"
                 ) from error
             await self._engine.create_volume(volume.name, labels=volume.labels, options=options)

@@ -66,7 +66,7 @@ async def test_an_address_of_this_machine_is_found_on_any_interface():
         ("192.0.2.255", None, "broadcast"),
         ("198.51.100.1", None, "no interface with a subnet"),
         ("192.0.2.50", "eth9", "no interface eth9"),
-        ("192.0.2.50", "lo", "no Ethernet"),
+        ("192.0.2.50", "lo", "not an Ethernet"),
     ],
 )
 async def test_an_address_that_cannot_be_held_says_why(address, interface, problem):
@@ -75,9 +75,9 @@ async def test_an_address_that_cannot_be_held_says_why(address, interface, probl
 
 async def test_a_link_that_is_down_does_not_make_an_address_free():
     sh("ip link set eth0 down")
-    assert "cannot ask" in (await probe(ProbeRequest("192.0.2.8"))).problem
+    assert "cannot probe" in (await probe(ProbeRequest("192.0.2.8"))).problem
 
 
 async def test_a_link_without_a_carrier_does_not_make_an_address_free():
     sh("ip link add eth1 type veth peer name unplugged; ip address add 203.0.113.7/24 dev eth1; ip link set eth1 up")
-    assert "cannot ask" in (await probe(ProbeRequest("203.0.113.8"))).problem
+    assert "cannot probe" in (await probe(ProbeRequest("203.0.113.8"))).problem

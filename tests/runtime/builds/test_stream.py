@@ -54,4 +54,4 @@ async def test_the_context_and_the_events_arrive(caller: str, reachable: bool) -
 
 async def test_a_node_that_does_not_answer_ends_the_build_with_an_error() -> None:
     events = await build_on_n1("n2", reachable=False)
-    assert events == [BuildEvent(error="the build on node n1 broke off: n1: connection refused")]
+    assert events == [BuildEvent(error="the build on node n1 was interrupted: n1: connection refused")]

@@ -219,7 +219,7 @@ async def test_a_deleted_object_is_reported_once(scene):
         deleted.unlink()
         await scene.back_up()
         await scene.back_up()
-    assert scene.gaps == ["WAL was deleted from the target, so some times may be lost"]
+    assert scene.gaps == ["WAL was deleted from the target, so the recovery window may have gaps"]
     assert not await scene.can_restore(lost_s)
 
 
@@ -267,7 +267,7 @@ async def test_data_that_went_back_is_not_written_over_its_archive(scene):
         await scene.send(3 * SEGMENT)
     chunks, scene.server = scene.list_chunks(), FakeServer()
     async with scene.archiving() as archiver:
-        assert "went back" in archiver.status.problem
+        assert "was reverted" in archiver.status.problem
     assert scene.renewals
     assert scene.list_chunks() == chunks
 
@@ -317,4 +317,4 @@ async def test_a_deleted_object_is_reported_after_an_interruption(scene, meanwhi
     if meanwhile == "the daemon restarts":
         async with scene.archiving() as archiver:
             await archiver.flush()
-    assert scene.gaps == ["WAL was deleted from the target, so some times may be lost"]
+    assert scene.gaps == ["WAL was deleted from the target, so the recovery window may have gaps"]

@@ -30,7 +30,7 @@ async def test_a_server_on_another_node_is_refused(tmp_path):
     site = make_site()
     site.confirm("n2")
     [task] = site.state.tasks.values()
-    with pytest.raises(VolumeNotHere, match="has lost the WAL"):
+    with pytest.raises(VolumeNotHere, match="received WAL is missing"):
         await resume(site.state, tmp_path, task.id)
 
     moved = replace(site.state, tasks=site.state.tasks.set(task.id, replace(task, node_id="n3")))
@@ -43,11 +43,11 @@ async def test_a_former_writer_is_refused_during_and_after_a_failover(tmp_path):
     site.confirm("n2")
     [former] = site.state.tasks
     site.lose_writer()
-    with pytest.raises(VolumeBusy, match="n1 counts as lost"):
+    with pytest.raises(VolumeBusy, match="n1 is marked as lost"):
         await resume(site.state, tmp_path, former)
 
     site.accepted(site.make_failover("n2"))
     site.arrange("n3", writer="n2")
     site.accepted(c.OpenWalStream("db", "n2", "n3"))
-    with pytest.raises(VolumeBusy, match="does not know of this stream"):
+    with pytest.raises(VolumeBusy, match="does not know this WAL stream"):
         await resume(site.state, tmp_path, former)

@@ -54,7 +54,7 @@ class Parts:
 
     async def unpack(self, name, copy, pieces):
         if pieces:
-            raise ArchiveRefused("not a whole archive")
+            raise ArchiveRefused("incomplete archive")
 
     @asynccontextmanager
     async def make_folder(self):

@@ -61,7 +61,7 @@ async def test_the_end_of_psql_is_explained_by_its_last_words():
 async def test_a_silent_server_ends_the_session(autojump_clock):
     async with open_session(Psql(), "e") as session:
         began_s = trio.current_time()
-        with pytest.raises(SessionLost, match="does not answer"):
+        with pytest.raises(SessionLost, match="does not respond"):
             await session.ask("hold")
         assert trio.current_time() - began_s == pytest.approx(ANSWER_S)
 

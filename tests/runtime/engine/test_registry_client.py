@@ -86,10 +86,10 @@ async def test_a_real_registry(tmp_path, tokens, tls):
                     await pull(RegistryClient(http, registry.host, *LOGIN))
             with pytest.raises(NotInRegistry, match=r"\(404\): manifest unknown"):
                 await ann.fetch_manifest("team/web", "2")
-            with pytest.raises(AccessRefused, match=r"without a login \(401\): authentication required"):
+            with pytest.raises(AccessRefused, match=r"without credentials \(401\): authentication required"):
                 await pull(nobody)
             words = "incorrect username or password" if tokens else "authentication required"
-            with pytest.raises(AccessRefused, match=rf"refused the login \(401\): {words}"):
+            with pytest.raises(AccessRefused, match=rf"refused the credentials \(401\): {words}"):
                 await pull(RegistryClient(http, registry.host, "ann", "wrong"))
 
 
@@ -173,7 +173,7 @@ async def test_a_login_is_never_sent_in_plain_text(host, realm):
         assert "Authorization" not in request.headers
         return challenge(f'Bearer realm="{realm}",service="x"')
 
-    with pytest.raises(RegistryError, match=f"its login would go to {realm} in plain text"):
+    with pytest.raises(RegistryError, match=f"its credentials would go to {realm} in plain text"):
         await pull(connect(handle, *LOGIN, host=host))
 
 

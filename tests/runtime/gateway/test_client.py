@@ -119,9 +119,9 @@ async def test_a_node_that_does_not_answer_is_named() -> None:
     async with pair() as it:
         it.net.unreachable.add("n1")
         gateway = it.gateways["n2"]
-        with pytest.raises(NodeUnreachable, match="node n1 does not answer"):
+        with pytest.raises(NodeUnreachable, match="node n1 does not respond"):
             await gateway.stats(it.task)
-        with pytest.raises(NodeUnreachable, match="node n1 does not answer"):
+        with pytest.raises(NodeUnreachable, match="node n1 does not respond"):
             async with gateway.logs(it.task):
                 pass
 
@@ -131,7 +131,7 @@ async def test_invalid_requests_and_answers_of_a_peer_are_rejected() -> None:
         async with it.net.channel("n2").open_stream("n1", "container.logs", {"tail": "x"}) as stream:
             assert b"invalid request" in await stream.receive()
         it.net.channel("n1")._calls["container.stats"] = _invalid_answer
-        with pytest.raises(GatewayError, match="invalid answer from node n1"):
+        with pytest.raises(GatewayError, match="invalid response from node n1"):
             await it.gateways["n2"].stats(it.task)
 
 

@@ -149,7 +149,7 @@ def test_nothing_is_checked_before_post_start_has_succeeded() -> None:
         (Health.UNHEALTHY, "startup_check: no", False, ("startup_check",)),
         (Health.STARTING, "readiness_check: no", False, ("health_check", "readiness_check")),
         (Health.UNREADY, "readiness_check: no", False, ("health_check", "readiness_check")),
-        (Health.HEALTHY, "the container engine does not answer", False, ("health_check", "readiness_check")),
+        (Health.HEALTHY, "the container engine does not respond", False, ("health_check", "readiness_check")),
     ],
 )
 def test_a_restarted_daemon_continues_with_the_check_that_was_due(

@@ -148,7 +148,7 @@ async def test_a_stored_header_that_cannot_be_sent_fails_the_probe(headers: dict
 async def test_a_probe_without_an_answer_in_time_fails(autojump_clock: MockClock) -> None:
     async with _server(None) as port:
         result = await Probes(FakeEngine()).probe(_target(port), timeout_s=2.0)
-    assert result == ProbeResult("no answer within 2 s")
+    assert result == ProbeResult("no response within 2 s")
 
 
 async def test_an_accepted_connection_passes_and_a_closed_port_fails() -> None:

@@ -280,10 +280,10 @@ async def test_an_image_on_the_disk_is_no_permission(bench: Bench, monkeypatch: 
 
     assert await use("shop") == []
     assert await use("shop") == ["missing"]
-    with pytest.raises(ImageNotFound, match="other namespaces pulled it with their logins"):
+    with pytest.raises(ImageNotFound, match="other namespaces pulled it with their credentials"):
         await use("blog", "never")
     for name in (f"sha256:{'a' * 64}", "a" * 12, f"web@sha256:{'a' * 64}", "ghcr.io/web:2"):
-        with pytest.raises(ImageNotFound, match="other namespaces pulled it with their logins"):
+        with pytest.raises(ImageNotFound, match="other namespaces pulled it with their credentials"):
             await use("blog", "never", name)
     assert await use("blog", "never", "web:local") == ["never"], "also loaded on the node, under its own name"
     assert await use("blog") == ["missing", "always"]

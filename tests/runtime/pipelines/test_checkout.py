@@ -89,9 +89,9 @@ async def test_logins(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with GitServer(tmp_path, login="ann:secret") as git:
         monkeypatch.setenv("GIT_SSL_CAINFO", str(git.certificate))
         git.push("One", {"a": "1"})
-        with pytest.raises(CheckoutFailed, match="needs a login: expected one in repository_secret"):
+        with pytest.raises(CheckoutFailed, match="requires credentials: set repository_secret"):
             await _at(git.url).check_out("main", None, _new(tmp_path / "none"), _ignore)
-        with pytest.raises(CheckoutFailed, match="refuses the login in repository_secret"):
+        with pytest.raises(CheckoutFailed, match="rejects the credentials in repository_secret"):
             await _at(git.url, "ann:wrong").check_out("main", None, _new(tmp_path / "wrong"), _ignore)
         found = await _at(git.url, "ann:secret").check_out("main", None, _new(tmp_path / "right"), _ignore)
         assert found.message == "One"
@@ -113,7 +113,7 @@ async def test_a_repository_that_has_moved(tmp_path: Path, monkeypatch: pytest.M
         assert (await _at(old, "ann:secret").newest(PipelineSpec(repository_url=old), tmp_path)).hash == new
         with GitServer(tmp_path) as other:
             git.moved_to = other.url.rpartition("/")[0]
-            with pytest.raises(CheckoutFailed, match="the login is only for the server in the URL"):
+            with pytest.raises(CheckoutFailed, match="the credentials are only sent to the server in the URL"):
                 await _at(old, "ann:secret").newest(PipelineSpec(repository_url=old), tmp_path)
         assert other.logins == [None], "another port is another server"
 

@@ -69,7 +69,7 @@ def test_a_run_without_a_known_commit_is_waited_for() -> None:
     pipeline = feed.state.pipelines["web-1"]
     assert poller.command_for(feed.state, pipeline, Commit(NEW)) is None
     feed.accepted(c.AdvancePipelineRun(run_id=outcome.run_id, attempt=0, step="clone"))
-    feed.accepted(c.EndPipelineRun(run_id=outcome.run_id, attempt=0, reason="clone: the server did not answer"))
+    feed.accepted(c.EndPipelineRun(run_id=outcome.run_id, attempt=0, reason="clone: the server did not respond"))
     assert poller.command_for(feed.state, pipeline, Commit(NEW)) is not None
 
 

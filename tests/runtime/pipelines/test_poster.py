@@ -111,7 +111,7 @@ async def test_a_status_follows_a_renamed_repository(code: int, location: str) -
 async def test_a_token_follows_no_redirect_to_another_server(kind: str, location: str) -> None:
     server = Server(lambda _: httpx2.Response(307, headers={"location": location}))
     error = await server.post(_status(kind))
-    assert "the token is only for itself" in str(error)
+    assert "the token is only sent to the original server" in str(error)
     assert len(server.requests) == 1
 
 

@@ -68,7 +68,7 @@ async def test_a_start_that_gets_no_answer_leaves_no_process_with_its_ports(hapr
 
     async def stay_silent(command):
         await trio.sleep(1)
-        raise ProxyError("haproxy does not answer")
+        raise ProxyError("haproxy does not respond")
 
     monkeypatch.setattr(haproxy, "ask", stay_silent)
     monkeypatch.setattr("runtime.proxy.haproxy._COMMAND_TIMEOUT_S", 1.5)

@@ -105,7 +105,7 @@ def test_operations_wait_for_the_engine_and_then_start_at_once() -> None:
     bench.none(EnsureImage, Create)
     assert bench.status.state is TaskState.ASSIGNED
     bench.give(EngineAway("refused"))
-    assert bench.status.message == "the container engine does not answer: refused"
+    assert bench.status.message == "the container engine does not respond: refused"
     assert bench.only(Report).status == bench.status
     bench.give(EngineBack())
     assert bench.only(EnsureImage)

@@ -258,7 +258,7 @@ def test_a_damaged_tar_in_a_whole_gzip_file_is_rejected(tmp_path: Path, damage: 
         "second archive": whole + whole,
         "disk image": bytes(1024) + b"superblock" * 1000,
     }[damage]
-    with pytest.raises(ArchiveError, match="not a whole archive"):
+    with pytest.raises(ArchiveError, match="incomplete archive"):
         read_archive(tmp_path, io.BytesIO(gzip.compress(data)))
 
 

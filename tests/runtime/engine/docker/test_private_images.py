@@ -49,10 +49,12 @@ async def test_a_private_image(docker: Docker, tmp_path: Path, tokens: bool) -> 
             return (await pulls.ensure(ImageRequest(image, namespace), lambda _: None)).pulled
 
         host = registry.host
-        with pytest.raises(RegistryRefused, match=f"{host} refuses the login of secret 'ours': ") as refused:
+        with pytest.raises(RegistryRefused, match=f"{host} rejects the credentials of secret 'ours': ") as refused:
             await pull()
         assert "wrong" not in str(refused.value)
-        with pytest.raises(RegistryRefused, match=f"namespace 'blog' has no login for {host}: `hivemind registry"):
+        with pytest.raises(
+            RegistryRefused, match=f"namespace 'blog' has no credentials for {host}: `hivemind registry"
+        ):
             await pull("blog")
         with pytest.raises(RegistryRefused):
             await engine.look_up(image, login=logins.login)

@@ -35,7 +35,7 @@ def test_a_silent_node_is_reported_after_several_rounds_until_it_answers() -> No
     assert probes.problems(plan, 1450) == ()
     _rounds(probes, plan, 1)
     assert probes.problems(plan, 1450) == (
-        "n2 does not answer through the overlay: is 4789/udp open between 10.0.0.2 and 10.0.0.3?",
+        "n2 does not respond through the overlay: is 4789/udp open between 10.0.0.2 and 10.0.0.3?",
     )
     probes.record_answer(("n2", Length.SHORT))
     assert probes.problems(plan, 1450) == (

@@ -175,7 +175,7 @@ async def test_a_restore_reports_the_status_and_stderr(node: Node) -> None:
         await node.restore(await node.make())
     node.restart_app()
     node.schedule(restore="true")
-    with pytest.raises(DumpFailed, match="before it has read the whole dump"):
+    with pytest.raises(DumpFailed, match="before it read the whole dump"):
         await node.restore(await node.make())
 
 
@@ -236,7 +236,7 @@ async def test_dumps_and_archives_are_kept_apart(node: Node) -> None:
     node.schedule("tar -c rows", "touch started")
     dump = await node.make()
     assert node.list_files() == [archive, dump]
-    with pytest.raises(DumpFailed, match="not those that have made"):
+    with pytest.raises(DumpFailed, match="differ from those that created"):
         await node.restore(archive)
     with pytest.raises(ArchiveRefused, match="is a dump"):
         await node.backups.restore("s", dump, "v")
@@ -422,7 +422,7 @@ async def test_a_restore_is_undone(node: Node) -> None:
 
 async def test_a_restore_that_fails_halfway_brings_the_old_data_back(node: Node) -> None:
     name, _ = await load_into_volume(node, "rm today; touch half; exit 1")
-    with pytest.raises(DumpFailed, match="has its data from before again"):
+    with pytest.raises(DumpFailed, match="was rolled back to its previous data"):
         await node.restore(name)
     assert await node.host.rows("v") == {"today"}
     assert find_undo(node.feed.state, node.feed.state.volumes["v"]) is None, "no undo leads to the half"
@@ -436,7 +436,7 @@ async def test_without_room_a_restore_says_so_and_is_refused_only_on_request(nod
         await node.restores.restore(replace(request, require_undo=True))
     assert await node.host.rows("v") == {"today"}
     assert "was not kept" in (await node.restores.restore(request)).remark
-    with pytest.raises(DumpFailed, match="only a part"):
+    with pytest.raises(DumpFailed, match="only part"):
         await node.restores.restore(request)
     assert "restore-failed.v" in node.feed.state.alerts
 

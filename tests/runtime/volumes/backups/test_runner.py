@@ -175,7 +175,7 @@ async def test_a_run_that_gets_no_turn_says_so(world: Any, autojump_clock: Any) 
         await proposer.propose(c.TriggerBackup(name))
         await trio.sleep(pause_s)
     assert played.begun == [("a", 1), ("b", 1)], "a short timeout shortens the wait for a spare slot"
-    assert feed.state.backup_schedules["c"].last.error.startswith("not begun within 1m: node n1 was busy")
+    assert feed.state.backup_schedules["c"].last.error.startswith("not started within 1m: node n1 was busy")
 
 
 @pytest.mark.parametrize(("crashes", "pause_s"), [(1, 10), (3, 300), (50, 3600)])

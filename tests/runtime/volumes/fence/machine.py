@@ -178,4 +178,4 @@ class Machine:
 
 
 async def _refuse(node_id, request):
-    raise VolumeUnreachable(f"node {node_id} does not answer")
+    raise VolumeUnreachable(f"node {node_id} does not respond")

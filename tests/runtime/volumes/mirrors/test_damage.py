@@ -68,7 +68,7 @@ async def test_a_scrub_finds_a_damaged_replica_which_stays_until_its_successor_i
 
         b.mirrors.store.sync = sync_and_damage
         link.hurry()
-        await until(lambda: "the new copy is damaged, too" in link.problem)
+        await until(lambda: "the new replica is damaged, too" in link.problem)
         assert b.list_snapshots() == [old]
         assert "Its rebuild failed" in (await report(b))["volume-damaged.data@b"]
 

@@ -74,8 +74,8 @@ async def test_a_round_that_breaks_off_is_not_reported(tmp_path, btrfs_pool, sta
 
         faults = {
             "the line is cut": cut,
-            "on node a: `btrfs send` was ended by signal 9": lambda: started["send"].kill(),
-            "on node b: `btrfs receive` was ended by signal 9": lambda: started["receive"].kill(),
+            "on node a: `btrfs send` was killed by signal 9": lambda: started["send"].kill(),
+            "on node b: `btrfs receive` was killed by signal 9": lambda: started["receive"].kill(),
         }
         for cause, fault in faults.items():
             before, left, repaired = await read_reported(b), [8 * MIB], trio.Event()
