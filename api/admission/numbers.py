@@ -37,7 +37,7 @@ class Rule(Struct, frozen=True):
 _MEMORY = Rule("size", 4 * _MIB, "the containers are killed for lack of memory as soon as they start", zero_lifts=True)
 _VOLUME = Rule("size", _MIB, "the volume is full at once", zero_lifts=True)
 _QUOTA = "the tenant can start nothing new; null lifts a quota"
-_MAX_LOSS = Rule("duration", 5, "a failover never happens, or loses that much without a person's order", most=_DAY_S)
+_MAX_LOSS = Rule("duration", 5, "a failover never happens, or loses that much without confirmation", most=_DAY_S)
 _LIFETIME = Rule("duration", 10 * _MINUTE_S, "it stops working almost at once")
 _RUNS = Rule("count", 1, "each such run is deleted with its logs as soon as it ends")
 _CONTAINERS = ("AppSpec", "JobSpec", "SideContainer")
@@ -88,7 +88,7 @@ SETTINGS: Mapping[str, Rule] = {
     "images.min_free": Rule("count", 0, "nodes delete every unused image", most=0.6),
     "images.max_build_cache": Rule("count", 0.001, "builds lose their layer cache, and restart unchanged services"),
     "volumes.max_loss_s": _MAX_LOSS,
-    "volumes.replace_after_s": Rule("duration", _MINUTE_S, "each reboot of a node deletes its copies of volumes"),
+    "volumes.replace_after_s": Rule("duration", _MINUTE_S, "each reboot of a node deletes its volume replicas"),
     "volumes.scrub_interval_s": Rule("duration", _HOUR_S, "the nodes keep reading their whole pools", zero_lifts=True),
     "volumes.update_snapshots": Rule("count", 1, "no snapshot protects a volume from an update"),
     "volumes.undo_s": Rule("duration", _HOUR_S, "what restores and deploys have replaced is deleted after so long"),
@@ -181,7 +181,7 @@ def _judge_steps(field: str, schedule: str) -> Iterator[str]:
     for part, size in zip(reversed(parts), reversed((60, *_CRON_RANGES)), strict=False):
         if len(parts) >= len(_CRON_RANGES) and any(len(step) > 2 or int(step) > size for step in _STEP.findall(part)):
             yield (
-                f"{field}: a step does not count on beyond its field, which has {size} values, so {part[:20]} is due"
+                f"{field}: a step does not carry over beyond its field, which has {size} values, so {part[:20]} is due"
                 " only at the first of them; for longer periods use the next field, as in 0 */2 * * *"
             )
 

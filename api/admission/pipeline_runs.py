@@ -51,7 +51,7 @@ _REQUESTS = frozenset(
 def authorise_request(identity: Identity, operation: str) -> None:
     """Raise PermissionDenied if a run sends a request that is no part of a deploy."""
     if identity.run is not None and operation not in _REQUESTS:
-        raise PermissionDenied(f"{operation} is no part of a stack's deploy")
+        raise PermissionDenied(f"{operation} is not part of a stack's deploy")
 
 
 def admit_from_run(state: State, identity: Identity, command: commands.AnyCommand) -> None:
@@ -70,7 +70,7 @@ def admit_from_run(state: State, identity: Identity, command: commands.AnyComman
             return
     for policy in touched:
         if policy is not None and policy.namespace != identity.run.namespace:
-            raise PermissionDenied(f"network policy {policy.name!r} is not of namespace {identity.run.namespace!r}")
+            raise PermissionDenied(f"network policy {policy.name!r} is not in namespace {identity.run.namespace!r}")
 
 
 def admit_commit(state: State, author: Author, command: commands.AnyCommand) -> None:

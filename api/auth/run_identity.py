@@ -27,12 +27,12 @@ def identify_run(state: State, claims: RunClaims, now_s: float) -> Identity:
     """Return the identity of an attempt. Raises AuthenticationFailed if it has ended, or its owner's credentials."""
     run = state.pipeline_runs.get(claims.run_id)
     if run is None or not state.is_attempt_running(claims.run_id, claims.attempt):
-        raise AuthenticationFailed("the run has ended, or was given to another node")
+        raise AuthenticationFailed("the run has ended, or was assigned to another node")
     pipeline = state.pipelines[run.pipeline]
     owner = find_owner_identity(state, pipeline, now_s)
     # The attempt executes the earlier spec, whose author must not get the rights of the new owner.
     if owners.find_owner(state, "pipeline", pipeline.name) != claims.owner:
-        raise AuthenticationFailed("the stack got another owner during this run")
+        raise AuthenticationFailed("the stack's owner changed during this run")
     scope = RunScope(
         id=run.id,
         attempt=run.attempt,

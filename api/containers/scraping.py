@@ -42,17 +42,17 @@ async def fetch_page(connection: AbstractAsyncContextManager[ExecStream], path: 
                         raise Unavailable(
                             "the container closed the connection before the end of its response"
                         ) from None
-                    raise Unavailable(f"the container does not answer in HTTP: {error}") from None
+                    raise Unavailable(f"the container does not respond with HTTP: {error}") from None
                 match event:
                     case h11.Response(status_code=200):
                         types = [value.decode("latin-1") for name, value in event.headers if name == b"content-type"]
                         content_type = types[0] if types else content_type
                     case h11.Response():
-                        raise Unavailable(f"the container answers {event.status_code} at {path}")
+                        raise Unavailable(f"the container responded with {event.status_code} at {path}")
                     case h11.Data():
                         body += event.data
                         if len(body) > MOST_BYTES:
-                            raise Unavailable(f"the container answers with more than {MOST_BYTES >> 20} MiB")
+                            raise Unavailable(f"the container responded with more than {MOST_BYTES >> 20} MiB")
                     case h11.EndOfMessage():
                         return Raw(bytes(body), content_type)
-    raise Unavailable(f"the container did not answer within {TIMEOUT_S:g} s")
+    raise Unavailable(f"the container did not respond within {TIMEOUT_S:g} s")

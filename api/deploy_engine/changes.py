@@ -355,7 +355,7 @@ def note_volume_differences(state: State, namespace: str, wanted: Wanted) -> Ite
         ]
         kept = [f"{field} {old}" for field, old, new in settings if None not in (old, new) and old != new]
         if kept:
-            yield Note(f"volume {name}", f"keeps its {', '.join(kept)}: it exists already")
+            yield Note(f"volume {name}", f"keeps its {', '.join(kept)}: it already exists")
 
 
 def _uses(spec: AppSpec, renewed: Collection[tuple[str, str]]) -> bool:

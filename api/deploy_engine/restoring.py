@@ -70,7 +70,7 @@ def plan_rollback(
         app = find_row(state, "apps", stack, name)
         if app is None:
             if old is not None and (old.anonymous_volumes or old.image_volumes):
-                warnings.append(f"{name} is made again, so any anonymous volumes begin empty; the old ones are kept")
+                warnings.append(f"{name} is recreated, so any anonymous volumes start empty; the old ones are kept")
         elif (is_done := has_completed(state, app)) or name in completed:
             if is_done and old != as_written(state, app.spec, pins=True):
                 warnings.append(f"{name} has completed: what it has done, such as a migration, is not rolled back")
@@ -84,7 +84,7 @@ def plan_rollback(
             del apps[name]
         elif old is not None and old.pinned_image != app.spec.pinned_image and app.spec.written_volumes:
             volumes = ", ".join(sorted(each if each[0] == "/" else short(each) for each in app.spec.written_volumes))
-            warnings.append(f"{name} returns to its earlier image, and finds {volumes} as the newer one has left it")
+            warnings.append(f"{name} is rolled back to its earlier image, but the data in {volumes} is not")
     for name, earlier in replaced.jobs.items():
         job = find_row(state, "jobs", stack, name)
         if not all(spec.schedule for spec in (earlier, job and job.spec) if spec is not None):

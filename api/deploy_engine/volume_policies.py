@@ -68,12 +68,14 @@ def note_policies(state: State, namespace: str, wanted: Wanted, *, dry_run: bool
         implied = max(make_default_policy(state, volume.name).copies, 2 if has_own_replica else 1)
         if not _has_policy(volume):
             if after.needs_pool and volume.type != "folder":
-                yield Note(place, "gets no copies and no pool: it exists already, and is a snapshot or not local")
+                yield Note(place, "gets no replicas and no pool: it already exists, and is a snapshot or not local")
         elif problem := next(after.problems(), None):
             yield Note(place, ": ".join(problem), refused=True)
         elif request.copies is None and before.copies > implied:
             command = f"hivemind volume update {in_command(volume.name, volume.namespace)} --copies 1"
-            yield Note(place, f"keeps its {before.copies} copies, which the file does not name; `{command}` ends them")
+            yield Note(
+                place, f"keeps its {before.copies} copies, which the file does not name; `{command}` removes them"
+            )
         elif after.copies < before.copies:
             yield Note(place, f"goes from {before.copies} copies to {after.copies}, as the file says")
         elif dry_run and after.needs_pool and not before.needs_pool and _is_outside(state, volume):
@@ -102,7 +104,9 @@ def _note_protection(state: State, namespace: str, wanted: Wanted, of_databases:
         if volume is not None and not _has_policy(volume):
             continue
         if not hosts:
-            yield Note(place, f"no node can have a storage pool, which database {app} needs for copies and archives")
+            yield Note(
+                place, f"no node can have a storage pool, which database {app} needs for replication and WAL archiving"
+            )
         elif request is not None or key in state.volume_policies:
             asked = request or PolicyRequest()
             policy = asked.apply_to(find_policy(state, key))
@@ -113,7 +117,9 @@ def _note_protection(state: State, namespace: str, wanted: Wanted, of_databases:
             elif asked.copies is None and hosts >= LEAST_NODES_TO_FENCE and is_single:
                 # Earlier versions did not record who chose the number.
                 advice = "give it `x-hivemind: {copies: 2}`, or `{copies: 1}` to leave it so"
-                yield Note(place, f"has no copy on another node, so {app} does not survive its machine: {advice}")
+                yield Note(
+                    place, f"has no replica on another node, so {app} does not survive the loss of its node: {advice}"
+                )
         else:
             before = find_policy(state, key)
             copies = make_database_policy(state, key, hosts).copies

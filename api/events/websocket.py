@@ -35,7 +35,7 @@ class CloseReason(Struct, frozen=True):
     reason: str
 
 
-GOING_AWAY = CloseReason(1001, "the server shuts down")
+GOING_AWAY = CloseReason(1001, "the server is shutting down")
 TOO_SLOW = CloseReason(
     1013, "too slow: events were dropped before you received them; read the resources again or resume"
 )

@@ -56,7 +56,7 @@ class LongBody(ByteBody[T]):
     async def __anext__(self) -> bytes:
         with self._closing.wait_scope(math.inf):
             return await super().__anext__()
-        raise ConnectionAbortedError("the node shuts down")
+        raise ConnectionAbortedError("the node is shutting down")
 
 
 class Archive(LongBody[bytes]):

@@ -287,7 +287,7 @@ def translate(error: BaseException) -> ApiError:
             return translation(error)
     error_id = secrets.token_hex(6)
     log.error("internal_error", error_id=error_id, exc_info=error)
-    return InternalError(f"internal error {error_id}; the node's log says more")
+    return InternalError(f"internal error {error_id}; see the node's log for details")
 
 
 class ErrorBody(Struct, frozen=True):

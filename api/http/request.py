@@ -61,7 +61,7 @@ class IncomingBody:
         while not self._ended:
             message = await self._receive()
             if message["type"] != "http.request":
-                raise InvalidRequest("the request's body broke off")
+                raise InvalidRequest("the request's body was interrupted")
             self._ended = not message.get("more_body", False)
             if piece := message.get("body"):
                 return bytes(piece)

@@ -102,8 +102,8 @@ def _refuse_used(address: str, results: Mapping[str, ProbeResult]) -> None:
     for node_id, result in results.items():
         if result.used_by:
             raise Conflict(
-                f"{expected}, but the machine with the hardware address {result.used_by} answers for {address}"
-                f" (seen from {node_id} on {result.interface})"
+                f"{expected}, but the machine with the hardware address {result.used_by} responds for {address} (seen"
+                f" from {node_id} on {result.interface})"
             )
 
 

@@ -35,7 +35,7 @@ async def test_receiver(call: Call) -> Response:
     """Send a test message to an alert receiver, and report whether it was accepted."""
     receiver = call.require_row(call.state.alert_receivers, ALERT_RECEIVER.variable, ALERT_RECEIVER.words)
     problem = await call.deps.exports.test_receiver(receiver)
-    return Response(ExportTest(not problem, problem or "The receiver has taken a test message"))
+    return Response(ExportTest(not problem, problem or "The receiver accepted a test message"))
 
 
 ROUTES = (

@@ -206,7 +206,7 @@ async def _provide_repository(
     """Return the repository, and warnings. Raises StoreError."""
     location, cluster = open_location(target, secret_key), call.state.cluster
     if cluster is None:
-        raise Conflict("the cluster is not founded yet")
+        raise Conflict("the cluster is not bootstrapped yet")
     try:
         return await Repository.create(location, passphrase, cluster.id), []
     except RepositoryExists:

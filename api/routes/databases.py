@@ -173,7 +173,7 @@ def _find_database(call: Call) -> tuple[Database, DataFacts]:
     app = call.require_row(call.state.apps, "app_name", "app")
     database = call.state.databases.get(app.name)
     if database is None or app.spec.database is None:
-        raise NotFound(f"app {short(app.name)!r} is no database: give it `database: postgres` first")
+        raise NotFound(f"app {short(app.name)!r} is not a database: give it `database: postgres` first")
     if database.data is None:
         raise Conflict(f"database {short(app.name)!r} has not run yet, so its volume is not known")
     return database, database.data

@@ -53,7 +53,7 @@ async def exec_in_container(call: SocketCall) -> None:
 async def _kill(call: SocketCall, task: Task, container: str, user: str, mark: str) -> None:
     """End all processes of a command whose user has lost access. The client may be gone already."""
     command = ["/bin/sh", "-c", SCRIPT, f"{MARK}={mark}"]
-    problem = f"no end within {KILL_TIMEOUT_S:g} s"
+    problem = f"timed out after {KILL_TIMEOUT_S:g} s"
     with trio.move_on_after(KILL_TIMEOUT_S, shield=True):
         try:
             async with call.services.deps.containers.exec(

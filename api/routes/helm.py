@@ -327,7 +327,7 @@ async def install(call: Call) -> Response:
     call.identity.authorise_in(SEE_ENV, namespace)
     if find_release_secret(call.state, namespace, body.name) is not None:
         path = f"/helm/releases/{body.name}?namespace={namespace}"
-        raise Conflict(f"release {body.name!r} exists already; PUT {path} upgrades it")
+        raise Conflict(f"release {body.name!r} already exists; PUT {path} upgrades it")
     known, values = find_leftover_secrets(call, namespace, body.name), hiding.restore_hidden(body.values, {})
     made = await render_chart(call, body, name=body.name, namespace=namespace, values=values, revision=1, known=known)
     revision = _make_revision(call, body, values, made, "install", 1)
@@ -476,7 +476,7 @@ async def _carry_out(call: Call, change: Change, *, detach: bool) -> bool:
         with trio.move_on_after(_ANSWER_S):
             await (change.begun if detach else change.done).wait()
         if not change.begun.is_set():
-            raise Timeout("the change has not begun yet, but may do so: see the status of the release")
+            raise Timeout("the change has not started yet, but still may: see the status of the release")
     else:
         await change.run()
     if change.error is not None:

@@ -237,7 +237,7 @@ async def end_logging(call: Call) -> Response:
 
 async def _test(call: Call, name: ExportName) -> Response:
     problem = await call.deps.exports.test(name)
-    return Response(ExportTest(not problem, problem or "The target has taken a test item"))
+    return Response(ExportTest(not problem, problem or "The target accepted a test item"))
 
 
 def _check_secret(call: Call, reference: str | UnsetType) -> None:

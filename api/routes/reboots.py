@@ -42,7 +42,7 @@ async def reboot_nodes(call: Call) -> Response:
     found = await call.deps.nodes.call(call.deps.cluster.node_id, CHECK_REBOOT, node_ids)
     problems, gaps = found.problems, found.gaps
     if await find_running_upgrade(call.state, call.deps.nodes) is not None:
-        problems = ["an upgrade of the cluster is under way", *problems]
+        problems = ["an upgrade of the cluster is in progress", *problems]
     if not call.identity.reach(SEE_CONTAINERS).everywhere:
         gaps = ["something would stop; the details need the permission containers:read"] if gaps else []
     if not body.dry_run:

@@ -185,7 +185,7 @@ async def update(call: Call) -> Response:
     )
     version, message = row.version, "Secret updated successfully"
     if value is not None and has_value(call, row, value):
-        value, message = None, "The secret has this value already"
+        value, message = None, "The secret already has this value"
     if value is None:
         await call.propose(command)
     else:

@@ -143,9 +143,9 @@ def _open_flow(call: Call, provider: LoginProvider, body: SignOnFinishBody) -> f
     if flow.issuer != provider.issuer:
         raise AuthenticationFailed("provider: the login began at another provider")
     if flow.state != body.state:
-        raise AuthenticationFailed("state: the provider's answer belongs to another login; begin a new one")
+        raise AuthenticationFailed("state: the provider's response belongs to another login; start a new one")
     if flow.state in call.state.revoked_tokens:
-        raise AuthenticationFailed("this login was finished before; begin a new one")
+        raise AuthenticationFailed("this login was already completed; start a new one")
     return flow
 
 

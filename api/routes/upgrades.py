@@ -45,7 +45,7 @@ async def start_upgrade(call: Call) -> Response:
     request = UpgradeRequest(source=source, dry_run=body.dry_run)
     upgrade = await nodes.call(call.deps.cluster.node_id, START_UPGRADE, request)
     if not body.dry_run:
-        call.note(f"to the program {upgrade.digest[:12]} of node {upgrade.source}")
+        call.note(f"to build {upgrade.digest[:12]} of node {upgrade.source}")
     return Response(upgrade)
 
 
@@ -58,7 +58,7 @@ async def get_upgrade(call: Call) -> Response:
         return Response(found[0])
     if source is not None and problems:
         raise Unavailable(problems[0].message)
-    silent = f"; no answer came from {name_nodes(each.node_id for each in problems)}" if problems else ""
+    silent = f"; no response from {name_nodes(each.node_id for each in problems)}" if problems else ""
     raise NotFound(f"no node knows of an upgrade{silent}")
 
 
@@ -66,7 +66,7 @@ async def cancel_upgrade(call: Call) -> Response:
     """Cancel the upgrade in progress after the current node. Upgraded nodes keep the new version."""
     running = await find_running_upgrade(call.state, call.deps.nodes)
     if running is None:
-        raise Conflict("no upgrade runs")
+        raise Conflict("no upgrade is running")
     upgrade = await call.deps.nodes.call(running.source, CANCEL_UPGRADE, None)
     call.note()
     return Response(upgrade)

@@ -36,7 +36,7 @@ async def transfer_leader(call: Call) -> Response:
     previous = call.deps.cluster.leader_id
     leader = await call.deps.upkeep.transfer_leadership(body.node)
     call.note()
-    return Response(LeaderAnswer(leader, previous, f"Node {leader} leads now"))
+    return Response(LeaderAnswer(leader, previous, f"Node {leader} is now the leader"))
 
 
 async def back_up(call: Call) -> Stream:

@@ -204,7 +204,7 @@ async def promote_volume(call: Call) -> Response:
     candidates = [copy for copy in copies if copy.role == "copy" and body.node in ("", copy.node_id)]
     if all(copy.state == "unreachable" for copy in candidates):
         away = ", ".join(copy.node_id for copy in candidates)
-        raise Conflict(f"no copy of volume {short(volume.name)!r} is within reach: start {away} or {group.writer}")
+        raise Conflict(f"no replica of volume {short(volume.name)!r} is reachable: start {away} or {group.writer}")
     answer = PromotionAnswer(
         name=short(volume.name),
         namespace=volume.namespace,
@@ -233,13 +233,13 @@ def _describe_loss(state: State, group: VolumeGroup, candidates: Sequence[Volume
     names = f"volume{'s' * (len(group.keys) > 1)} {', '.join(map(short, group.volumes))}"
     newest = _find_newest(_prefer_intact(state, group, candidates))
     if newest is None:
-        loss = f"No node has reported a complete copy of {names}, so it is unknown how much would be lost."
+        loss = f"No node has reported a complete replica of {names}, so it is unknown how much would be lost."
     else:
-        loss = f"The copy on node {newest.node_id} lacks what was written to {names} after {newest.data_at}."
+        loss = f"The replica on node {newest.node_id} lacks what was written to {names} after {newest.data_at}."
     if not is_away(state, group.writer):
         return f"{loss} Node {group.writer} does not find the data."
     node = state.nodes.get(group.writer)
-    since = "has left the cluster" if node is None else f"has been away since {format_utc(node.status_since_s)}"
+    since = "has left the cluster" if node is None else f"has been unreachable since {format_utc(node.status_since_s)}"
     return f"{loss} Node {group.writer} {since}. If it returns, its data is a kept copy."
 
 
@@ -249,17 +249,17 @@ def _warn_of_promotion(
     if group.fence != "armed" and is_away(state, group.writer):
         yield (
             f"node {group.writer} is not fenced: if that machine still runs, its containers keep accepting writes that"
-            " the copy never gets. Turn it off first"
+            " the replica never gets. Turn it off first"
         )
     candidates = [copy for copy in copies if copy.role == "copy" and chosen in ("", copy.node_id)]
     for copy in _prefer_intact(state, group, candidates):
         if is_damaged(state, group.keys, copy.node_id):
-            yield f"the copy on node {copy.node_id} has unreadable files, which `hivemind alert ls` names"
+            yield f"the replica on node {copy.node_id} has unreadable files, which `hivemind alert ls` names"
         yield from warn_of_move(state, group.keys, group.writer, copy.node_id)
     newest = _find_newest(_prefer_intact(state, group, copies))
     own = _find_newest([copy for copy in copies if copy.node_id == chosen])
     if newest is not None and own is not None and newest.data_at != own.data_at:
-        yield f"the copy on node {newest.node_id} is newer, with the data up to {newest.data_at}"
+        yield f"the replica on node {newest.node_id} is newer, with the data up to {newest.data_at}"
 
 
 _VOLUME = Subject("volumes", "volume_name")

@@ -164,8 +164,8 @@ def _refuse_users(call: Call, volume: Volume, node_id: str | None, *, other_way:
         argument = f"{short(users[0].app)} {users[0].run} -n {volume.namespace}"
         if records_copies(call.state):
             raise Conflict(
-                f"volume {name!r} is used by run {users[0].run}, whose next attempt is about to start:"
-                f" wait for its end, or delete it with `hivemind job delete {argument}`"
+                f"volume {name!r} is used by run {users[0].run}, whose next attempt is about to start: wait for it to"
+                f" finish, or delete it with `hivemind job delete {argument}`"
             )
         raise Conflict(
             f"volume {name!r} is held by finished runs, which are kept for their logs:"
@@ -375,7 +375,7 @@ async def take_snapshot(call: Call) -> Response:
     """Take a snapshot of a volume."""
     source, body = find_local(call), await call.decode_body(CopyBody)
     if source.snapshot:
-        raise Conflict(f"volume {source.name!r} is a snapshot already")
+        raise Conflict(f"volume {source.name!r} is already a snapshot")
     if BEFORE_UPDATE in body.labels:
         raise InvalidRequest(f"labels: expected other keys than {BEFORE_UPDATE}, which marks automatic snapshots")
     return await _copied(call, source, body, snapshot=True)
@@ -445,7 +445,7 @@ async def move(call: Call) -> Response:
     if node is None or node.status is not NodeStatus.READY:
         raise InvalidRequest(f"node: expected a node that is ready, got {body.node!r}")
     if node.id == source:
-        raise Conflict(f"volume {volume.name!r} is on node {source} already")
+        raise Conflict(f"volume {volume.name!r} is already on node {source}")
     require_place(call.state, volume.namespace, node.id)
     if needs_handover(call.state, volume, node.id):
         return await _move_in_use(call, volume, node.id)

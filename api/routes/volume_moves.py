@@ -82,7 +82,7 @@ async def cancel_volume_move(call: Call) -> Response:
     if group.handover.reason == "drain":
         raise Conflict(f"volume {name!r} moves because its node is drained: `hivemind node activate {group.writer}`")
     if group.handover.reason == "pool":
-        raise Conflict(f"volume {name!r} moves into the storage pool, because it is pooled or is to have copies")
+        raise Conflict(f"volume {name!r} moves into the storage pool, because it is pooled or replicated")
     await call.propose(CancelHandover(volume.name, group.handover.since_s, "a user cancelled the move"))
     return Response(Message(name=name, message=f"Move cancelled: the volume stays on node {group.writer}"))
 

@@ -188,7 +188,7 @@ async def undo_volume(call: Call) -> Response:
             await call.propose(UndoVolume(volume.name, copy.id))
     what = "the changed files" if copy.is_partial else "its data"
     message = f"Volume has {what} from before {copy.undo and copy.undo.cause}{apps and f', and {apps} restarts'}"
-    return Response(Message(name=short(volume.name), message=f"{message}. A second undo takes this one back"))
+    return Response(Message(name=short(volume.name), message=f"{message}. A second undo reverses this one"))
 
 
 async def _revert_files(call: Call, volume: Volume, copy: KeptCopy) -> None:

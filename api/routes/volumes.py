@@ -67,8 +67,8 @@ class DeleteBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 _MAYBE_FENCED = (
-    "the cluster has no leader, so its apps are fenced and do not answer, unless their node reaches all nodes with a"
-    " copy: see `hivemind help recovery`"
+    "the cluster has no leader, so its apps are fenced and do not respond, unless their node reaches all nodes with a"
+    " replica: see `hivemind help recovery`"
 )
 
 

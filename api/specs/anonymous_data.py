@@ -71,7 +71,7 @@ def warn_of_strategy(state: State, requested: Strategy, deployment: Deployment) 
     if app is None or deployment.in_place or not must_roll(state, app, target_spec(app, deployment), requested):
         return []
     return [
-        f"update_strategy.{requested.side_by_side} does not hold: the new replicas of {short(deployment.app)}"
-        " need the anonymous volumes of the old ones, so each old replica ends before its successor starts;"
-        " with `image_volumes: discard`, new replicas start beside the old ones, without their data"
+        f"update_strategy.{requested.side_by_side} does not apply: the new replicas of {short(deployment.app)} need"
+        " the anonymous volumes of the old ones, so each old replica stops before its replacement starts; with"
+        " `image_volumes: discard`, new replicas start beside the old ones, without their data"
     ]

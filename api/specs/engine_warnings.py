@@ -38,7 +38,7 @@ def warn_of_domain_ports(call: Call, specs: Iterable[WorkloadSpec]) -> list[str]
         return key if coming is None or (port, "tcp") in coming.published_addresses else None
 
     return [
-        f"routes: the nodes cannot answer domains at port {port}, because {noun} publishes it"
+        f"routes: the nodes cannot serve domains on port {port}, because {noun} publishes it"
         for port in get_domain_ports(call.state)
         for noun, publisher in (
             ("an app", find_lasting_publisher(port)),

@@ -131,7 +131,7 @@ async def refresh(call: Call, specs: Iterable[WorkloadSpec], namespace: str, *, 
     """Look up the tags with `pull_policy: always` again, or all tags, so that a new image counts as a change."""
     resolved, failures = await _look_up(call, list_followed_images(specs, is_for_all=is_for_all), namespace)
     return Pins(
-        resolved, [f"no newer image of {image} was looked for: {why}" for image, why in sorted(failures.items())]
+        resolved, [f"{image} was not checked for a newer image: {why}" for image, why in sorted(failures.items())]
     )
 
 

@@ -25,7 +25,7 @@ from consensus.queries.volume_groups import (
 )
 from consensus.store.state import State
 
-_BY_HAND = "so a copy takes over only by `hivemind volume promote`"
+_BY_HAND = "so a replica takes over only with `hivemind volume promote`"
 
 
 def warn_of_policy(state: State, volume: Volume, *, sees_nodes: bool) -> list[str]:
@@ -52,7 +52,9 @@ def warn_of_policy(state: State, volume: Volume, *, sees_nodes: bool) -> list[st
         elif own.sync_interval_s > merged.sync_interval_s:
             warnings.append(f"sync_interval: a volume that is mounted with this one has {merged.sync_interval_s:g} s")
         if apps := sorted(short(spec.name) for spec in specs if isinstance(spec, AppSpec) and spec.is_global):
-            warnings.append(f"copies: {apps[0]} is a global app with other data on each node, which is not copied")
+            warnings.append(
+                f"copies: {apps[0]} is a global app with separate data on each node, which is not replicated"
+            )
         elif merged.failover == "auto":
             warnings += _warn_of_manual_failover(state, specs)
     return [*warnings, *_warn_of_restart(state, volume, affected)]
@@ -63,7 +65,9 @@ def _warn_of_pools(state: State, volume: Volume, copies: int, *, sees_nodes: boo
     if home is not None and not is_in_pool(state, volume.name) and not can_have_pool(state, home):
         report = state.storage_pools.get(home) if sees_nodes else None
         cause = "" if report is None else f" ({report.problem})"
-        yield f"{field}: node {home} cannot have a storage pool{cause}, so the data stays outside of it, without copies"
+        yield (
+            f"{field}: node {home} cannot have a storage pool{cause}, so the data stays outside of it, without replicas"
+        )
         return
     tenant = state.find_node_tenant(volume.namespace)
     nodes = (node for node in state.nodes.values() if node.status is not NodeStatus.LEFT and node.belongs_to(tenant))

@@ -19,8 +19,8 @@ def warn_of_host_mode(state: State, specs: Iterable[WorkloadSpec]) -> Iterator[s
         name, nodes = short(spec.name), [node for node in state.nodes.values() if node.status is not NodeStatus.LEFT]
         if len(nodes) > 1 and not spec.is_global and not spec.node_affinity:
             yield (
-                f"{name} has a port with mode host, at which only the nodes of its replicas answer:"
-                " run it on all nodes (global), or choose its nodes by a constraint"
+                f"{name} has a port with mode host, at which only the nodes of its replicas listen: run it on all"
+                " nodes (global), or choose its nodes by a constraint"
             )
         if spec.network_mode == "host":
             yield f"{name} sees clients' addresses only at its container ports, because it has network_mode host"

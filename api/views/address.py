@@ -125,7 +125,7 @@ def _describe_candidate(
 ) -> AddressCandidate:
     own = (answer or {}).get(row.address, AddressStatus())
     if answer is None:
-        state, message = CandidateState.UNKNOWN, "the node does not answer"
+        state, message = CandidateState.UNKNOWN, "the node does not respond"
     elif holds:
         state, message = CandidateState.HOLDING, own.problem
     elif not is_willing(node):
@@ -146,7 +146,7 @@ def _summarise(
     if row.suspended:
         return AddressState.SUSPENDED, "it comes from a backup; create it again once the original cluster is off"
     if len(holders) > 1:
-        return AddressState.CONTESTED, f"{name_nodes(holders)} do not hear each other; allow IP protocol 112 (VRRP)"
+        return AddressState.CONTESTED, f"{name_nodes(holders)} cannot reach each other; allow IP protocol 112 (VRRP)"
     if holders:
         holding = (each for each in candidates if each.state is CandidateState.HOLDING)
         problems = [f"{each.node_id}: {each.message}" for each in holding if each.message]
@@ -154,8 +154,8 @@ def _summarise(
             problems.append("no other node is ready to take it over")
         return AddressState.HELD, "; ".join(problems)
     if silent:
-        return AddressState.UNKNOWN, f"no node that answers holds it; no answer from {name_nodes(silent)}"
+        return AddressState.UNKNOWN, f"no node that responds holds it; no response from {name_nodes(silent)}"
     if not candidates:
-        return AddressState.UNHELD, "no node has its node labels"
+        return AddressState.UNHELD, "no node matches its node selector"
     unfit = next((each for each in candidates if each.state is CandidateState.UNFIT), None)
     return AddressState.UNHELD, "no node has taken it yet" if unfit is None else f"{unfit.node_id}: {unfit.message}"

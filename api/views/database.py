@@ -125,16 +125,16 @@ def _judge(state: State, database: Database, status: ServerStatus | None) -> tup
     if is_stopped(state, app):
         return "stopped", "the app is stopped"
     if status is None or status.commits == "unknown" or data is None:
-        return "unknown", "the server does not run, or its node did not answer" if status is None else status.problem
+        return "unknown", "the server does not run, or its node did not respond" if status is None else status.problem
     if count_copies(state, data.volume) == 1 and status.commits == "alone":
         command = f"hivemind volume update {in_command(data.volume, database.namespace)} --copies 2"
-        return "none", f"its volume has no copy on another node, which `{command}` makes"
+        return "none", f"its volume has no replica on another node; `{command}` adds one"
     stream = find_stream(state, database)
     if status.commits != "confirmed":
         return status.commits, status.problem
     if stream is not None and stream.id == status.stream and find_confirmer(state, database):
         return "synchronous", ""
-    return "alone", "a copy is about to confirm its commits"
+    return "alone", "a synchronous standby is starting"
 
 
 def _make_archive(schedule: str, status: ArchiveStatus | None) -> WalArchiveView:

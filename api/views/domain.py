@@ -29,7 +29,7 @@ from consensus.store.state import State
 Routed = Sequence[tuple[App, HttpRoute]]
 """The routes of a domain. Only the domain of the dashboard and the API has none."""
 DomainStatus = Literal["online", "degraded", "offline", "maintenance", "unknown"]
-_UNSEEN = "it was not seen to answer yet"
+_UNSEEN = "it has not responded to a probe yet"
 _MAINTENANCE = "the domain is in maintenance"
 
 
@@ -205,7 +205,7 @@ def _list_silent_apps(state: State, routed: Routed) -> Iterator[str]:
         if route.redirect is None and not _serving(state, app, route):
             tasks = (task for task in state.list_app_tasks(app.name) if task.wanted)
             closed = min((task.status.message for task in tasks if task.status.find(*ABOUT_PORTS)), default="")
-            yield f"app {short(app.name)!r} has no replica that serves" + (f": {closed}" if closed else "")
+            yield f"app {short(app.name)!r} has no serving replica" + (f": {closed}" if closed else "")
 
 
 def _find_silence(state: State, routed: Routed) -> str:

@@ -77,7 +77,7 @@ def _find_problem(state: State, group: VolumeGroup) -> tuple[DurabilityState, st
     # The writer gives a failing mirror up only when a response waits for it.
     alerts = (AlertKind.COPY_LATE.id_of(live_id(name, node_id)) for node_id in group.in_sync_ids)
     if not reason and gated and all(each in state.alerts for each in alerts):
-        reason = f"the replica of volume {short(name)} is late"
+        reason = f"the replica of volume {short(name)} is lagging"
     if not reason:
         return None
     return "blocked" if gated and requires_mirror(state, group.namespace) else "degraded", reason

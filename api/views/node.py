@@ -372,7 +372,7 @@ def _overlay_status(node: Node, member: MemberView | None) -> tuple[OverlayStatu
     if node.facts.overlay is OverlayMode.OFF:
         return OverlayStatus.DISABLED, node.facts.overlay_reason
     if member is None or member.state != "alive":
-        return OverlayStatus.DEGRADED, "the node does not answer"
+        return OverlayStatus.DEGRADED, "the node does not respond"
     if node.overlay is None:
         return OverlayStatus.DEGRADED, "its daemon is starting"
     return node.overlay.status, node.overlay.reason

@@ -68,7 +68,7 @@ def message_of(state: State, run: PipelineRun) -> str:
         and not run.is_handed_over
         and (node is None or node.status is NodeStatus.LOST)
     ):
-        return f"node {run.node_id} is lost; {obstacle(state, run.namespace) or 'another one will begin again'}"
+        return f"node {run.node_id} is lost; {obstacle(state, run.namespace) or 'another node will restart the run'}"
     if run.status is not PipelineRunStatus.PENDING:
         return run.message
     if any(each.number < run.number and not each.status.ended for each in runs_of(state, run.pipeline)):
@@ -76,8 +76,8 @@ def message_of(state: State, run: PipelineRun) -> str:
     if reason := obstacle(state, run.namespace):
         return reason
     if not Turns(state).may_begin(run):
-        return "waits for another run of its tenant, whose quota is for one at a time"
-    return "waits for a node that has time for it"
+        return "waits for another run of its tenant, whose quota allows one at a time"
+    return "waits for an available node"
 
 
 def _steps(run: PipelineRun) -> list[RunStepItem]:

@@ -194,7 +194,7 @@ def _make_uncopied(volume: Volume, policy: VolumePolicy) -> ReplicationView:
         max_loss=policy.max_loss_s,
         fenced=False,
         auto_failover=False,
-        manual_because="the volume has no copy yet",
+        manual_because="the volume has no replica yet",
     )
 
 
@@ -251,20 +251,20 @@ def _explain_manual_failover(group: VolumeGroup, policy: VolumePolicy, copies: l
     if group.failover is not None and group.failover.problem:
         return group.failover.problem
     if policy.copies == 1 or not states:
-        return "the volume has no copy on another node"
+        return "the volume has no replica on another node"
     if policy.failover == "manual":
-        return "failover is set to manual, for this volume or for one that is copied with it"
+        return "failover is set to manual, for this volume or for one that is replicated with it"
     if group.fence != "armed":
         return group.unfenced or "the writer has not confirmed yet that it can be fenced"
     if "ready" in states:
         return group.no_room and f"its apps could not start after a failover: {group.no_room}"
     if "unknown" in states:
-        return "no copy is known to be ready, because a node did not answer"
+        return "no replica is known to be ready, because a node did not respond"
     if "damaged" in states:
-        return "the copy is damaged"
+        return "the replica is damaged"
     if "late" in states:
         return f"the lag is above max_loss ({policy.max_loss_s:g} s)"
-    return "no copy is complete yet" if "syncing" in states else "the nodes with the replicas are offline"
+    return "no replica is complete yet" if "syncing" in states else "the nodes with the replicas are offline"
 
 
 def _explain_unconfirmed(state: State, group: VolumeGroup, copies: list[VolumeCopyView]) -> str:

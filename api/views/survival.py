@@ -116,7 +116,7 @@ class MachineLoss:
     def judge_domains(self) -> Fate:
         """The cluster does not know to which nodes the DNS records lead."""
         outcome: Outcome = "unknown"
-        message = "the other nodes answer all domains, but only visitors whom DNS leads to them"
+        message = "the other nodes serve all domains, but only for visitors whose DNS points to them"
         remedy = "give each domain a record for each node, or one for a floating address: `hivemind help domains`"
         floating = [
             row.address
@@ -124,9 +124,9 @@ class MachineLoss:
             if any(node.id in self._others for node in list_candidates(self._state, row))
         ]
         if not self._others:
-            outcome, message, remedy = "waits", "no other node answers the domains", _ADD_NODES
+            outcome, message, remedy = "waits", "no other node serves the domains", _ADD_NODES
         elif floating:
-            outcome, message, remedy = "moves", f"domains that lead to {min(floating)} move with that address", ""
+            outcome, message, remedy = "moves", f"domains that point to {min(floating)} move with that address", ""
         return Fate(node_id=self._node_id, kind="domains", outcome=outcome, message=message, remedy=remedy)
 
     def _judge_app(self, app: App) -> Fate | None:
@@ -164,18 +164,22 @@ class MachineLoss:
         if not self.keeps_quorum:
             return "waits", "it is not moved without a leader", _ADD_NODES
         if tied:
-            return "moves", "it starts on the node with the copy of its data, in about 15 s", ""
+            return "moves", "it starts on the node with the replica of its data, in about 15 s", ""
         if app.spec.is_global or app.spec.keep_lost:
             why = "it runs on no other node" if app.spec.is_global else "it must never run twice (`keep_lost`)"
             return "waits", why, f"run it on a second node, too: `hivemind app info {argument}` shows where it may run"
         if obstacle := self._homeless.get(app.name) if not anonymous else "":
-            return "waits", f"it finds no other place: {obstacle}", "add a node that fits, or let it ask for less"
+            return (
+                "waits",
+                f"it fits on no other node: {obstacle}",
+                "add a node that fits, or lower its resource requests",
+            )
         if list_data_volumes(state, task):
             return "moves", "after some minutes it starts on another node, without its anonymous volumes", ""
         return (
             "moves",
             "it starts on another node within seconds",
-            f"run two replicas, for no gap at all: `hivemind scale {argument} 2`",
+            f"run two replicas, for zero downtime: `hivemind scale {argument} 2`",
         )
 
     def _fails_over(self, volume: Volume) -> bool:
@@ -189,12 +193,12 @@ class MachineLoss:
     def _advise_copies(self, volume: Volume) -> str:
         argument, copies = in_command(volume.name, volume.namespace), self._find_copies(volume)
         if not self._is_named(volume):
-            return "keep the data in a named volume, which can have copies and backups"
+            return "keep the data in a named volume, which can be replicated and backed up"
         if len(self._others) < 2 or not self.keeps_quorum:
             return _ADD_NODES
         if copies is None or copies.wanted == 1:
-            return f"give it a copy on another node: `hivemind volume update {argument} --copies 2`"
-        return f"mend what keeps it from failing over: {copies.manual_because}; see `hivemind volume info {argument}`"
+            return f"replicate it to another node: `hivemind volume update {argument} --copies 2`"
+        return f"fix what blocks its failover: {copies.manual_because}; see `hivemind volume info {argument}`"
 
     def _judge_volume(self, volume: Volume) -> Fate:
         copies, schedule = self._find_copies(volume), find_best_schedule(self._state, volume.name)
@@ -206,17 +210,17 @@ class MachineLoss:
         outcome: Outcome
         if copies is not None and self._fails_over(volume):
             outcome, remedy = "moves", backups
-            message = f"a copy takes over, and lacks at most the last {copies.max_loss:g} s"
+            message = f"a replica takes over, and lacks at most the last {copies.max_loss:g} s"
             databases = list_volume_databases(self._state, volume.name)
             if names := [short(each.app) for each in databases if find_confirmer(self._state, each)]:
-                message = f"a copy takes over, and database {', '.join(names)} loses no acknowledged commit"
+                message = f"a replica takes over, and database {', '.join(names)} loses no acknowledged commit"
             elif (durability := make_durability(self._state, volume.namespace)) and durability.state == "active":
                 message += ", but no write that a durable response has acknowledged"
         elif copies is not None and any(
             each.role == "copy" and each.state in ("ready", "late") for each in copies.copies
         ):
             outcome, remedy = "waits", self._advise_copies(volume)
-            message = f"a copy has the data, but must be promoted: {copies.manual_because or 'there is no leader'}"
+            message = f"a replica has the data, but must be promoted: {copies.manual_because or 'there is no leader'}"
         else:
             outcome = "lost"
             remedy = backups if good is None and len(self._others) < 2 else self._advise_copies(volume)
@@ -248,13 +252,13 @@ class MachineLoss:
         if schedule.last_good is None:
             return f"make its first backup: `hivemind volume backup-schedule run {argument}`"
         is_proved = schedule.last_verification is not None and not schedule.last_verification.error
-        return "" if is_proved else f"prove its backup: `hivemind volume backup-schedule verify {argument}`"
+        return "" if is_proved else f"verify its backup: `hivemind volume backup-schedule verify {argument}`"
 
 
 def _describe_loss(recovery: Recovery | None) -> str:
     if recovery is None:
         return "all its data is lost"
-    message = "all that was written since its last backup is lost"
+    message = "everything written since its last backup is lost"
     if recovery.kind == "archive":
         message = f"{recovery.source} restores it, without {recovery.loss}"
     if recovery.directory:

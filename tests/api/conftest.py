@@ -356,7 +356,7 @@ class FakeNodes:
         return RebootObstacles([], [])
 
     async def _fail(self, node_id: str, request: Any) -> Any:
-        raise NodeUnreachable(f"node {node_id} does not answer: timeout")
+        raise NodeUnreachable(f"node {node_id} does not respond: timeout")
 
     async def _read_upgrade(self, node_id: str, request: None) -> LastUpgrade:
         return LastUpgrade()
@@ -397,7 +397,7 @@ class FakeUpkeep:
     async def transfer_leadership(self, to: str | None) -> str:
         await trio.lowlevel.checkpoint()
         if to == self._cluster.leader_id:
-            raise LeadershipKept(f"node {to} leads already")
+            raise LeadershipKept(f"node {to} is already the leader")
         self._cluster.leader_id = to or "node-2"
         return self._cluster.leader_id
 
@@ -509,7 +509,7 @@ class FakeImages:
     def _note(self, *call: object) -> None:
         self.asked.append(call)
         if call[1] in self.silent:
-            raise NodeUnreachable(f"node {call[1]} does not answer: timeout")
+            raise NodeUnreachable(f"node {call[1]} does not respond: timeout")
 
     async def all(self, node_id: str) -> list[NodeImage]:
         self._note("all", node_id)
@@ -536,7 +536,7 @@ class FakeImages:
 
     async def check_login(self, host: str, username: str, password: str) -> None:
         if password != "right":
-            raise LoginRefused(f"registry {host} refuses the login: unauthorized")
+            raise LoginRefused(f"registry {host} rejects the credentials: unauthorized")
 
 
 class FakeExports:
@@ -548,7 +548,7 @@ class FakeExports:
 
     async def status(self, node_id: str) -> list[ExportStatus]:
         if node_id in self.silent:
-            raise NodeUnreachable(f"node {node_id} does not answer: timeout")
+            raise NodeUnreachable(f"node {node_id} does not respond: timeout")
         return [ExportStatus(name="metrics", state="working", message="port 9090, path /metrics", sent=3)]
 
     async def test(self, name: ExportName) -> str:

@@ -47,4 +47,4 @@ class FakeAddresses:
     async def _reach(self, node_id: str) -> None:
         await trio.lowlevel.checkpoint()
         if node_id in self.silent:
-            raise NodeUnreachable(f"node {node_id} does not answer: timeout")
+            raise NodeUnreachable(f"node {node_id} does not respond: timeout")

@@ -118,7 +118,7 @@ class FakeVolumes:
     async def mirror_status(self, node_id: str, keys: list[str]) -> dict[str, MirrorStatus]:
         self.asked_for_rounds.append(node_id)
         if node_id not in self.rounds:
-            raise VolumeUnreachable(f"node {node_id} does not answer")
+            raise VolumeUnreachable(f"node {node_id} does not respond")
         rounds = self.rounds[node_id]
         if rounds is None:
             await trio.sleep_forever()

@@ -54,7 +54,7 @@ async def test_apps_and_the_api_do_not_share_a_domain(admin: Any) -> None:
     status, error = await admin.send("POST", "/deploy", routed)
     assert (status, "belongs to the dashboard and the API" in error["message"]) == (409, True)
     status, error = await admin.send("POST", "/deploy", app(ports=[{"container_port": 80, "host_port": 443}]))
-    assert (status, "answers domains at port 443" in error["message"]) == (409, True)
+    assert (status, "serves domains on port 443" in error["message"]) == (409, True)
 
     assert (await admin.send("PUT", SETTING, {"value": ""}))[0] == 200
     assert (await admin.send("POST", "/deploy", routed))[0] < 300

@@ -129,7 +129,7 @@ async def test_the_new_timeout_respects_an_edited_route(edited: str, timeouts: d
     await shop.edit(_ROUTE, edited)
     warnings = (await shop.install(**APP))["warnings"]
     assert list_timeouts(shop) == {**timeouts, "b.app.test": NO_TIMEOUT}
-    assert all("your change stays" in each for each in warnings)
+    assert all("your change is kept" in each for each in warnings)
 
 
 async def test_a_corrected_placeholder_has_no_warning() -> None:

@@ -73,7 +73,7 @@ async def test_a_missing_leader_is_503_with_retry_after(admin: Any, world: Any) 
 
 async def test_an_unknown_outcome_is_504(admin: Any, world: Any) -> None:
     async def unknown(command: Any, **options: Any) -> Any:
-        raise OutcomeUnknown("no answer came")
+        raise OutcomeUnknown("no response came")
 
     world.proposer.propose = unknown
     status, error = await admin.send("POST", "/restart", {"name": "web"})

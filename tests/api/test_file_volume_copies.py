@@ -176,7 +176,7 @@ async def test_claims_get_the_copies_of_their_classes(admin, world):
         ),
         (SET % "hivemind-10-copies", "StatefulSet db.volumeClaimTemplates[data].spec.storageClassName: expected"),
         (CLASS % ("{}", "{copies: many}"), "StorageClass db.parameters.copies: expected"),
-        (CLASS % ("{}", "{copies: '2'}"), "StorageClass db: ignored: it holds only for claims in the same manifests"),
+        (CLASS % ("{}", "{copies: '2'}"), "StorageClass db: ignored: it applies only to claims in the same manifests"),
     ],
 )
 async def test_a_class_that_would_give_no_copies_is_refused(admin, text, expected):

@@ -57,7 +57,7 @@ class Chart:
         await self.world.report(tasks[0].id, TaskStatus(state=state, engine_id="e", message="exited with code 1"))
 
     async def over(self) -> Any:
-        """The release when no change is under way."""
+        """The release when no change is in progress."""
         with trio.fail_after(5):
             while True:
                 await trio.testing.wait_all_tasks_blocked()
@@ -87,7 +87,7 @@ async def test_hooks_run_one_after_the_other_around_the_change(admin: Any, world
     assert (answer["status"], answer["message"]) == ("pending-install", "Hooks are running")
     assert (chart.jobs, chart.apps) == (["early"], [])
     status, error = await admin.send("PUT", PATH, chart.body())
-    assert (status, "another change (install) is under way on node-1" in error["message"]) == (409, True)
+    assert (status, "another change (install) is in progress on node-1" in error["message"]) == (409, True)
     await chart.end("early")
     await chart.end("late")
     await chart.end("after")
@@ -152,7 +152,7 @@ async def test_a_hook_that_takes_too_long_fails(admin: Any, world: Any) -> None:
     chart = Chart(admin, world, slow="pre-install")
     await chart.install(timeout="10ms")
     release = await chart.over()
-    assert release["message"] == "hook 'slow' failed: it has not ended after 0.01 s"
+    assert release["message"] == "hook 'slow' failed: it has not finished after 0.01 s"
 
 
 async def test_uninstalling_runs_hooks_and_deletes_them(admin: Any, world: Any) -> None:

@@ -323,7 +323,7 @@ async def test_services_have_the_guards_of_apps(shop: Shop) -> None:
     site = {"name": "blog/site", "image": "a", "ports": [{"container_port": 80}], "routes": [{"domain": "blog.test"}]}
     await done(shop.admin, "POST", "/deploy", site)
     status, error = await shop.admin.send("POST", "/services", {"name": "t", "ports": [{"port": 1, "host_port": 80}]})
-    assert (status, "answers domains" in error["message"]) == (409, True)
+    assert (status, "serves domains" in error["message"]) == (409, True)
 
 
 async def test_backups_get_neither_the_credentials_nor_the_sockets_of_a_node(shop: Shop) -> None:

@@ -91,13 +91,13 @@ async def test_invalid_digests_are_refused_before_the_registry_is_asked(world: A
 
 
 async def test_an_unavailable_registry_causes_a_warning_but_no_failed_deploy(world: Any, admin: Any) -> None:
-    world.registry.images = {"web:1": ImageUnresolved("registry docker.io did not answer within 5 s")}
+    world.registry.images = {"web:1": ImageUnresolved("registry docker.io did not respond within 5 s")}
     for path in ("/deploy?dry_run=true", "/deploy"):
         status, answer = await admin.send("POST", path, APP)
         assert status < 300
         assert answer["warnings"] == [
-            "image web:1 is not pinned to a digest, and nodes may run different ones:"
-            " registry docker.io did not answer within 5 s"
+            "image web:1 is not pinned to a digest, and nodes may run different ones: registry docker.io did not"
+            " respond within 5 s"
         ]
     assert (await admin.get("/apps/web"))["image_digest"] is None
 

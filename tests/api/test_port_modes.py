@@ -60,7 +60,7 @@ async def test_a_deploy_warns_if_the_scheduler_chooses_the_nodes_that_answer(wor
         ({"placement": {"constraints": ["node.id==node-1"]}}, False),
     ):
         answer = await deploy(admin, dry_run=True, web={"ports": [OWN], "deploy": settings})
-        assert any("only the nodes of its replicas answer" in each for each in answer["warnings"]) is is_warned
+        assert any("only the nodes of its replicas listen" in each for each in answer["warnings"]) is is_warned
 
 
 async def test_bad_modes_are_refused(world, admin):

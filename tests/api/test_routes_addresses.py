@@ -131,7 +131,7 @@ async def test_only_nodes_with_the_labels_count(world: Any, admin: Any) -> None:
     assert (item["holders"], item["message"]) == (["node-2"], "no other node is ready to take it over")
     await admin.send("PUT", "/nodes/node-2/labels", {"labels": {}})
     item = await admin.get(f"/addresses/{ADDRESS}")
-    assert (item["status"], item["message"]) == ("unheld", "no node has its node labels")
+    assert (item["status"], item["message"]) == ("unheld", "no node matches its node selector")
 
 
 @pytest.mark.parametrize("found", [ProbeResult(is_own=True), ProbeResult(used_by="02:00:00:00:00:07")])
@@ -159,8 +159,8 @@ async def test_a_creation_waits_for_the_holder_of_a_deleted_address(
     [
         ((READY, HELD, None), "held", "standby holding unknown", ""),
         ((HELD, BROKEN, None), "held", "holding unfit unknown", "no other node is ready"),
-        ((HELD, HELD, READY), "contested", "holding holding standby", "node-1, node-2 do not hear each other"),
-        ((READY, READY, None), "unknown", "standby standby unknown", "no answer from node-3"),
+        ((HELD, HELD, READY), "contested", "holding holding standby", "node-1, node-2 cannot reach each other"),
+        ((READY, READY, None), "unknown", "standby standby unknown", "no response from node-3"),
         ((READY, READY, READY), "unheld", "standby standby standby", "no node has taken it yet"),
         ((BROKEN, BROKEN, BROKEN), "unheld", "unfit unfit unfit", "node-1: HAProxy does not run"),
     ],

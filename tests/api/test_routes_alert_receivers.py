@@ -17,7 +17,7 @@ async def test_a_receiver_is_created_tested_and_deleted(world: Any, admin: Any) 
     assert (await admin.send("PUT", "/alert-receivers/ops", {"email": MAIL}))[0] == 200
     assert (await admin.get("/alert-receivers/ops"))["email"] == MAIL
     test = "/alert-receivers/ops/test"
-    assert await admin.send("POST", test) == (200, {"taken": True, "message": "The receiver has taken a test message"})
+    assert await admin.send("POST", test) == (200, {"taken": True, "message": "The receiver accepted a test message"})
     world.exports.problem = "mail.example:587: 535 wrong password"
     assert await admin.send("POST", test) == (200, {"taken": False, "message": world.exports.problem})
     assert (await admin.send("DELETE", "/alert-receivers/ops"))[0] == 200

@@ -123,9 +123,9 @@ async def test_stored_backups_are_listed_and_restored(admin: Any, volume: None, 
     assert (await admin.send("POST", "/volumes/v/restore", {"schedule": "x"}))[0] == 400
     await world.deploy(replicas=1, volumes=[{"name": "v", "mount_path": "/data"}])
     assert (await admin.send("POST", "/volumes/v/restore", {"schedule": "nightly"}))[0] == 409
-    world.volumes.fault = BackupStoreFailed("bucket 'b' does not answer")
+    world.volumes.fault = BackupStoreFailed("bucket 'b' does not respond")
     status, error = await admin.send("GET", "/backup-schedules/nightly/backups")
-    assert (status, error["message"]) == (503, "bucket 'b' does not answer")
+    assert (status, error["message"]) == (503, "bucket 'b' does not respond")
 
 
 async def test_a_target_with_backups_of_another_cluster(admin: Any, volume: None, world: Any) -> None:

@@ -148,7 +148,9 @@ async def test_the_user_wins_a_conflict_and_hears_of_it() -> None:
     await shop.edit("image: postgres:18", "image: mine")
     await shop.offer(make_coolify(image="postgres:18.1"))
     answer = await shop.install()
-    assert "compose.yaml: your change stays where the template now has 'image: postgres:18.1'" in answer["warnings"]
+    assert (
+        "compose.yaml: your change is kept, although the template now has 'image: postgres:18.1'" in answer["warnings"]
+    )
     assert "image: mine" in (await shop.send("GET", "/stacks/book/file"))["file"]
 
 

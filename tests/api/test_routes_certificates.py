@@ -43,7 +43,7 @@ async def test_a_certificate_is_uploaded_replaced_and_deleted(world: World, admi
     status, error = await admin.send("POST", PATH, body(second, name="shop"))
     assert (status, "PUT /certificates/shop replaces it" in error["message"]) == (409, True)
     status, error = await admin.send("PUT", f"{PATH}/shop", {**body(second), "key": first.key_pem()})
-    assert (status, error["message"][:34]) == (400, "key: it belongs to another certifi")
+    assert (status, error["message"][:34]) == (400, "key: it does not match the certifi")
     assert (await admin.send("PUT", f"{PATH}/shop", body(second)))[0] == 200
     assert (await served.current())["shop"].key == second.key_pem()
     (item,) = (await admin.get(PATH))["certificates"]

@@ -64,7 +64,7 @@ async def test_maintenance_labels_removal_leave(admin: Any, world: Any, unreacha
     assert (status, error["message"].startswith("taints[0].effect: expected")) == (400, True)
     assert (await admin.send("POST", "/nodes/node-1/leave"))[0] == 200
     assert world.upkeep.left == ["node-1"]
-    world.upkeep.fault = unreachable("it does not answer")
+    world.upkeep.fault = unreachable("it does not respond")
     assert (await admin.send("POST", "/nodes/node-1/leave"))[0] == 503
     assert (await admin.send("DELETE", "/nodes/node-1"))[0] == 409
     assert (await admin.send("DELETE", "/nodes/node-1?force=true"))[0] == 200

@@ -192,7 +192,7 @@ async def test_followed_logs_stream(admin: Any, world: Any, accept: str) -> None
 async def test_failures_of_the_node_have_their_own_status(admin: Any, world: Any, gone: Any, unreachable: Any) -> None:
     """Also for a followed log, whose response must not start before the node has answered."""
     (task_id,) = await world.deploy(replicas=1)
-    for fault, expected in ((gone("no such container"), 404), (unreachable("node-1 does not answer"), 503)):
+    for fault, expected in ((gone("no such container"), 404), (unreachable("node-1 does not respond"), 503)):
         world.containers.fault = fault
         for path in ("logs", "logs?follow=true", "stats"):
             status, error = await admin.send("GET", f"/containers/{task_id}/{path}")

@@ -204,7 +204,7 @@ async def test_what_cannot_be_restored_says_what_is_missing(world: CopyWorld, ad
     await world.deploy("web")
     await world.deploy("new", replicas=1, database="postgres")
     body = {"to": EARLIER}
-    assert "is no database" in (await refusal(admin, "/databases/web/restore", body))[1]
+    assert "is not a database" in (await refusal(admin, "/databases/web/restore", body))[1]
     assert "has not run yet" in (await refusal(admin, "/databases/new/restore", body))[1]
     assert (await refusal(admin, RESTORE, {**body, "replace": True, "new_name": "other"}))[0] == 400
     assert "weekly" in (await refusal(admin, RESTORE, {**body, "schedule": "weekly"}))[1]

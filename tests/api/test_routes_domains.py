@@ -43,14 +43,14 @@ async def test_a_domain_says_why_it_does_not_answer(admin: Any, world: World) ->
     certificate = (await admin.get("/domains/shop.example.com"))["certificate"]
     assert (certificate["name"], certificate["status"]) == ("own", "valid")
     plain = await admin.get("/domains/plain.example.com")
-    assert (plain["certificate"], plain["message"]) == (None, "app 'web' has no replica that serves")
+    assert (plain["certificate"], plain["message"]) == (None, "app 'web' has no serving replica")
     await closed(world, "port 80 cannot be opened for domains: address already in use")
     (node,) = (await admin.get("/domains/plain.example.com"))["by_node"]
     assert node["reason"] == "port 80 cannot be opened for domains: address already in use"
     await closed(world, "shop.example.com: secret staff: expected htpasswd")
     domains = (await admin.get("/domains"))["domains"]
     assert {each["name"]: (each["answering_nodes"], each["nodes"], each["message"]) for each in domains} == {
-        "plain.example.com": (0, 1, "app 'web' has no replica that serves"),
+        "plain.example.com": (0, 1, "app 'web' has no serving replica"),
         "shop.example.com": (0, 1, "node node-1: secret staff: expected htpasswd"),
     }
 
@@ -90,7 +90,7 @@ async def test_a_deploy_that_gives_up_the_port_of_domains_is_not_warned_of_it(ad
     after = {"image": "web", "x-hivemind": {"routes": ["a.example=80"]}}
     for service in (before, after):
         status, answer = await admin.send("PUT", "/stacks/shop", {"compose": {"services": {"web": service}}})
-        assert (status, "cannot answer domains" in str(answer)) == (200, False), answer
+        assert (status, "cannot serve domains" in str(answer)) == (200, False), answer
 
 
 async def test_an_app_that_has_the_port_of_domains_is_named(admin: Any) -> None:
@@ -98,11 +98,11 @@ async def test_an_app_that_has_the_port_of_domains_is_named(admin: Any) -> None:
     web = {"name": "web", "image": "web", "ports": [{"container_port": 80}], "routes": [{"domain": "a.example"}]}
     assert (await admin.send("POST", "/deploy", old))[0] == 201
     _, answer = await admin.send("POST", "/deploy", web)
-    assert "routes: the nodes cannot answer domains at port 80, because an app publishes it" in answer["warnings"]
+    assert "routes: the nodes cannot serve domains on port 80, because an app publishes it" in answer["warnings"]
     status, error = await admin.send(
         "POST", "/deploy", {**old, "name": "new", "ports": [{"container_port": 443, "host_port": 443}]}
     )
-    assert (status, "every node answers domains at port 443" in error["message"]) == (409, True)
+    assert (status, "every node serves domains on port 443" in error["message"]) == (409, True)
 
 
 async def test_a_member_takes_no_requests_from_another_namespace(admin: Any, world: World) -> None:
@@ -129,7 +129,7 @@ async def test_the_problem_of_a_deleted_domain_concerns_no_other(admin: Any, wor
     )
     await closed(world, "gone.example.com: route /admin is left out: haproxy refuses it")
     (node,) = (await admin.get("/domains/plain.example.com"))["by_node"]
-    assert node["reason"] == "app 'web' has no replica that serves"
+    assert node["reason"] == "app 'web' has no serving replica"
 
 
 async def test_a_route_to_the_ninth_closed_port_has_no_replica_that_serves(admin: Any, world: World) -> None:

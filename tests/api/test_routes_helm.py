@@ -95,7 +95,7 @@ async def test_a_refused_release_changes_nothing(admin: Any) -> None:
     place = "chart: expected REPOSITORY/CHART, oci://… or the URL of an archive, got 'nginx'"
     of_other = "app 'extra' of namespace 'shop' does not belong to the release 'extra'"
     for more, status, message in (
-        ({}, 409, "release 'my-release' exists already"),
+        ({}, 409, "release 'my-release' already exists"),
         (
             {"name": "b", "chart": "nginx"},
             400,

@@ -20,7 +20,7 @@ async def test_images_of_all_nodes(world: Any, admin: Any) -> None:
     assert (await admin.get("/images/pulls"))["pulls"][0]["unanswered"] == ["node-2"]
     status, error = await admin.send("GET", "/images?node=node-2")
     assert status == 503
-    assert "node-2 does not answer" in error["message"]
+    assert "node-2 does not respond" in error["message"]
     status, error = await admin.send("GET", "/images?node=x")
     assert (status, error["message"]) == (400, "node: there is no node 'x'")
 
@@ -33,7 +33,7 @@ async def test_pull_and_prune(world: Any, admin: Any, make_client: Any) -> None:
     world.images.silent = {"node-2"}
     _, done = await admin.send("POST", "/images/prune", {"all": True, "dry_run": True})
     assert (done["freed"], done["removed"][0]["names"]) == (900, ["db:1"])
-    assert done["problems"] == [{"node_id": "node-2", "message": "node node-2 does not answer: timeout"}]
+    assert done["problems"] == [{"node_id": "node-2", "message": "node node-2 does not respond: timeout"}]
     assert done["message"] == "1 image would be removed from node-1; failed on node-2"
     vera = make_client(world, await world.login("vera"))
     assert (await vera.get("/images"))["total"] == 2
@@ -44,7 +44,7 @@ async def test_a_login_is_checked(admin: Any) -> None:
     login = {"host": "ghcr.io", "username": "ann", "password": "right"}
     assert (await admin.send("POST", "/images/check-login", login))[0] == 200
     status, error = await admin.send("POST", "/images/check-login", {**login, "password": "s3cret"})
-    assert (status, error["message"]) == (400, "registry ghcr.io refuses the login: unauthorized")
+    assert (status, error["message"]) == (400, "registry ghcr.io rejects the credentials: unauthorized")
 
 
 async def test_images_in_graphql(world: Any, admin: Any) -> None:
@@ -55,4 +55,4 @@ async def test_images_in_graphql(world: Any, admin: Any) -> None:
     assert len(body["data"]["all"]) == 4
     world.images.silent = {"node-2"}
     _, body, _ = await admin.request("POST", "/graphql", {"query": query})
-    assert "node-2 does not answer" in body["errors"][0]["message"]
+    assert "node-2 does not respond" in body["errors"][0]["message"]

@@ -29,7 +29,7 @@ async def test_metrics_get_a_port_and_lose_it(world: Any, admin: Any) -> None:
     working = {"name": "metrics", "state": "working", "message": "port 9090, path /metrics", "sent": 3, "dropped": 0}
     assert answer["nodes"] == [{"node_id": "node-1", **working}]
     world.exports.silent.add("node-1")
-    problem = {"node_id": "node-1", "message": "node node-1 does not answer: timeout"}
+    problem = {"node_id": "node-1", "message": "node node-1 does not respond: timeout"}
     assert (await admin.get("/observability"))["problems"] == [problem]
 
     assert (await admin.send("DELETE", end))[0] == 200
@@ -81,7 +81,7 @@ async def test_logs_get_a_target_and_lose_it(world: Any, admin: Any) -> None:
         "level": "debug",
         "message": "Logging configured successfully",
     }
-    assert (await admin.send("POST", test))[1] == {"taken": True, "message": "The target has taken a test item"}
+    assert (await admin.send("POST", test))[1] == {"taken": True, "message": "The target accepted a test item"}
     world.exports.problem = "http://es:9200 answers 401: no"
     assert (await admin.send("POST", test))[1] == {"taken": False, "message": "http://es:9200 answers 401: no"}
     assert (await admin.send("DELETE", "/observability/logging"))[0] == 200

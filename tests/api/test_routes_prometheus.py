@@ -70,7 +70,7 @@ async def test_the_metrics_of_a_replica(world: Any, admin: Any, monkeypatch: pyt
     assert world.containers.command.command == ["9100"]
     assert world.containers.command.asked.startswith(b"GET /numbers HTTP/1.1\r\n")
     for answer, expected in (
-        (b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n", b"the container answers 404 at /numbers"),
+        (b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n", b"the container responded with 404 at /numbers"),
         (b"", b"closed the connection before the end"),
         (b"SSH-2.0-OpenSSH_9.2\r\n\r\n", b"does not answer in HTTP"),
         (_PAGE + b"7\r\nup_", b"closed the connection before the end"),

@@ -31,7 +31,7 @@ async def test_no_reboot_begins_during_an_upgrade(admin, world):
     about = {"id": "1", "source": "node-1", "version": "1", "digest": "d", "started_at": "now", "nodes": []}
     answer(world, READ_UPGRADE, LastUpgrade(Upgrade(status=UpgradeStatus.RUNNING, **about)))
     status, error = await admin.send("POST", PATH, {"all": True, "accept_gap": True})
-    assert (status, "an upgrade of the cluster is under way" in error["message"]) == (409, True)
+    assert (status, "an upgrade of the cluster is in progress" in error["message"]) == (409, True)
     assert await admin.get(PATH) == {"reboot": None}
 
 
@@ -62,7 +62,7 @@ async def test_an_order_whose_answer_was_lost_is_not_reported_as_refused(admin, 
     order = ("POST", PATH, {"all": True})
     assert (await admin.request(*order, **{"Idempotency-Key": "first"}))[0] == 200
     run = await admin.get(PATH)
-    answer(world, CHECK_REBOOT, RebootObstacles(["the reboot of node node-2 is under way"], []))
+    answer(world, CHECK_REBOOT, RebootObstacles(["the reboot of node node-2 is in progress"], []))
     status, again, _ = await admin.request(*order, **{"Idempotency-Key": "first"})
     assert (status, again["data"]["problems"], await admin.get(PATH)) == (200, [], run)
     assert (await admin.request(*order, **{"Idempotency-Key": "second"}))[0] == 409

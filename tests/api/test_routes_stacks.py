@@ -343,7 +343,7 @@ async def test_a_volume_keeps_its_settings_and_says_so(admin: Any) -> None:
         options = {"type": "nfs", "o": "addr=10.0.0.1,rw", "device": f":{path}"}
         return {**PROJECT, "volumes": {"data": {"driver_opts": options}}}
 
-    for path, expected in (("/a", []), ("/a", []), ("/b", ["volume data: keeps its path /a: it exists already"])):
+    for path, expected in (("/a", []), ("/a", []), ("/b", ["volume data: keeps its path /a: it already exists"])):
         status, answer = await put(admin, project(path))
         assert status == 200, answer
         assert [each for each in answer["warnings"] if each.startswith("volume")] == expected

@@ -226,10 +226,10 @@ async def test_a_lag_that_was_not_observed_is_null(admin: Any, world: Any) -> No
     status = rounds["node-2"][data]
     cases = [
         ({data: status, wal: replace(status, age_s=61.0)}, "late", 61.0, "above max_loss (60 s)"),
-        (dict.fromkeys((data, wal), replace(status, epoch=group.epoch - 1)), "syncing", 1.0, "no copy is complete"),
-        ({data: status, wal: replace(status, round="other")}, "syncing", None, "no copy is complete"),
+        (dict.fromkeys((data, wal), replace(status, epoch=group.epoch - 1)), "syncing", 1.0, "no replica is complete"),
+        ({data: status, wal: replace(status, round="other")}, "syncing", None, "no replica is complete"),
         ({data: status, wal: replace(status, age_s=UNKNOWN_AGE_S)}, "late", None, "above max_loss"),
-        ({data: status}, "syncing", None, "no copy is complete"),
+        ({data: status}, "syncing", None, "no replica is complete"),
     ]
     for answer, word, lag_s, reason in cases:
         rounds["node-2"] = answer
@@ -418,7 +418,9 @@ async def test_a_waiting_app_names_the_promotion_only_when_a_person_is_needed(ad
     assert [text.count(command) for text in await read_advice()] == [1, 1]
     assert (await admin.get("/volumes/data"))["replication"]["manual_because"] == "the copy is 90 s behind"
     await world.lose("node-2")
-    assert all("start node node-2, which has a copy" in text and "promote" not in text for text in await read_advice())
+    assert all(
+        "start node node-2, which has a replica" in text and "promote" not in text for text in await read_advice()
+    )
 
 
 @pytest.mark.parametrize("cause", ["reschedule_after", "many nodes"])

@@ -124,7 +124,7 @@ async def test_a_move_changes_the_volumes_node_after_copying_the_data(admin: Any
 @pytest.mark.parametrize(
     ("fault", "status", "code"),
     [
-        (VolumeUnreachable("node-1 does not answer"), 503, "unavailable"),
+        (VolumeUnreachable("node-1 does not respond"), 503, "unavailable"),
         (VolumeNotHere("no data"), 404, "resource_not_found"),
         (VolumeBusy("busy"), 409, "resource_conflict"),
         (ArchiveRefused("cut off"), 400, "invalid_request"),

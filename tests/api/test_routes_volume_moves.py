@@ -84,7 +84,7 @@ async def test_the_move_of_a_drain_ends_only_with_the_drain(admin, world):
     await finish(world)
     drain = (await admin.get("/nodes/node-1"))["drain"]
     assert drain["remaining"] == []
-    assert drain["copies"][0].startswith("no other node can take the copy of volume data")
+    assert drain["copies"][0].startswith("no other node can take the replica of volume data")
 
 
 @pytest.mark.parametrize(("pooled", "named"), [((), ("data", "logs")), (("data",), ("logs",))])

@@ -165,7 +165,7 @@ async def test_a_run_changes_only_the_network_policies_of_its_namespace(world, a
     (name,) = world.fsm.state.network_policies
     assert (await admin.send("PUT", f"/security/network-policies/{name}", {"name": name}))[0] == 200
     status, error = await apply(run, make_deployment("web"), policy)
-    assert (status, "is not of namespace 'shop'" in error["message"]) == (403, True)
+    assert (status, "is not in namespace 'shop'" in error["message"]) == (403, True)
 
 
 @pytest.mark.parametrize(("owner", "status"), [("admin", 403), ("olga", 200)])

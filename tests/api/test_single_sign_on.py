@@ -175,8 +175,8 @@ async def test_only_the_present_keys_of_the_provider_sign(site: Site) -> None:
     provider.sign = lambda claims: jwt.encode(claims, provider.keys["second"], "ES256")
     await site.log_in()
     for sign, expected in (
-        (lambda claims: jwt.encode(claims, withdrawn, "ES256", {"kid": "first"}), "present keys"),
-        (lambda claims: jwt.encode(claims, withdrawn, "ES256", {"kid": "second"}), "present keys"),
+        (lambda claims: jwt.encode(claims, withdrawn, "ES256", {"kid": "first"}), "current keys"),
+        (lambda claims: jwt.encode(claims, withdrawn, "ES256", {"kid": "second"}), "current keys"),
         (lambda claims: jwt.encode(claims, None, "none"), "algorithms"),
         (lambda claims: jwt.encode(claims, CLIENT_SECRET * 3, "HS256"), "algorithms"),
         (lambda claims: "no token", "ID token is refused"),
@@ -195,7 +195,7 @@ async def test_an_answer_finishes_only_its_own_login_once_and_in_time(site: Site
     await site.admin.send("POST", "/login-providers", site.spec | {"name": "other", "issuer": "https://other.test"})
     await site.expect_refusal("another provider", first | {"provider": "other"})
     assert (await site.finish(first | {"iss": site.provider.url}))[0] == 200
-    await site.expect_refusal("finished before", first)
+    await site.expect_refusal("already completed", first)
     late = await site.start()
     site.world.clock.now_s += 600
     await site.expect_refusal("more than 10 minutes", late)
@@ -215,7 +215,7 @@ async def test_the_log_refuses_a_flow_that_two_nodes_finish_at_once(site: Site) 
         ({"authorization_endpoint": "javascript:alert(1)"}, "authorization_endpoint: expected a URL"),
         ({"token_endpoint": "http://other.test/token"}, "token_endpoint: expected a URL that begins with https"),
         ({"jwks_uri": None}, "not as OpenID Connect requires"),
-        ({"padding": "x" * 2**20}, "answers with more than"),
+        ({"padding": "x" * 2**20}, "responded with more than"),
     ],
 )
 async def test_a_wrong_discovery_document_is_refused(site: Site, metadata: dict[str, Any], expected: str) -> None:

@@ -66,7 +66,7 @@ def test_a_database_that_shares_a_network_must_be_the_main_container() -> None:
     assert translate(document).apps["db"].database == "postgres"
     document = describe(**LINE)
     document["services"]["exporter"] = {"image": "exporter", "network_mode": "service:db"}
-    assert "services.db.x-hivemind.database: expected a service that is no" in str(translate(document).refusals[0])
+    assert "services.db.x-hivemind.database: expected a service that is not" in str(translate(document).refusals[0])
 
 
 @pytest.mark.parametrize(
@@ -133,9 +133,9 @@ async def test_a_database_from_a_single_machine_is_named_once_it_could_have_a_co
     # As released versions stored it.
     await world.do(commands.SetVolumePolicy(VolumePolicy(volume=key, pooled=True)))
     for volume in ({}, {"x-hivemind": {"pooled": True}}):
-        assert "volume data: has no copy on another node" in await warn(admin, describe(volume, **LINE))
+        assert "volume data: has no replica on another node" in await warn(admin, describe(volume, **LINE))
     for volume in ({"x-hivemind": {"copies": 1}}, {"x-hivemind": {"copies": 2}}, {}):
-        assert "no copy" not in await warn(admin, describe(volume, **LINE))
+        assert "no replica" not in await warn(admin, describe(volume, **LINE))
 
 
 async def test_a_diff_refuses_a_newer_major_version() -> None:

@@ -243,7 +243,7 @@ def test_the_cluster_takes_the_place_of_traefik() -> None:
     apps, notes = deployed(services)
     assert list(apps) == ["web"]
     assert not apps["web"].depends_on
-    assert notes == ["services.proxy: left out: every node answers the domains in the labels itself"]
+    assert notes == ["services.proxy: left out: every node serves the domains in the labels itself"]
     apps, notes = deployed({"web": services["web"]}, proxy="edge/traefik")
     assert not apps["web"].routes
     assert notes == ["services.web.labels: make no routes: app 'edge/traefik' runs Traefik"]

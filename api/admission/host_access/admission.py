@@ -303,7 +303,7 @@ def _write_service(state: State, author: Author, command: commands.CreateService
         is_answered = has_domains(state) and port.protocol == "tcp" and port.host_port in get_domain_ports(state)
         if is_answered and (known is None or (port.host_port, "tcp") not in known.host_ports):
             raise Conflict(
-                f"ports[{i}].host_port: every node answers domains at port {port.host_port}; give an app a domain"
+                f"ports[{i}].host_port: every node serves domains on port {port.host_port}; give an app a domain"
                 " instead, or the service another port"
             )
     authorise_values(state, author, namespace, change, before)

@@ -80,7 +80,7 @@ def unseal(sealed: str, token_keys: Sequence[bytes], *, now_s: float) -> Flow:
         with suppress(CryptoError, ValueError):
             flow = msgspec.json.decode(_make_box(key).decrypt(base64.urlsafe_b64decode(sealed)), type=Flow)
             if flow.expires_at_s <= now_s:
-                raise AuthenticationFailed(f"the login took more than {LIFETIME_S / 60:g} minutes; begin a new one")
+                raise AuthenticationFailed(f"the login took more than {LIFETIME_S / 60:g} minutes; start a new one")
             return flow
     raise AuthenticationFailed("flow: expected the value with which this cluster has begun the login")
 

@@ -65,7 +65,7 @@ def _decode(token: str, keys: Sequence[Mapping[str, Any]], provider: LoginProvid
                 },
             )
             return claims
-    raise _refuse("none of the provider's present keys has signed it")
+    raise _refuse("it is not signed by any of the provider's current keys")
 
 
 def _load_keys(keys: Sequence[Mapping[str, Any]], key_id: str | None, algorithm: str) -> Iterator[jwt.PyJWK]:

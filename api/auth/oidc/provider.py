@@ -114,7 +114,7 @@ class Providers:
             if not metadata.userinfo_endpoint or all(id_token.find_claim(claims, name) is not None for name in names):
                 return claims
             if not (tokens.access_token.isascii() and tokens.access_token.isprintable()):
-                raise Conflict(f"{metadata.token_endpoint} answers with an access token that cannot be sent")
+                raise Conflict(f"{metadata.token_endpoint} responded with an access token that cannot be sent")
             bearer = {"Authorization": f"Bearer {tokens.access_token.strip()}"}
             more = await _fetch(http, metadata.userinfo_endpoint, dict[str, Any], headers=bearer)
         if more.get("sub") != claims["sub"]:
@@ -141,7 +141,7 @@ class Providers:
             async with self._deps.urls.client(timeout_s=TIMEOUT_S) as http:
                 yield http
             return
-        raise Conflict(f"{provider.issuer} does not answer within {TIMEOUT_S:g} s")
+        raise Conflict(f"{provider.issuer} does not respond within {TIMEOUT_S:g} s")
 
 
 def _make_client_login(client_id: str, secret: str | None, metadata: Metadata) -> tuple[dict[str, str], dict[str, str]]:
@@ -176,15 +176,15 @@ async def _fetch(
         refusal = msgspec.json.decode(body, type=_Error)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         detail = f", but not as OpenID Connect requires: {error}" if answer.is_success else ""
-        raise Conflict(f"{url} answers {answer.status_code}{detail}") from None
+        raise Conflict(f"{url} responded with {answer.status_code}{detail}") from None
     reason = ": ".join(filter(None, (refusal.error, refusal.error_description)))
     failure = AuthenticationFailed if refusal.error == "invalid_grant" else Conflict
-    raise failure(f"{url} answers {answer.status_code}: {reason[:300]!r}")
+    raise failure(f"{url} responded with {answer.status_code}: {reason[:300]!r}")
 
 
 async def _read_body(url: str, answer: httpx2.Response) -> bytearray:
     """Raises Conflict if the body is too long."""
-    body, too_long = bytearray(), Conflict(f"{url} answers with more than {MAX_ANSWER_BYTES} bytes")
+    body, too_long = bytearray(), Conflict(f"{url} responded with more than {MAX_ANSWER_BYTES} bytes")
     if int(answer.headers.get("Content-Length", 0)) > MAX_ANSWER_BYTES:
         raise too_long
     async with aclosing(answer.aiter_bytes()) as pieces:

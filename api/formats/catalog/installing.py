@@ -266,7 +266,7 @@ async def _choose(call: Call, body: TemplateInstallBody) -> tuple[Template, str,
             template = await catalog.find_template(call, record.template)
         elif name != template.item.name or _SENT not in (source, template.item.source):
             if _has_content(call.state, stack):
-                raise Conflict(f"name: stack {stack!r} or its data is from template {record.template}: take another")
+                raise Conflict(f"name: stack {stack!r} or its data is from template {record.template}: choose another")
             record = None
     if body.revision not in (None, template.revision):
         raise Conflict(f"revision: template {template.item.id} has changed since the plan")
@@ -283,7 +283,7 @@ async def _suggest_others(call: Call, template: Template) -> str:
 async def _load_own_files(call: Call, stack: str, record: Record | None) -> ComposeFiles | None:
     """Return the files of the stack; None if it does not exist. Raises Conflict if an install must not change it."""
     if record is None and _has_content(call.state, stack):
-        raise Conflict(f"name: namespace {stack!r} has apps or volumes that are not from a template: take another")
+        raise Conflict(f"name: namespace {stack!r} has apps or volumes that are not from a template: choose another")
     if find_stack_pipeline(call.state, stack) is not None:
         raise Conflict(f"name: stack {stack!r} follows a repository, so change it there, or detach it first")
     own = await load_files(call, stack)

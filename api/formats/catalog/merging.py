@@ -47,7 +47,7 @@ def merge_files(base: ComposeFiles, own: ComposeFiles, new: ComposeFiles) -> tup
             old = "" if before is None else before.content
             text, lost = merge_texts(old, ours.content, theirs.content, is_yaml=name == _COMPOSE)
             files[name] = replace(ours, content=text)
-            warnings += [f"{name}: your change stays where the template now has {each}" for each in lost]
+            warnings += [f"{name}: your change is kept, although the template now has {each}" for each in lost]
     file, variables = files.pop(_COMPOSE), files.pop(_VARIABLES)
     return replace(own, file=file.content, variables=variables.content, files=files), warnings
 

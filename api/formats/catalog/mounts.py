@@ -108,13 +108,13 @@ def warn_of_storage(wanted: Wanted, storage: Mapping[str, Storage]) -> Iterator[
         # A Redis without a volume is a cache.
         if server is not None and each.root and (server.preset != "redis" or app.volumes):
             yield (
-                f"{name}: its data directory {server.directory} is in no named volume, so it gets no copies"
-                f" and no file backups; dump any data first, then mount a volume at {each.root} and load the dump"
+                f"{name}: its data directory {server.directory} is in no named volume, so it is neither replicated nor"
+                f" in file backups; dump any data first, then mount a volume at {each.root} and load the dump"
             )
         if each.anonymous and app.volumes:
             yield (
-                f"{name}: {', '.join(each.anonymous)} is in no named volume, so what the image writes there"
-                " gets no copies and no backups"
+                f"{name}: {', '.join(each.anonymous)} is in no named volume, so what the image writes there is neither"
+                " replicated nor backed up"
             )
 
 

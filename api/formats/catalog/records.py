@@ -110,7 +110,7 @@ def load_record(call: Call, stack: str) -> Record | None:
         return msgspec.msgpack.decode(reader.read(64 * MAX_BYTES), type=Record)
     except (zstandard.ZstdError, msgspec.DecodeError):
         raise Conflict(
-            f"secret {stack}/{TEMPLATE_SECRET} is not the record of a template: delete it, or take another name"
+            f"secret {stack}/{TEMPLATE_SECRET} is not the record of a template: delete it, or choose another name"
         ) from None
 
 

@@ -73,10 +73,10 @@ async def plan_adoption(call: Call, stack: str, wanted: Wanted, *, prune: bool) 
     if _has_services(call.state, stack):
         if running:
             raise Conflict(
-                f"adopt: stack {stack!r} has services already. To replace its data with that of the compose project"
-                f" on node {running[0]}, run `hivemind stack rm {stack}` first"
+                f"adopt: stack {stack!r} already has services. To replace its data with that of the compose project on"
+                f" node {running[0]}, run `hivemind stack rm {stack}` first"
             )
-        note = Note("adopt", "ignored: the stack has services already, and no compose project of its name runs")
+        note = Note("adopt", "ignored: the stack already has services, and no compose project of its name runs")
         return replace(wanted, notes=(*wanted.notes, note)), None
     node_id = _choose_node(call, stack, running or [node_id for node_id in found if found[node_id]], silent)
     try:
@@ -168,7 +168,7 @@ def _choose_node(call: Call, stack: str, node_ids: Sequence[str], silent: Collec
         raise Conflict(f"adopt: nodes {_join(node_ids)} each have a project {stack!r}: run this on the one to adopt")
     node = call.state.nodes[node_id]
     if not (node.schedulable and node.belongs_to(call.state.find_node_tenant(stack))):
-        raise Conflict(f"adopt: node {node_id} has the project, but takes no containers of stack {stack!r}")
+        raise Conflict(f"adopt: node {node_id} has the project, but cannot run containers of stack {stack!r}")
     return node_id
 
 

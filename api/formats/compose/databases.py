@@ -37,8 +37,8 @@ def suggest_databases(apps: Mapping[str, AppSpec], volumes: Mapping[str, Volume]
     for name in list_plain_servers(apps, volumes):
         yield Note(
             f"services.{name}",
-            f"with `{EXTENSION}: {{database: postgres}}`, this PostgreSQL loses no commit with its machine if a second"
-            " node has a copy, and supports point-in-time recovery: see `hivemind help postgres`",
+            f"with `{EXTENSION}: {{database: postgres}}`, this PostgreSQL loses no commit when its node fails if a"
+            " second node has a replica, and supports point-in-time recovery: see `hivemind help postgres`",
         )
 
 

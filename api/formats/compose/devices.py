@@ -43,7 +43,7 @@ def map_devices(place: str, service: ComposeService, notes: list[Note]) -> dict[
             notes.append(Note(where, str(error), refused=True))
     named = [name for name in fields["devices"] if is_cdi_name(name) and not name.endswith(f"={ALL}")]
     if named or isinstance(fields.get("gpus"), int):
-        notes.append(Note(place, "each replica has its devices for itself, unlike under compose; `all` shares them"))
+        notes.append(Note(place, "each replica gets exclusive devices, unlike under compose; `all` shares them"))
     return fields
 
 

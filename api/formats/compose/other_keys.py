@@ -8,7 +8,7 @@ from typing import Any
 from api.deploy_engine.notes import Note
 
 _NO_EFFECT = "ignored: it has no effect on containers that run in the background"
-_TUNING = "ignored: the node's defaults hold"
+_TUNING = "ignored: the node's defaults apply"
 IGNORED: Mapping[str, str] = {
     "annotations": "ignored: use labels",
     "attach": _NO_EFFECT,

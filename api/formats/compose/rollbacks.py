@@ -109,7 +109,7 @@ async def undo_last_deploy(call: Call, stack: str, checkpoint: str | None, faile
             list_deploys(call.state, stack)
         )
         raise Conflict(
-            f"stack {stack!r} has no deploy to roll back; {earlier}`hivemind app rollback` returns a single service"
+            f"stack {stack!r} has no deploy to roll back; {earlier}`hivemind app rollback` rolls back a single service"
         )
     if known is not None and checkpoint not in (None, known.id):
         raise Conflict(f"stack {stack!r} was deployed again meanwhile, so nothing is rolled back")

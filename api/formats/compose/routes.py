@@ -187,7 +187,7 @@ def _attach_routes(app: AppSpec, routes: list[HttpRoute]) -> AppSpec:
 def _drop_traefik(apps: Mapping[str, AppSpec], left_out: set[str], notes: list[Note]) -> dict[str, AppSpec]:
     """Return the nodes answer the domains themselves, on the ports that Traefik would take."""
     for name in sorted(left_out):
-        notes.append(Note(f"services.{name}", "left out: every node answers the domains in the labels itself"))
+        notes.append(Note(f"services.{name}", "left out: every node serves the domains in the labels itself"))
     names = {apps[name].name for name in left_out}
     return {
         name: replace(app, depends_on=[each for each in app.depends_on if each.app not in names])

@@ -121,7 +121,7 @@ class ServiceMapping:
         if service.dns and service.network_mode not in ("host", "none"):
             self._note("dns", "these resolvers replace the cluster's, so the service finds no other service by name")
         if service.tty:
-            self._note("tty", "standard input stays open, but is no terminal")
+            self._note("tty", "standard input stays open, but is not a terminal")
         if service.memswap_limit not in (None, 0, "0"):
             if str(service.memswap_limit) == "-1" and fields["resources"].memory_limit is not None:
                 self._note("memswap_limit", "ignored: the service does not swap; give a size for memory and swap")
@@ -263,7 +263,7 @@ class ServiceMapping:
             if check.test is not None:
                 self._note("healthcheck.test", "expected CMD or CMD-SHELL with a command, or NONE", refused=True)
             elif check != type(check)():
-                self._note("healthcheck", "ignored: without `test`, the check of the image holds as it is")
+                self._note("healthcheck", "ignored: without `test`, the image's health check applies unchanged")
             return None
         if check.start_interval is not None:
             self._note("healthcheck.start_interval", "ignored: new containers are checked at short intervals anyway")

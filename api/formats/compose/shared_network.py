@@ -74,7 +74,7 @@ def _merge_apps(members: Mapping[str, AppSpec], notes: list[Note]) -> AppSpec:
         *others, main = TopologicalSorter(needed).static_order()
     except CycleError as error:
         circle = " → ".join(error.args[1])
-        notes.append(Note(f"services.{owner}.depends_on", f"expected no circle, got {circle}", refused=True))
+        notes.append(Note(f"services.{owner}.depends_on", f"dependency cycle: {circle}", refused=True))
         return members[owner]
     checked = set()
     for app in members.values():
@@ -87,7 +87,7 @@ def _merge_apps(members: Mapping[str, AppSpec], notes: list[Note]) -> AppSpec:
     for name in others:
         notes.append(Note(f"services.{name}", f"runs as a sidecar of {main}, because they share a network"))
         if members[name].database is not None:
-            message = f"expected a service that is no sidecar: this one shares a network with {main}"
+            message = f"expected a service that is not a sidecar: this one shares a network with {main}"
             notes.append(Note(f"services.{name}.x-hivemind.database", message, refused=True))
     return replace(
         members[owner],

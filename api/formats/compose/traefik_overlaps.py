@@ -95,7 +95,7 @@ def close_overlaps(routes: Sequence[Translated], claims: Sequence[Claim], notes:
             else:
                 rival, problem = conflict
                 shown = domain + path.removesuffix(_OTHER)
-                message = f"router {chosen.router.name!r} would answer some requests to {shown} {problem}{_WAY_OUT}"
+                message = f"router {chosen.router.name!r} would handle some requests to {shown} {problem}{_WAY_OUT}"
                 refusals.setdefault(rival.where, Note(rival.where, message, refused=True))
     notes += refusals.values()
     notes += (note for note in _note_prefixes(claims, routes_by_domain) if not refusals)

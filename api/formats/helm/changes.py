@@ -154,7 +154,7 @@ class Change:
         """Refuse what cannot be done, before the first step. Raises ApiError."""
         if self._before is not None and is_under_way(self._call.state, self._present):
             node = self._present.node.partition("/")[0]
-            raise Conflict(f"release {self.name!r}: another change ({self._present.change}) is under way on {node}")
+            raise Conflict(f"release {self.name!r}: another change ({self._present.change}) is in progress on {node}")
         # Data that an earlier step creates may be used by later ones.
         data: list[Document] = []
         notes: list[Note] = []

@@ -57,7 +57,7 @@ async def wait_for_hook(
             await replica.watch.wait_past(index)
     lines = () if run is None else await _fetch_last_lines(deps, run)
     waits = f" ({run.message})" if run is not None and run.message else ""
-    raise HookFailed(hook, f"it has not ended after {timeout_s:g} s{waits}", lines)
+    raise HookFailed(hook, f"it has not finished after {timeout_s:g} s{waits}", lines)
 
 
 async def _fetch_last_lines(deps: Deps, run: Run) -> Sequence[str]:

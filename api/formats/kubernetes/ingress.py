@@ -223,7 +223,7 @@ def _translate_nginx(where: str, name: str, value: str, notes: list[Note]) -> di
         case "backend-protocol":
             notes.append(Note(where, f"not supported: {value!r}", refused=True))
         case "ssl-passthrough" if value.lower() == "true":
-            notes.append(Note(where, "the node ends TLS, and opens another TLS connection to the app"))
+            notes.append(Note(where, "the node terminates TLS, and opens another TLS connection to the app"))
             return {"scheme": "https"}
         case "ssl-passthrough" | "auth-secret":
             pass

@@ -61,7 +61,7 @@ _IGNORED = {
     "Namespace": "ignored: a namespace exists while it has objects",
     "ServiceAccount": _NO_EFFECT,
     "PriorityClass": "ignored: use `hivemind priority-class`",
-    "IngressClass": "ignored: every node answers the domains of Ingresses itself",
+    "IngressClass": "ignored: every node serves the domains of Ingresses itself",
 }
 _GROWTH = "variables, `envFrom`, mounted files and the ports of Services"
 _COMPARISONS_PER_VALUE = 20
@@ -632,7 +632,7 @@ def _free_domain_ports(apps: Mapping[str, Mapping[str, Any]], notes: list[Note])
     for app, fields in apps.items():
         for port in fields["ports"] if fields.get("routes") else ():
             if port.get("host_port") in (80, 443):
-                note = f"{port.pop('host_port')} is not published: the nodes answer the domains of the Ingress there"
+                note = f"{port.pop('host_port')} is not published: the nodes serve the domains of the Ingress there"
                 notes.append(Note(f"{app}.ports", note))
                 port.pop("mode", None)
 

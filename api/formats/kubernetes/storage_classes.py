@@ -62,5 +62,5 @@ class StorageClasses:
 
     def note_unused(self) -> None:
         """Call this after `find_request` for all claims."""
-        message = "ignored: it holds only for claims in the same manifests, and none of these has it"
+        message = "ignored: it applies only to claims in the same manifests, and none of these has it"
         self._notes += [Note(f"StorageClass {name}", message) for name in self._unused]

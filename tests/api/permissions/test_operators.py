@@ -140,7 +140,7 @@ async def repeat(request: ValidRequest) -> dict[str, str]:
     await request.send()
 
     async def report_reboot(node_id: str, nodes: list[str]) -> RebootObstacles:
-        return RebootObstacles(["a reboot is under way"] if find_running_reboot(request.world.fsm.state) else [], [])
+        return RebootObstacles(["a reboot is in progress"] if find_running_reboot(request.world.fsm.state) else [], [])
 
     request.world.nodes.handlers[CHECK_REBOOT] = report_reboot
     return {}

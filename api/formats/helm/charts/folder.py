@@ -43,7 +43,7 @@ def _add(tar: tarfile.TarFile, folder: Path, prefix: str, depth: int = 0) -> Non
         entry.size = len(data)
         tar.addfile(entry, io.BytesIO(data))
     if depth > 10:
-        raise ChartError(f"{folder}: expected no circle of file:// dependencies")
+        raise ChartError(f"{folder}: the file:// dependencies form a cycle")
     for dependency in list_missing(make_chart(files)):
         place = str(dependency.get("repository") or "")
         other = folder / place.removeprefix("file://")

@@ -75,7 +75,7 @@ async def _ask(
     except REQUEST_ERRORS as error:
         raise ChartError(f"repository {repository}: {describe_error(error)}") from None
     except trio.TooSlowError:
-        raise ChartError(f"repository {repository} did not answer within {_TIMEOUT_S:g} s") from None
+        raise ChartError(f"repository {repository} did not respond within {_TIMEOUT_S:g} s") from None
 
 
 class Source:
@@ -106,7 +106,7 @@ class Source:
 
     def _check(self, response: httpx2.Response, url: str) -> bytes:
         if response.status_code in (401, 403):
-            raise ChartError(f"repository {self._repository} refused the login ({response.status_code})")
+            raise ChartError(f"repository {self._repository} refused the credentials ({response.status_code})")
         if not response.is_success:
             raise ChartError(f"{url}: status {response.status_code}")
         return response.content

@@ -78,15 +78,20 @@ async def test_charts_from_a_registry_with_tokens(tmp_path: Path) -> None:
                 repository(username="ann", password="wrong"),
                 "web",
                 "",
-                "repository team refused the login .*: incorrect username",
+                "repository team refused the credentials .*: incorrect username",
             ),
-            (repository(), "web", "", "repository team refused access without a login .* `hivemind registry login "),
+            (
+                repository(),
+                "web",
+                "",
+                "repository team refused access without credentials .* `hivemind registry login ",
+            ),
         ):
             with pytest.raises(ChartError, match=message):
                 await fetch(URLS, source, chart, version)
         charts = HelmCharts(SimpleNamespace(logins=Logins(registry.host), urls=URLS))
         assert await charts.fetch(repository(namespace="shop"), "web", devel=True) == b"2.0.0-rc.1"
-        with pytest.raises(ChartError, match="refused access without a login"):
+        with pytest.raises(ChartError, match="refused access without credentials"):
             await charts.fetch(repository(namespace="other"), "web")
 
 
@@ -123,7 +128,7 @@ async def test_a_login_is_never_sent_in_plain_text() -> None:
         assert (request.url.host, request.headers.get("Authorization")) == ("registry.invalid", None)
         return httpx2.Response(401, headers={"WWW-Authenticate": 'Bearer realm="http://tokens.invalid",service="x"'})
 
-    with pytest.raises(ChartError, match=r"its login would go to .* in plain text"):
+    with pytest.raises(ChartError, match=r"its credentials would go to .* in plain text"):
         await ask(challenge, "oci://registry.invalid/charts", "web", **ANN)
 
 
@@ -164,7 +169,7 @@ async def test_an_exact_version_needs_no_right_to_list_tags() -> None:
     registry.actions = {"pull"}
     registry.push("1.0.0", b"chart")
     assert await ask(registry, url, "web", "1.0.0", **ANN) == b"chart"
-    for version, message in (("2.0.0", "has no version 2.0.0$"), ("^1", "refused the login")):
+    for version, message in (("2.0.0", "has no version 2.0.0$"), ("^1", "refused the credentials")):
         with pytest.raises(ChartError, match=message):
             await ask(registry, url, "web", version, **ANN)
 
@@ -181,7 +186,7 @@ async def test_an_index_that_leads_to_a_registry() -> None:
 
     logins = Logins("docker.io", LOGIN[1])
     assert await ask(handle, "https://charts.test", "web", logins=logins, namespace="shop", username="bob") == b"chart"
-    with pytest.raises(ChartError, match="without a login"):
+    with pytest.raises(ChartError, match="without credentials"):
         await ask(handle, "https://charts.test", "web", logins=logins, namespace="other", **ANN)
 
 
