@@ -91,7 +91,9 @@ def _log_in(server: smtplib.SMTP, login: bytes) -> None:
             if code == _GO_ON:
                 code, answer = server.docmd(base64.b64encode(part).decode())
     else:
-        raise smtplib.SMTPException("the login is not ASCII, and the server offers neither AUTH PLAIN nor AUTH LOGIN")
+        raise smtplib.SMTPException(
+            "the credentials are not ASCII, and the server offers neither AUTH PLAIN nor AUTH LOGIN"
+        )
     if code != _LOGGED_IN:
         raise smtplib.SMTPAuthenticationError(code, answer)
 

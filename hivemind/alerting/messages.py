@@ -13,6 +13,7 @@ from consensus.model.alert import Alert, Severity
 from consensus.model.alert_receiver import EmailTarget, NtfyTarget, TelegramTarget
 from consensus.model.alert_titles import make_title
 from hivemind.alerting.notice import Notice
+from hivemind.watching.diagnosis import describe_alert
 
 SLACK_LINES = 20
 LINE_LENGTH = 500
@@ -75,8 +76,14 @@ def _join_within(lines: Sequence[str], limit_bytes: int) -> str:
     return "\n".join(lines).encode()[:limit_bytes].decode(errors="ignore")
 
 
+def _add_next_step(alert: Alert) -> str:
+    kind, subject = alert.topic
+    namespace = subject.rpartition("/")[0] or None
+    return describe_alert({"message": alert.message, "kind": kind, "subject": subject, "namespace": namespace})
+
+
 def _describe(alert: Alert) -> str:
-    return _line(f"{make_title(alert)}: {alert.message}")
+    return _line(f"{make_title(alert)}: {_add_next_step(alert)}")
 
 
 def email(notice: Notice, target: EmailTarget, now_s: float) -> EmailMessage:
@@ -89,7 +96,7 @@ def email(notice: Notice, target: EmailTarget, now_s: float) -> EmailMessage:
     message["Auto-Submitted"] = "auto-generated"
     message.set_content(
         "\n".join(
-            f"{word}: {make_title(alert)}\n    {alert.message}\n"
+            f"{word}: {make_title(alert)}\n    {_add_next_step(alert)}\n"
             f"    {alert.resource}, since {format_utc(alert.created_at_s)}\n"
             for word, alert in _entries(notice)
         )

@@ -41,5 +41,5 @@ async def fetch_token(http: httpx2.AsyncClient, client: OAuth2Client, client_sec
         return found.access_token
     if found.error:
         reason = ": ".join(filter(None, (found.error, found.error_description)))
-        raise TargetAway(f"{url} answers {answer.status_code}: {shorten(reason)}")
-    raise TargetAway(f"{url} answers without an access token" if answer.is_success else explain_answer(url, answer))
+        raise TargetAway(f"{url} responded with {answer.status_code}: {shorten(reason)}")
+    raise TargetAway(f"{url} responded without an access token" if answer.is_success else explain_answer(url, answer))

@@ -121,7 +121,7 @@ class Senders:
             return await trio.to_thread.run_sync(mail.submit, message, target, addresses, login, abandon_on_cancel=True)
         except (OSError, UnicodeError, smtplib.SMTPException, httpx2.ConnectError) as error:
             reason = " ".join(_reason(error).split())
-            advice = "; log in by `oauth2` instead" if _NO_PASSWORDS.search(reason) else ""
+            advice = "; use `oauth2` instead" if _NO_PASSWORDS.search(reason) else ""
             raise TargetAway(f"{target.server}: {reason}{advice}") from error
 
 

@@ -14,6 +14,7 @@ from api.specs.identical_images import is_identical
 from consensus.commands import DeployNewImages, RaiseAlert, RecordImageCheck, ResolveAlert
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.app import App
+from consensus.model.app_spec import STACK_LABEL
 from consensus.model.image import pinned
 from consensus.model.image_update import ImageCheck, NewImage
 from consensus.model.namespace import in_command
@@ -114,9 +115,9 @@ class ImageWatcher:
             known = [new for new in list_new_images(state, app) if (new.image, new.replaces) == (image, digest)]
             try:
                 if (found := await self._resolve(image, app.spec.namespace)) is None:
-                    raise ImageUnresolved("the leader's engine knows no registry of it")
+                    raise ImageUnresolved("the leader's container engine knows no registry for it")
             except ImageUnresolved as error:
-                problems.append(f"{image} was not looked up: {error}")
+                problems.append(f"the lookup of {image} failed: {error}")
                 # An outage must not make the cluster forget that an image has failed.
                 images += known
                 continue
@@ -236,4 +237,7 @@ def _list_news(state: State, app: App) -> Iterator[tuple[AlertKind, str]]:
         why = ", which the app has already tried or run" if is_automatic else ""
         command = f"hivemind app update {in_command(app.name, app.spec.namespace)} --image {app.spec.image}"
         is_own = any(new.image == app.spec.image for new in waiting)
-        yield AlertKind.NEW_IMAGE, news + why + (f"; `{command}` rolls it out" if is_own else "")
+        advice = f"; `{command}` rolls it out" if is_own else ""
+        if STACK_LABEL in app.spec.labels and not is_automatic:
+            advice += "; `hivemind stack deploy --pull always` updates the whole stack"
+        yield AlertKind.NEW_IMAGE, news + why + advice

@@ -25,6 +25,8 @@ _ADVICE = "`hivemind "
 """Marks a reason that names its own next step."""
 _FULL = "o space left on device"
 """The text of ENOSPC, which C programs begin with a capital and Go programs without."""
+_IN_STACK = " (in a stack, edit the compose file and run `hivemind stack deploy`)"
+"""The next deploy of a stack reverts what `app update` has changed."""
 _STEPS = (
     (
         _FULL,
@@ -34,23 +36,40 @@ _STEPS = (
     ("pull", "check the image's name; `hivemind registry login HOST` gives access to a private registry"),
     (
         "no node fits",
-        ("`hivemind node ls` shows what is free; `hivemind app update {app}` changes the app's requirements"),
+        "`hivemind node ls` shows what is free; `hivemind app update {app}` changes the app's requirements" + _IN_STACK,
     ),
     ("nothing listens on", "set the route or the published port to the port that the program listens on, at 0.0.0.0"),
     (
         "health check",
-        "`hivemind logs {app}` shows its output, `hivemind app update {app} --health-http [PORT]/PATH` changes it",
+        "`hivemind logs {app}` shows its output, `hivemind app update {app} --health-http [PORT]/PATH` changes it"
+        + _IN_STACK,
     ),
     ("exited with code", "`hivemind logs {app}` shows the whole output"),
-    ("memory", "`hivemind app update {app} --memory-limit SIZE` gives it more"),
+    ("memory", "`hivemind app update {app} --memory-limit SIZE` gives it more" + _IN_STACK),
 )
 """A part of the reason → what to do next."""
+_DOCTOR = "run `hivemind doctor` on that node"
+_ALERT_STEPS = {
+    "address-stuck": "`hivemind address info {argument}` shows each node",
+    "certificate-problem": "`hivemind certificate info {argument}` shows the last attempt",
+    "disk-full": "`hivemind help disk-space` says how to free space",
+    "domains-closed": _DOCTOR,
+    "image-check-failed": "check the registry, and update its credentials with `hivemind registry login HOST`",
+    "machine-failed": "`hivemind cloud ls` shows the machines",
+    "no-isolation": _DOCTOR,
+    "node-pool": "`hivemind node-pool info {argument}` shows its limits and machines",
+    "pipeline-failed": "`hivemind pipeline logs {argument}` shows the log",
+    "poll-failed": "check the URL, branch and credentials that `hivemind pipeline info {argument}` shows",
+    "port-closed": "free the port on that node, or publish another one",
+    "reboot-failed": "`hivemind node reboot --status` shows the details",
+}
+"""By kind, the next step for alerts whose stored message may name none."""
 _CORRECTIONS = (
-    (("nothing listens on",), "name the port on which the program listens"),
+    (("nothing listens on",), "set the port that the program listens on"),
     (("out of memory",), "raise the memory limit"),
     (("pull", "no image"), "correct the image's name, or log in to its registry with `hivemind registry login HOST`"),
     (("exited with code 126", "exited with code 127"), "correct the command, which the image cannot run"),
-    (("exited with code",), "look in the logs for a wrong variable, config file or command, and correct it"),
+    (("exited with code",), "check the logs for a wrong variable, config file or command, and correct it"),
 )
 """Parts of the reason for a rollback → what to change."""
 
@@ -122,11 +141,11 @@ def describe_alert(alert: Mapping[str, Any]) -> str:
     message, kind = str(alert["message"]), alert.get("kind")
     if _ADVICE in message:
         return message
+    subject = _format_app((alert.get("subject") or "").rpartition("/")[2], alert.get("namespace"))
     if kind in ("app-failing", "rollout-failed"):
-        app = _format_app(alert["subject"].rpartition("/")[2], alert.get("namespace"))
-        return f"{message}; {suggest_next_step(app, message)}"
-    if kind == "disk-full":
-        return f"{message}; `hivemind help disk-space` says how to free space"
+        return f"{message}; {suggest_next_step(subject, message)}"
+    if kind in _ALERT_STEPS:
+        return f"{message}; {_ALERT_STEPS[kind].format(argument=subject)}"
     return message
 
 

@@ -103,18 +103,18 @@ async def test_a_refused_password_points_to_oauth2(microsoft: Microsoft) -> None
     target = microsoft.make_receiver().email
     assert target is not None
     receiver = AlertReceiver(name="mail", email=replace(target, oauth2=None))
-    assert (await senders(login="ann:secret").test(receiver)).endswith("is disabled.; log in by `oauth2` instead")
+    assert (await senders(login="ann:secret").test(receiver)).endswith("is disabled.; use `oauth2` instead")
 
 
 async def test_failures_to_get_a_token_say_why_and_keep_secrets(microsoft: Microsoft) -> None:
     receiver, own = microsoft.make_receiver(), senders(login="hidden-wrong")
     for microsoft.answer, expected in (
-        (None, "answers 401: invalid_client: AADSTS7000215: Invalid client secret provided."),
-        ((503, "later"), "answers 503: later"),
-        ((307, "moved"), "answers 307: moved"),
-        ((200, {}), "answers without an access token"),
-        ((200, {"access_token": "hidden\x01"}), "answers without an access token"),
-        ((200, {"access_token": ["hidden"]}), "answers without an access token"),
+        (None, "responded with 401: invalid_client: AADSTS7000215: Invalid client secret provided."),
+        ((503, "later"), "responded with 503: later"),
+        ((307, "moved"), "responded with 307: moved"),
+        ((200, {}), "responded without an access token"),
+        ((200, {"access_token": "hidden\x01"}), "responded without an access token"),
+        ((200, {"access_token": ["hidden"]}), "responded without an access token"),
     ):
         assert await own.test(receiver) == f"{microsoft.token_url} {expected}"
     assert "URLs may not lead to the node itself" in await senders(UserUrls(), login=SECRET).test(receiver)

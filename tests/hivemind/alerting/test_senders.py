@@ -105,16 +105,16 @@ async def test_slack(target: Target) -> None:
     ((path, _, body),) = target.got
     assert path == "/services/T0/B0/t0ken"
     assert body == {
-        "text": "*CRITICAL* Node n1 is lost: n1 does not answer\n*RESOLVED* Node n2 is lost: n2 does not answer"
+        "text": "*CRITICAL* Node n1 is lost: n1 does not respond\n*RESOLVED* Node n2 is lost: n2 does not respond"
     }
     assert await own.test(receiver) == ""
     target.status = 404
-    assert await own.test(receiver) == "Slack answers 404: no"
+    assert await own.test(receiver) == "Slack responded with 404: no"
 
 
 def test_long_messages_to_slack_are_cut() -> None:
     text = messages.slack(Notice([alert(f"<n{number}>") for number in range(30)], [], []))["text"]
-    assert text.startswith("*CRITICAL* Node &lt;n0&gt; is lost: &lt;n0&gt; does not answer\n")
+    assert text.startswith("*CRITICAL* Node &lt;n0&gt; is lost: &lt;n0&gt; does not respond\n")
     assert text.endswith("\nand 10 more: `hivemind alert ls`")
 
 
@@ -136,9 +136,9 @@ async def test_discord_telegram_ntfy_and_a_heartbeat(target: Target) -> None:
         await own.send(receiver, Notice([alert("n_1")], [], []))
         target.status = 404
         refusal = await own.test(receiver)
-        assert ("answers 404" in refusal, "t0" in refusal) == (True, False)
+        assert ("responded with 404" in refusal, "t0" in refusal) == (True, False)
     discord, telegram, ntfy, heartbeat = target.got[::2]
-    line = "Node n_1 is lost: n_1 does not answer"
+    line = "Node n_1 is lost: n_1 does not respond"
     content = "**CRITICAL** " + line.replace("_", "\\_")
     assert discord == ("/t0ken", "", {"content": content, "allowed_mentions": {"parse": []}})
     assert (telegram[0], telegram[2]["chat_id"], telegram[2]["text"]) == (
@@ -200,7 +200,7 @@ async def test_mail(tls: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
     assert server.recipients == [["ops@example.com", "ann@example.com"]]
     assert message["Subject"] == "[Hivemind] critical: Node n1 n2 is lost"
     assert message["From"] == "hivemind@example.com"
-    assert "CRITICAL: Node n1\nn2 is lost\n    n1\nn2 does not answer\n    node/n1" in message.get_content().replace(
+    assert "CRITICAL: Node n1\nn2 is lost\n    n1\nn2 does not respond\n    node/n1" in message.get_content().replace(
         "\r\n", "\n"
     )
 
