@@ -136,7 +136,7 @@ class DaemonConfig(Struct, frozen=True, kw_only=True):
         if self.token_key_lifetime_s < 86400:
             raise ConfigError(f"token_key_lifetime is {self.token_key_lifetime_s:g} s: expected at least 86400, a day")
         if (self.tls_cert is None) != (self.tls_key is None):
-            raise ConfigError("tls_cert and tls_key go together: expected both or neither")
+            raise ConfigError("tls_cert and tls_key go together: set both or neither")
         if self.tls == "auto" and self.tls_cert is not None:
             raise ConfigError("tls is auto, and tls_cert is set: expected one of them")
         if self.tls_client_ca is not None and self.tls != "auto" and self.tls_cert is None:
@@ -158,8 +158,8 @@ class DaemonConfig(Struct, frozen=True, kw_only=True):
         for name in ("admin_password", "overlay_encryption", "overlay_range", "service_range"):
             if self.join and self.cluster_secret is None and getattr(self, name) is not None:
                 raise ConfigError(
-                    f"{name} is for founding a cluster: expected it without join, or with cluster_secret, by which all"
-                    " machines can have the same settings"
+                    f"{name} is for bootstrapping a cluster: expected it without join, or with cluster_secret, by"
+                    " which all machines can have the same settings"
                 )
         taken = () if self.overlay_range is None else (self.overlay_range,)
         if self.service_range is not None and (problem := range_problem(self.service_range, taken)) is not None:

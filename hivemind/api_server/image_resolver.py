@@ -58,7 +58,7 @@ class ImageResolver:
     async def _look_up(self, image: str, namespace: str) -> ImageFound | None:
         host = host_of(image)
         if self._silent_until_s.get(host, 0.0) > self._now_s():
-            raise ImageUnresolved(f"registry {host} did not answer in time a moment ago")
+            raise ImageUnresolved(f"registry {host} did not respond in time a moment ago")
         login = None
         try:
             with trio.fail_after(ANSWER_TIMEOUT_S):
@@ -66,7 +66,7 @@ class ImageResolver:
                 resolved = await self._engine.look_up(image, login=login)
         except trio.TooSlowError:
             self._silent_until_s[host] = self._now_s() + SILENCE_S
-            raise ImageUnresolved(f"registry {host} did not answer within {ANSWER_TIMEOUT_S:g} s") from None
+            raise ImageUnresolved(f"registry {host} did not respond within {ANSWER_TIMEOUT_S:g} s") from None
         except ImageNotFound as error:
             raise ImageMissing(str(error)) from error
         except RegistryRefused as error:

@@ -116,7 +116,7 @@ def _packed(folder: Path) -> tuple[IO[bytes], str]:
     if done.returncode != 0:
         file.close()
         reason = done.stderr.decode(errors="replace").strip().rpartition("\n")[2]
-        raise Unavailable(f"this node cannot pack its program: {reason}")
+        raise Unavailable(f"this node cannot package its installation: {reason}")
     file.seek(0)
     return file, hashlib.file_digest(file, "sha256").hexdigest()
 

@@ -67,11 +67,11 @@ class Upkeep:
         """The leader's side of `transfer_leadership`; registered as `TRANSFER_SERVICE`."""
         own, voters = self._raft.node_id, self._raft.voters
         if body is not None and body == self._raft.leader_id:
-            raise PeerRefusal("conflict", f"node {body} leads already")
+            raise PeerRefusal("conflict", f"node {body} is already the leader")
         if body is not None and body not in voters:
-            raise PeerRefusal("conflict", f"node {body} does not vote; expected one of {', '.join(voters)}")
+            raise PeerRefusal("conflict", f"node {body} is not a voter; expected one of {', '.join(voters)}")
         if voters == (own,):
-            raise PeerRefusal("conflict", f"node {own} is the only voter: no other can lead")
+            raise PeerRefusal("conflict", f"node {own} is the only voter: no other node can be the leader")
         try:
             await self._raft.transfer_leadership(body, timeout_s=_TRANSFER_TIMEOUT_S)
         except NotLeader as error:
@@ -97,10 +97,10 @@ class Upkeep:
                 await path.unlink(missing_ok=True)
         except OSError as error:
             if error.errno in (errno.ENOSPC, errno.EDQUOT):
-                raise StorageFull("there is no room on this node's disk to make the backup") from error
-            raise Unavailable(f"the backup could not be made: {error}") from error
+                raise StorageFull("this node's disk has too little free space for the backup") from error
+            raise Unavailable(f"the backup failed: {error}") from error
         except (RaftError, ValueError) as error:
-            raise Unavailable(f"the backup could not be made: {error}") from error
+            raise Unavailable(f"the backup failed: {error}") from error
         async with file:
             yield _Chunks(file)
 

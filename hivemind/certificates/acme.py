@@ -297,7 +297,7 @@ class AcmeClient:
                 await trio.sleep(min(_LONGEST_POLL_S, max(pause_s, parse_retry_after_s(answer))))
         if found is not None and found.error is not None:
             raise AcmeAway(f"{self.host}: {found.error}")
-        raise AcmeAway(f"{self.host}: it has not decided within {timeout_s:g} s")
+        raise AcmeAway(f"{self.host}: validation timed out after {timeout_s:g} s")
 
     def answer_to(self, token: str) -> str:
         """The key authorization that proves that `token` has reached the owner of the account."""
@@ -333,14 +333,14 @@ class AcmeClient:
             error = self._error(answer)
             if error.kind != "badNonce":
                 raise error
-        raise AcmeAway(f"{self.host}: it has refused {_NONCE_ATTEMPTS} nonces in a row")
+        raise AcmeAway(f"{self.host}: the CA rejected {_NONCE_ATTEMPTS} nonces in a row")
 
     async def _nonce(self) -> str:
         if not self._nonces:
             answer = await self._sent("HEAD", (await self._find()).new_nonce)
             self._keep_nonce(answer)
             if not self._nonces:
-                raise AcmeAway(f"{self.host}: it gives no nonce", retry_after_s=parse_retry_after_s(answer))
+                raise AcmeAway(f"{self.host}: the CA sent no nonce", retry_after_s=parse_retry_after_s(answer))
         return self._nonces.pop()
 
     def _keep_nonce(self, answer: httpx2.Response) -> None:
@@ -378,7 +378,7 @@ class AcmeClient:
         try:
             return msgspec.json.decode(answer.content, type=kind)
         except msgspec.MsgspecError as error:
-            raise AcmeError(f"{self.host}: this is no ACME server: {error}") from None
+            raise AcmeError(f"{self.host}: not an ACME server: {error}") from None
 
     # -- signatures
 
@@ -427,7 +427,7 @@ def _problem(answer: httpx2.Response) -> Problem:
 
 def _reason(answer: httpx2.Response) -> str:
     """In the words of the server, if it has any."""
-    return str(_problem(answer)) or f"it answers {answer.status_code}"
+    return str(_problem(answer)) or f"it responded with {answer.status_code}"
 
 
 def _contact(email: str) -> list[str]:

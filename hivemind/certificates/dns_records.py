@@ -81,4 +81,4 @@ class DnsHook:
             raise AcmeAway(f"the DNS hook {url}: {describe_error(error)}") from error
         if answer.is_error:
             text = (answer.text.strip().splitlines() or [""])[0][:200]
-            raise AcmeAway(f"the DNS hook {url} answers {answer.status_code}: {text}")
+            raise AcmeAway(f"the DNS hook {url} responded with {answer.status_code}: {text}")

@@ -212,7 +212,9 @@ class CertificateKeeper:
                 raise
             except Exception as error:
                 contain(f"certificate {name}", error)
-                await self._failed(name, AcmeError(f"{type(error).__name__}: the log of the leader has more"), settings)
+                await self._failed(
+                    name, AcmeError(f"{type(error).__name__}: see the leader's log for details"), settings
+                )
         except (_Overtaken, ConsensusError) as error:
             log.info("certificate_not_recorded", certificate=name, reason=str(error))
             # The server must not get an order after the other that the cluster does not remember.
@@ -315,8 +317,8 @@ class CertificateKeeper:
         dns, is_wildcard = self._choose_dns(domain, client, settings), domain.startswith("*.")
         if is_wildcard and dns is None:
             raise AcmeError(
-                "a wildcard needs a DNS record as proof:"
-                " set `domains.dns_provider` or `domains.dns_hook`, or upload a certificate"
+                "a wildcard certificate needs a DNS challenge: set `domains.dns_provider` or `domains.dns_hook`, or"
+                " upload a certificate"
             )
         order = self._row(name).order
         key = None

@@ -88,11 +88,11 @@ def _read(chain: str, key: str, now_s: float, *, by_user: bool) -> ReadCertifica
     public_key = private_key.public_key()
     leaf = next((one for one in certificates if one.public_key() == public_key), None)
     if leaf is None:
-        raise Unusable("key", f"it belongs to another certificate than that of {_subject(certificates[0])}")
+        raise Unusable("key", f"it does not match the certificate of {_subject(certificates[0])}")
     domains = _domains(leaf)
     if not domains:
         name = name_of(leaf.subject)
-        raise Unusable("certificate", f"expected an alternative name: browsers ignore the common name {name!r}")
+        raise Unusable("certificate", f"expected a subject alternative name: browsers ignore the common name {name!r}")
     if leaf.not_valid_after_utc.timestamp() <= now_s:
         raise Unusable("certificate", f"it expired on {leaf.not_valid_after_utc:%Y-%m-%d}")
     ordered = _ordered(leaf, certificates)
@@ -202,7 +202,7 @@ def _remark(chain: Sequence[x509.Certificate]) -> str:
         return "it is self-signed: clients trust it only if they have it"
     if _is_known(issuer):
         return ""
-    return f"{name_of(issuer)!r}, which issued it, is no public root: clients need that certificate"
+    return f"{name_of(issuer)!r}, which issued it, is not a public root CA: clients need that certificate"
 
 
 @cache

@@ -35,7 +35,7 @@ def opened(keys: DataKeys, state: State, issued: IssuedCertificate) -> PemBundle
         key = keys.open(state, issued.key, issued.data_key, bound_to(issued.chain))
     except CryptoError as error:
         raise CertificateUnavailable(
-            "its private key was sealed with a key that this cluster does not have: upload the certificate again"
+            "its private key was encrypted with a key that this cluster does not have: upload the certificate again"
         ) from error
     return PemBundle(chain=issued.chain, key=key.decode())
 

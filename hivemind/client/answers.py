@@ -64,7 +64,7 @@ def checked(answer: Answer) -> dict[str, Any]:
     try:
         content = answer.json()
     except ValueError as error:
-        text = f"the server answered {answer.status_code} without JSON"
+        text = f"the server responded with {answer.status_code} without JSON"
         raise ApiError(answer.status_code, "not_json", text, retry_after_s(answer), answer.headers) from error
     if not isinstance(content, dict) or not content.get("success"):
         raise _problem(answer, content)
@@ -89,7 +89,7 @@ def typed(data: Any, kind: type[T]) -> T:
     try:
         return msgspec.convert(data, kind)
     except msgspec.ValidationError as error:
-        raise UnexpectedAnswer(f"unexpected answer of the server: {error}") from error
+        raise UnexpectedAnswer(f"unexpected response from the server: {error}") from error
 
 
 def page_of(data: Any, key: str, kind: type[T]) -> Page[T]:

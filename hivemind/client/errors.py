@@ -45,7 +45,7 @@ def untrusted(server: str, error: BaseException) -> UntrustedServer | None:
     if isinstance(cause, ssl.SSLCertVerificationError):
         return UntrustedServer(f"{server} has no valid certificate of the pinned CA: {cause.verify_message}")
     if cause is not None and cause.reason in ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE"):
-        return UntrustedServer(f"{server} speaks no TLS, and a pinned cluster is never asked by plain HTTP")
+        return UntrustedServer(f"{server} does not use TLS, and a pinned cluster is never contacted over plain HTTP")
     return None
 
 

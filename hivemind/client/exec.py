@@ -182,7 +182,7 @@ async def _opened(
     if isinstance(problem, ServerUnreachable):
         raise problem
     reason = str(problem) or "the connection was refused"
-    raise ServerUnreachable(f"none of the servers {', '.join(servers)} answers: {reason}")
+    raise ServerUnreachable(f"none of the servers {', '.join(servers)} responds: {reason}")
 
 
 def _make_sends_harmless(socket: WebSocketConnection) -> None:
@@ -233,12 +233,12 @@ async def _connected(
             opening.deadline = math.inf
             yield socket
             return
-    raise trio.TooSlowError("it has not answered in time")
+    raise trio.TooSlowError("it has not responded in time")
 
 
 def _refusal(rejected: ConnectionRejected) -> ApiError:
     try:
         error = msgspec.json.decode(rejected.body or b"", type=_Refusal).error
     except msgspec.MsgspecError:
-        error = _Error(message=f"the server answered {rejected.status_code}")
+        error = _Error(message=f"the server responded with {rejected.status_code}")
     return ApiError(rejected.status_code, error.code, error.message)

@@ -109,10 +109,10 @@ async def _token(client: httpx2.AsyncClient, url: str, form: Mapping[str, str]) 
     content = json_of(answer)
     if answer.is_success and "access_token" in content:
         return str(content["access_token"]), float(content.get("expires_in", 3600))
-    words = content.get("error_description") or content.get("error") or f"answers {answer.status_code}"
+    words = content.get("error_description") or content.get("error") or f"responded with {answer.status_code}"
     if answer.status_code >= 500 or answer.status_code == 429:
         raise CloudAway(f"{url}: {words}", refused=True)
-    raise CloudRefusal(f"the login is refused: {words}")
+    raise CloudRefusal(f"the credentials were rejected: {words}")
 
 
 class MachineRole:
@@ -167,7 +167,9 @@ class MachineRole:
                 "the leader's machine has no role: set `secret`, or give a role to all machines of the cluster"
             ) from error
         if not answer.is_success:
-            raise CloudRefusal(f"the leader's machine has no role: its metadata server answers {answer.status_code}")
+            raise CloudRefusal(
+                f"the leader's machine has no role: its metadata server responded with {answer.status_code}"
+            )
         return answer
 
     @staticmethod
@@ -175,4 +177,4 @@ class MachineRole:
         try:
             return msgspec.json.decode(answer.content)
         except msgspec.DecodeError as error:
-            raise CloudAway(f"the metadata server's answer is not JSON: {error}") from error
+            raise CloudAway(f"the metadata server's response is not JSON: {error}") from error

@@ -204,7 +204,7 @@ class Drivers:
 
     def _role(self) -> MachineRole:
         if self._metadata_url is None:
-            raise CloudRefusal("secret: expected one, because the nodes of this cluster are no cloud machines")
+            raise CloudRefusal("secret: required, because the nodes of this cluster are not cloud machines")
         # The metadata server is at an address that the URLs of users may not lead to.
         client = httpx2.AsyncClient(trust_env=False, verify=False)
         self._open.push_async_callback(client.aclose)

@@ -133,7 +133,7 @@ class CloudProviders:
         """Raises CloudError, GatewayError."""
         leader = self._leader()
         if leader is None:
-            raise CloudAway("the cluster has no leader now, which asks cloud providers")
+            raise CloudAway("the cluster has no leader, and only the leader calls cloud providers")
         return msgspec.convert(msgspec.to_builtins(await self._nodes.call(leader, ASK, question)), kind)
 
     # -- on the leader

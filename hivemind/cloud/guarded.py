@@ -28,7 +28,7 @@ async def read_answer(provider: str, answer: Awaitable[T], *, within_s: float = 
         with trio.fail_after(within_s):
             return await answer
     except trio.TooSlowError as error:
-        raise CloudAway(f"provider {provider!r} has not answered within {within_s:.0f} s") from error
+        raise CloudAway(f"provider {provider!r} has not responded within {within_s:.0f} s") from error
     except _UNREADABLE as error:
         log.warning("cloud_answer_unreadable", provider=provider, exc_info=error)
         raise CloudAway(f"unexpected response from provider {provider!r}: {error!r}") from error

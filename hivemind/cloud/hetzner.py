@@ -243,7 +243,7 @@ class Hetzner:
 
 def _number(field: str, text: str) -> int:
     if not text.isdecimal():
-        raise CloudRefusal(f"{field}: expected a number, as Hetzner has for ids, got {text!r}")
+        raise CloudRefusal(f"{field}: expected a numeric Hetzner ID, got {text!r}")
     return int(text)
 
 

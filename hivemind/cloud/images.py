@@ -32,4 +32,4 @@ def choose_newest(names: Iterable[str], pattern: str, *, provider: str, instance
 
 
 def make_no_debian_error(provider: str, instance_type: str) -> CloudRefusal:
-    return CloudRefusal(f"image: expected one, because {provider} has no Debian for {instance_type!r} in this region")
+    return CloudRefusal(f"image: required, because {provider} has no Debian for {instance_type!r} in this region")

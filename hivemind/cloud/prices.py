@@ -64,7 +64,7 @@ class PriceList:
         self._fetch = fetch
         self._start = start
         self._prices: Prices = {}
-        self._problem = "it is still being asked for them"
+        self._problem = "they are still being fetched"
         self._next_s = 0.0
         self._begun_s = 0.0
         self._done = trio.Event()

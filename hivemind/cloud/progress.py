@@ -47,7 +47,7 @@ def report(server: str, token: str, stage: str, text: str = "") -> tuple[str, st
         connection.request("POST", f"/install/progress?{query}")
         answer = connection.getresponse()
         if answer.status == 429 or answer.status >= 500:
-            raise OSError(f"it answers {answer.status}")
+            raise OSError(f"it responded with {answer.status}")
         return own, answer.read(100).decode(errors="replace").strip() if answer.status == 200 else ""
     finally:
         connection.close()
@@ -81,7 +81,7 @@ def main(server: str, stage: str, log: str = "") -> None:
     try:
         own, seen = report(server, os.environ["HIVEMIND_JOIN_TOKEN"], stage, " ".join(lines[-_LINES:])[-_CHARACTERS:])
     except (OSError, http.client.HTTPException) as error:
-        sys.exit(f"{server} does not answer: {error}")
+        sys.exit(f"{server} does not respond: {error}")
     if stage == "started":
         print(choose_address(own=own, seen=seen, default=_find_default_address()))
 

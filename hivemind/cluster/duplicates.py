@@ -95,7 +95,7 @@ class DuplicateGuard:
         if member.endpoint not in others or (probe is not None and probe.is_same):
             return None
         # Its daemon may be slow. If the node has moved, gossip declares the old address dead within seconds.
-        return Refused(NAME_IN_USE, f"node {node_id} still counts as alive at {member.address}:{member.port}")
+        return Refused(NAME_IN_USE, f"node {node_id} is still considered alive at {member.address}:{member.port}")
 
     def _list_other_runs(self, node_id: str, claim: Claim) -> list[Address]:
         """Return the addresses at which gossip or the replicated state has another run of the node's daemon."""
@@ -144,8 +144,8 @@ class DuplicateGuard:
     async def _raise_alert(self, node_id: str, fact: str) -> bool:
         kind = AlertKind.NODE_CLONED
         message = (
-            f"{fact}. The second one was refused, and stays out. Shut it down or empty its data directory, and run"
-            f" `hivemind alert ack {kind.id_of(node_id)}`. To keep it instead, see `hivemind help recovery`"
+            f"{fact}. The second one was rejected. Shut it down or empty its data directory, and run `hivemind alert"
+            f" ack {kind.id_of(node_id)}`. To keep it instead, see `hivemind help recovery`"
         )
         problem = Problem(Severity.WARNING, f"node/{node_id}", message)
         return await try_commands(self._proposer, match_alert(self._fsm.state, kind, node_id, problem, clock.now_s()))

@@ -152,7 +152,7 @@ class Forwarding:
     async def _send_batch(self, batch: _Batch) -> None:
         count = len(batch.entries)
         # This stands if the task is cancelled, or the answer has another length. The others then try again.
-        batch.failures = [_Failure(f"no answer from {batch.leader_id}", ambiguous=True)] * count
+        batch.failures = [_Failure(f"no response from {batch.leader_id}", ambiguous=True)] * count
         try:
             answer = await self._call(batch.leader_id, BATCH_SERVICE, batch.entries, batch.deadline_s)
             failures = msgspec.convert(answer, list[_Failure | None])
@@ -160,7 +160,7 @@ class Forwarding:
             is_older = isinstance(error, PeerRefusal) and error.code == "unknown_service"
             batch.failures = None if is_older else [_describe_call_error(error)] * count
         except msgspec.ValidationError as error:
-            batch.failures = [_Failure(f"an invalid answer from {batch.leader_id}: {error}", ambiguous=True)] * count
+            batch.failures = [_Failure(f"invalid response from {batch.leader_id}: {error}", ambiguous=True)] * count
         else:
             if len(failures) == count:
                 batch.failures = failures

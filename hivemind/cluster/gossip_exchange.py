@@ -19,7 +19,7 @@ class GossipExchange:
         """Raises PeerError, and ValueError for an answer that is not bytes."""
         answer = await self._channel.call(name, _service(kind), payload, timeout_s=timeout_s)
         if not isinstance(answer, bytes):
-            raise ValueError(f"{name} answered {kind} with {type(answer).__name__}")
+            raise ValueError(f"{name} responded to {kind} with {type(answer).__name__}")
         return answer
 
 

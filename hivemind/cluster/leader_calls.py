@@ -50,7 +50,7 @@ class LeaderCalls:
                 return await self._channel.call(relay, RELAY_SERVICE, request, timeout_s=timeout_s)
             finally:
                 del self._called[scope]
-        raise LeaderReplaced(node_id, "another node leads now", ambiguous=True)
+        raise LeaderReplaced(node_id, "another node is the leader now", ambiguous=True)
 
     async def serve_relay(self, peer: str, body: Any) -> Any:
         """Make a call of the log for a node that has no link to the leader; registered as `RELAY_SERVICE`.

@@ -30,4 +30,4 @@ async def call_own_daemon(data_dir: Path, service: str, request: Any) -> Any:
         except PeerUnreachable as error:
             if error.ambiguous:
                 raise
-    raise PeerUnreachable(identity.node_id, f"its daemon does not answer: start it with {data_dir}, and try again")
+    raise PeerUnreachable(identity.node_id, f"its daemon does not respond: start it with {data_dir}, and try again")

@@ -206,8 +206,8 @@ class StateCheck:
                         break
                 else:
                     attempt += 1
-                    log.error("state_not_replaced", attempt=attempt, reason="no other node could give its state")
-                    note_problem("state_not_replaced", "no other node could give its state")
+                    log.error("state_not_replaced", attempt=attempt, reason="no other node could send its state")
+                    note_problem("state_not_replaced", "no other node could send its state")
                     await trio.sleep(_RETRY_S)
             self._replace = trio.Event()
 

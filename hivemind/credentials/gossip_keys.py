@@ -62,7 +62,7 @@ class GossipKeys:
         found = await self.list()
         if found.failed:
             reasons = "; ".join(f"{name}: {reason}" for name, reason in found.failed.items())
-            raise deps.KeyRoundIncomplete(f"the gossip key was not replaced, because nodes did not answer: {reasons}")
+            raise deps.KeyRoundIncomplete(f"the gossip key was not replaced, because nodes did not respond: {reasons}")
         keys, used = self._membership.keyring.keys, {ring[0] for ring in found.rings.values()}
         unused = [key for key in keys if fingerprint(key) not in used]
         if len(keys) >= MAX_KEYS and unused:

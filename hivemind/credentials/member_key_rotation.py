@@ -117,7 +117,7 @@ class MemberKeyRotation:
                     nursery.start_soon(ask, node.id)
         if failed:
             reasons = "; ".join(f"{node_id}: {reason}" for node_id, reason in sorted(failed.items()))
-            raise KeyRoundRefused(f"the key was not replaced, because nodes did not take the new one: {reasons}")
+            raise KeyRoundRefused(f"the key was not replaced, because nodes did not accept the new one: {reasons}")
 
     async def _serve_add(self, peer: str, body: Any) -> dict[str, str]:
         try:

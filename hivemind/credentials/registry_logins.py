@@ -79,7 +79,7 @@ class ClusterLogins:
             password = self._open_value(state, secret.name, secret.version).decode().rstrip("\r\n")
         except (SecretUnavailable, UnicodeDecodeError) as error:
             reason = str(error) if isinstance(error, SecretUnavailable) else "its value is not text"
-            raise LoginUnavailable(f"no login for {place}: secret {secret.name!r}: {reason}") from None
+            raise LoginUnavailable(f"no credentials for {place}: secret {secret.name!r}: {reason}") from None
         username = secret.username or usual_username(place)
         return RegistryLogin(place=place, username=username, password=password, source=f"secret {secret.name!r}")
 
@@ -101,7 +101,7 @@ async def _ask_helper(place: str, name: str) -> RegistryLogin:
     except OSError as error:
         reason = str(error)
     except trio.TooSlowError:
-        reason = f"no answer within {HELPER_TIMEOUT_S:g} s"
+        reason = f"no response within {HELPER_TIMEOUT_S:g} s"
     else:
         if answer.returncode != 0:
             # Helpers write their errors to stdout.
@@ -114,4 +114,4 @@ async def _ask_helper(place: str, name: str) -> RegistryLogin:
             else:
                 username = "" if given.username == _IDENTITY_TOKEN else given.username
                 return RegistryLogin(place=place, username=username, password=given.secret, source=program)
-    raise LoginUnavailable(f"no login for {place}: {program} failed: {reason}")
+    raise LoginUnavailable(f"no credentials for {place}: {program} failed: {reason}")

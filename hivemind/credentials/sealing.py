@@ -20,7 +20,7 @@ def unseal(sealed: bytes, *member_keys: bytes) -> bytes:
             return SecretBox(key).decrypt(sealed)
         except CryptoError:
             continue
-    raise CryptoError("no member key opens this")
+    raise CryptoError("no member key can decrypt this")
 
 
 def fingerprint(member_key: bytes) -> str:

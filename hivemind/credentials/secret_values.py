@@ -35,8 +35,8 @@ class SecretValues:
             return self._keys.open(state, found.sealed, found.data_key, bound_to)
         except CryptoError as error:
             raise SecretUnavailable(
-                f"version {version} of secret {name!r} was sealed with a key that this cluster does not have:"
-                " give the secret a new value"
+                f"version {version} of secret {name!r} was encrypted with a key that this cluster does not have: give"
+                " the secret a new value"
             ) from error
 
 

@@ -12,7 +12,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: Node {{ $labels.instance }} does not answer.
+          summary: Node {{ $labels.instance }} does not respond.
       - alert: HivemindCommitsSlowly
         expr: histogram_quantile(0.99, sum by (le) (rate(hivemind_raft_commit_seconds_bucket[5m]))) > 0.5
         for: 10m

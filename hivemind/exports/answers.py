@@ -62,12 +62,12 @@ def check_export(name: str, answer: httpx2.Response, final: Collection[int]) -> 
     if answer.status_code == _LOKI_BLOCKED:
         raise TargetRefuses(explain_answer(name, answer))
     if answer.content and _get_media_type(answer) == "text/html":
-        raise TargetAway(f"{name} answers with a web page: {_read_reason(answer)}")
+        raise TargetAway(f"{name} responded with a web page: {_read_reason(answer)}")
 
 
 def explain_answer(name: str, answer: httpx2.Response) -> str:
     """Return one printable line with the status and the reason of `answer`."""
-    return f"{name} answers {answer.status_code}: {_read_reason(answer) or answer.reason_phrase}"
+    return f"{name} responded with {answer.status_code}: {_read_reason(answer) or answer.reason_phrase}"
 
 
 def read_partial_success(answer: httpx2.Response) -> Refused:

@@ -55,7 +55,7 @@ class AuditExport:
             # The kept records have consecutive numbers.
             first = max(last + 1, state.next_audit_number - len(state.audit))
             if is_resumed and first > last + 1:
-                delivery.drop(first - last - 1, "the audit log forgot records before they were sent")
+                delivery.drop(first - last - 1, "the audit log dropped records before they were sent")
             records = [state.audit[number] for number in range(first, min(first + BATCH, state.next_audit_number))]
             if parts := [_make_part(record) for record in records if record.time_s >= begin_s]:
                 await courier.deliver(parts)

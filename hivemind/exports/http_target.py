@@ -76,5 +76,7 @@ def authorization(login: bytes) -> str:
         return f"Basic {base64.b64encode(text.encode()).decode()}"
     if not re.fullmatch(r"[\t -~]+", text):
         # The HTTP client's own error would show the secret.
-        raise TargetAway("the secret with the login cannot be sent: a token or a header must be one line of ASCII")
+        raise TargetAway(
+            "the secret with the credentials cannot be sent: a token or a header must be one line of ASCII"
+        )
     return text if is_header else f"Bearer {text}"

@@ -35,7 +35,7 @@ async def log_target(settings: LoggingSettings, login: Callable[[], bytes | None
         url = urlsplit(endpoint)
         port = url.port
     except ValueError as error:
-        yield Unusable(f"{endpoint} is no valid URL: {error}")
+        yield Unusable(f"{endpoint} is not a valid URL: {error}")
         return
     if url.scheme.startswith("syslog"):
         target = Syslog(url.scheme, url.hostname or "", port, index)
@@ -78,7 +78,7 @@ class Elasticsearch:
         try:
             result = await trio.to_thread.run_sync(log_formats.bulk_result, answer.content)
         except msgspec.DecodeError as error:
-            raise TargetAway(f"{self._http.endpoint} does not answer as Elasticsearch does: {error}") from error
+            raise TargetAway(f"{self._http.endpoint} is not an Elasticsearch server: {error}") from error
         reason = f"{self._http.endpoint}: {answers.shorten(result.reason)}"
         if result.repeat:
             raise TargetAway(reason)

@@ -61,7 +61,7 @@ class TraceExport:
         """Send `span` soon. Never waits."""
         if len(self._waiting) >= WAITING_SPANS:
             self._waiting.popleft()
-            self._delivery.drop(1, self._delivery.problem or "more spans than the target takes")
+            self._delivery.drop(1, self._delivery.problem or "more spans than the target accepts")
         self._waiting.append(span)
 
     def status(self) -> ExportStatus:
@@ -106,7 +106,7 @@ class TraceExport:
         try:
             where, path = settings.endpoint, urlsplit(settings.endpoint).path
         except ValueError as error:
-            raise TargetAway(f"{settings.endpoint} is no valid URL: {error}") from None
+            raise TargetAway(f"{settings.endpoint} is not a valid URL: {error}") from None
         encode, content_type, final = trace_formats.otlp, answers.PROTOBUF, answers.FINAL_IN_OTLP
         if path.rstrip("/").endswith(JAEGER_PATH):
             encode, content_type, final = trace_formats.jaeger, "application/x-thrift", answers.FINAL

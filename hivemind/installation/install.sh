@@ -449,7 +449,7 @@ install_program() {
     return
   fi
   if [ "$rollback" ] && is_active hivemind-swap.service; then
-    fail "another upgrade of this machine is under way: wait for its end, or end it by --no-rollback"
+    fail "another upgrade of this machine is in progress: wait for it to finish, or stop it with --no-rollback"
   fi
   say "Installing the program from $program"
   mkdir -p "$folder" "${link%/*}"
@@ -462,7 +462,7 @@ install_program() {
     exit 1
   fi
   "$home/bin/python" -m compileall -q -j 0 "$home/lib" >/dev/null 2>&1 || true
-  "$home/bin/hivemind" --version >/dev/null || fail "the program does not run on this machine"
+  "$home/bin/hivemind" --version >/dev/null || fail "the new version does not run on this machine"
   # With SELinux, the files have inherited the label of libraries, and systemd starts no program with that label.
   if has restorecon; then quietly restorecon -R "$folder" || warn "the SELinux labels of $folder may be wrong"; fi
   if [ "$restore" ]; then restore_cluster "$home/bin/hivemind"; fi
@@ -500,7 +500,7 @@ can_roll_back() {
 swap() {
   watcher=$(find_watcher "$folder/current" || find_watcher "$home")
   digest=$("$home/bin/python" -I -m hivemind.installation.program --digest) ||
-    fail "the program does not run on this machine"
+    fail "the new version does not run on this machine"
   "$python" -I "$watcher" begin "$folder" "${home##*/}" "${before##*/}" "$digest" "$link" "$settings" || exit 1
   say "Restarting the daemon. If it does not rejoin its cluster and keep running, the previous version comes back."
   "$python" -I "$folder/watcher.py" wait "$folder" ||
@@ -672,7 +672,7 @@ has_pool() { [ -L "$data/pool" ] || [ -e "$data/pool/pool.img" ] || [ -e "$data/
 uninstall() {
   [ -e "$link" ] || [ -d "$folder" ] || fail "$link does not exist: this script has not installed Hivemind here"
   if [ -z "$force" ] && is_active hivemind-swap.service; then
-    fail "an upgrade of this machine is under way: wait for its end, or use --force"
+    fail "an upgrade of this machine is in progress: wait for it to finish, or use --force"
   fi
   end_swap
   # An upgrade of the distribution may have removed the program's Python.

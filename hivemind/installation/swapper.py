@@ -68,11 +68,11 @@ class Swapper:
             if own.swap is not None and not own.swap.state.is_final:
                 if own.swap.digest == request.digest and own.swap.state is SwapState.TRYING:
                     return own.swap
-                raise GatewayError("another upgrade of this machine is under way")
+                raise GatewayError("another upgrade of this machine is in progress")
             if own.obstacle:
                 raise GatewayError(own.obstacle)
             if own.digest == request.digest:
-                raise GatewayError("it runs this program already")
+                raise GatewayError("it already runs this version")
             assert self._home is not None
             try:
                 with trio.fail_after(_PREPARE_S):
@@ -80,13 +80,15 @@ class Swapper:
                 arguments = [str(new.parent), new.name, self._home.name, request.digest, str(method.COMMAND)]
                 await _run_script("watcher.py", "begin", *arguments, _find_config())
             except trio.TooSlowError as error:
-                raise GatewayError(f"the program was not fetched and unpacked within {_PREPARE_S:g} s") from error
+                raise GatewayError(
+                    f"the new version was not downloaded and unpacked within {_PREPARE_S:g} s"
+                ) from error
             except OSError as error:
-                raise GatewayError(f"the program cannot be installed: {error}") from error
+                raise GatewayError(f"the new version cannot be installed: {error}") from error
             log.info("swap_begun", source=request.source, digest=request.digest, folder=str(new))
             swap = await self._read_swap()
             if swap is None:
-                raise GatewayError("the upgrade was ended on the machine")
+                raise GatewayError("the upgrade was stopped on the machine")
             return swap
 
     async def _find_obstacle(self) -> str:
@@ -99,7 +101,7 @@ class Swapper:
         if pid != str(os.getpid()) or not _find_config():
             return f"its daemon does not run as {watcher.SERVICE}: see `hivemind admin install-service`"
         if method.COMMAND.resolve().parent.parent != self._home.resolve():
-            return f"{method.COMMAND} is another program than its daemon runs: restart the daemon"
+            return f"{method.COMMAND} differs from the version that its daemon runs: restart the daemon"
         if (free_mib := shutil.disk_usage(self._home).free >> 20) < _LEAST_FREE_MIB:
             return f"expected {_LEAST_FREE_MIB} MiB of free space in {self._home.parent}, got {free_mib} MiB"
         return ""
@@ -125,7 +127,7 @@ class Swapper:
                         await trio.to_thread.run_sync(archive.write, piece)
             except GatewayError as error:
                 # As NodeUnreachable, the caller would take the source's failure for this node's.
-                raise GatewayError(f"the program cannot be fetched: {error}") from error
+                raise GatewayError(f"the new version cannot be downloaded: {error}") from error
             archive.flush()
             path = f"/proc/{os.getpid()}/fd/{archive.fileno()}"
             new = Path(await _run_script("unpack.py", str(home.parent), path))
@@ -152,9 +154,9 @@ async def _check(new: Path, request: SwapRequest) -> None:
         # By the new program itself, since a later version may consist of other packages.
         digest = await _run(str(new / "bin/python"), "-I", "-m", program.__name__, "--digest")
     except GatewayError as error:
-        raise GatewayError(f"the program does not run on this machine: {error}") from error
+        raise GatewayError(f"the new version does not run on this machine: {error}") from error
     if digest != request.digest:
-        raise GatewayError(f"expected the program {request.digest[:12]} from node {request.source}, got {digest[:12]}")
+        raise GatewayError(f"expected build {request.digest[:12]} from node {request.source}, got {digest[:12]}")
 
 
 def _find_config() -> str:
@@ -180,5 +182,5 @@ async def _run(*command: str) -> str:
     )
     if done.returncode != 0:
         last = done.stderr.decode(errors="replace").strip().rpartition("\n")[2].removeprefix("error: ")
-        raise GatewayError(last or f"{command[0]} ended with status {done.returncode}")
+        raise GatewayError(last or f"{command[0]} exited with status {done.returncode}")
     return done.stdout.decode().strip()

@@ -104,7 +104,7 @@ def _open(server: str, path: str, token: str, ca: str) -> Any:
                 raise
     if server.startswith("http:"):
         checked = "the join token proves it" if token else "nothing proves that it is the cluster's"
-        print(f"warning: the program comes without TLS; {checked}", file=sys.stderr)
+        print(f"warning: Hivemind is downloaded without TLS; {checked}", file=sys.stderr)
     # The proof is worth more than a certificate of a CA that this machine does not know.
     context = ssl._create_unverified_context() if token else None
     return urllib.request.urlopen(f"{server}{path}", timeout=_TIMEOUT_S, context=context)
@@ -118,7 +118,7 @@ def download(server: str, token: str, ca: str = "") -> bytes:
             data: bytes = answer.read()
             proofs = (answer.headers.get(PROOF_HEADER) or "").split()
     except OSError as error:
-        raise InstallError(f"{server} does not give the program: {error}") from error
+        raise InstallError(f"the download from {server} failed: {error}") from error
     if token:
         secret_hash = hashlib.sha256(token.strip().rpartition(".")[2].encode()).hexdigest()
         if proof(secret_hash, nonce=nonce, digest=hashlib.sha256(data).hexdigest()) not in proofs:
@@ -156,7 +156,7 @@ def unpack(data: bytes, folder: Path) -> Path:
         _make_command(new, home)
         new.rename(home)
     except (tarfile.TarError, EOFError, KeyError, ValueError) as error:
-        raise InstallError(f"this is not an archive of the program: {error}") from error
+        raise InstallError(f"this is not a Hivemind archive: {error}") from error
     finally:
         shutil.rmtree(new, ignore_errors=True)
     return home

@@ -122,13 +122,13 @@ class Host:
                 command, stdin=subprocess.DEVNULL, capture_output=True, timeout=timeout_s, check=False
             )
         except subprocess.TimeoutExpired as error:
-            raise SwapError(f"`{' '.join(command)}` did not end within {timeout_s:g} s") from error
+            raise SwapError(f"`{' '.join(command)}` did not finish within {timeout_s:g} s") from error
         except OSError as error:
             raise SwapError(f"{command[0]} does not run: {error}") from error
         if done.returncode != 0:
             output = done.stderr.decode(errors="replace").strip()
             last = output.rpartition("\n")[2].removeprefix("hivemind: ")[:_LINE_LENGTH]
-            raise SwapError(last or f"`{' '.join(command)}` ended with status {done.returncode}", output)
+            raise SwapError(last or f"`{' '.join(command)}` exited with status {done.returncode}", output)
         return done.stdout.decode(errors="replace").strip()
 
     def read_clock(self) -> float:
@@ -225,13 +225,13 @@ class Watcher:
                 with self._lock():
                     return record
             if record is None or not is_watched:
-                raise SwapError(f"the upgrade was ended from outside: see `journalctl -u {WATCHER}`")
+                raise SwapError(f"the upgrade was stopped externally: see `journalctl -u {WATCHER}`")
             self._host.pause()
 
     def _refuse_second_swap(self) -> None:
         record = read_record(self._folder)
         if record is not None and not record.is_final and self._is_watching():
-            raise SwapError("another upgrade of this machine is under way")
+            raise SwapError("another upgrade of this machine is in progress")
 
     def _is_watching(self) -> bool:
         return self._ask(WATCHER, "ActiveState") in ("active", "activating")
@@ -240,7 +240,7 @@ class Watcher:
         """Try the new program, and record whether it stays."""
         try:
             if record.trials >= MOST_TRIALS:
-                raise SwapError(f"the trial of the new version was interrupted {record.trials} times")
+                raise SwapError(f"the verification of the new version was interrupted {record.trials} times")
             record = self._save(replace(record, trials=record.trials + 1))
             self._try(record)
         except (SwapError, OSError) as error:
@@ -272,7 +272,7 @@ class Watcher:
             if now_s >= deadline_s + 2 * SETTLE_S:
                 raise SwapError("the new daemon rejoined its cluster, but then hung or lost contact with it")
             host.pause()
-        raise SwapError("the new daemon ended soon after its start")
+        raise SwapError("the new daemon exited soon after its start")
 
     def _read_heartbeat(self) -> str:
         try:
@@ -348,7 +348,7 @@ def main() -> None:
         elif action == "watch":
             watcher.watch()
         elif (record := watcher.wait()).state == ROLLED_BACK:
-            sys.exit("\n".join([*record.log, f"This machine is back at its previous version: {record.reason}"]))
+            sys.exit("\n".join([*record.log, f"Rolled back this machine to its previous version: {record.reason}"]))
     except (SwapError, OSError) as error:
         sys.exit(f"error: {error}")
     except KeyboardInterrupt:

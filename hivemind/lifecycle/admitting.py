@@ -154,11 +154,11 @@ class Admissions:
         with trio.move_on_after(_VOTELESS_TIMEOUT_S):
             await self._voteless(asked.node_id)
             return
-        raise PeerRefusal("unavailable", f"node {asked.node_id!r} still has the vote of its former data-dir")
+        raise PeerRefusal("unavailable", f"node {asked.node_id!r} is still a voter with its former data directory")
 
 
 def _checked(request: Any) -> _Request:
     try:
         return msgspec.convert(request, _Request)
     except msgspec.ValidationError as error:
-        raise PeerRefusal("invalid", f"the join request is not understood: {error}") from error
+        raise PeerRefusal("invalid", f"invalid join request: {error}") from error

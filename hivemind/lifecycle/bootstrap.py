@@ -143,7 +143,7 @@ class _Unfounded:
             return NoAnswer(str(error))
         if token is None:
             return Differs(
-                "cluster_secret, or its cluster was founded without one" if vouch.member else "cluster_secret"
+                "cluster_secret, or its cluster was bootstrapped without one" if vouch.member else "cluster_secret"
             )
         if vouch.member:
             return IsMember(token)

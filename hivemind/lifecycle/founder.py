@@ -89,11 +89,13 @@ def decide(seeds: Collection[Address], own: Address | None, answers: Mapping[Add
     if own is None:
         return Wait(f"no cluster yet, and none of join is this machine: {problems or 'all others wait, too'}")
     if own != machines[0]:
-        return Wait(f"{_text(machines[0])} founds the cluster" + (f"; {problems}" if problems else ""))
+        return Wait(f"{_text(machines[0])} bootstraps the cluster" + (f"; {problems}" if problems else ""))
     unfounded = 1 + sum(isinstance(answer, IsUnfounded) for answer in answers.values())
     if unfounded >= majority:
         return Found()
-    return Wait(f"{unfounded} of {len(machines)} machines are here, and founding needs {majority}: {problems}")
+    return Wait(
+        f"{unfounded} of {len(machines)} machines are reachable, and bootstrapping needs {majority}: {problems}"
+    )
 
 
 def _has_problem(answers: Mapping[Address, Answer], seed: Address) -> bool:
@@ -105,7 +107,7 @@ def _problem(answer: Answer) -> str:
         case Differs(setting):
             return f"has another {setting}"
         case NoAnswer(reason):
-            return f"does not answer ({reason})"
+            return f"does not respond ({reason})"
         case _:
             return "is ready"
 

@@ -119,7 +119,7 @@ async def _check_peers(config: DaemonConfig, identity: Identity, boot_id: str, n
         except NotAMember as error:
             raise StartupError(f"join: {error}") from error
         if not (met or others or config.token):
-            log.warning("join_not_checked", cluster=identity.cluster_id, reason="none of the members in join answers")
+            log.warning("join_not_checked", cluster=identity.cluster_id, reason="none of the members in join responds")
 
 
 def _day(time_s: float) -> str:

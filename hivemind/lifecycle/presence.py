@@ -92,7 +92,7 @@ class Presence:
         start = StartNode(self._node_id, self._boot_id, self._facts, self._list_not_serving())
         outcome = await insist(self._proposer, start)
         if isinstance(outcome, Refusal):
-            raise StartupError(f"the cluster does not take this node back: {outcome.message}")
+            raise StartupError(f"the cluster does not readmit this node: {outcome.message}")
         await trio.to_thread.run_sync(first_steps_done)
         log.info("node_ready", node=self._node_id, leader=self._raft.leader_id)
 

@@ -66,14 +66,14 @@ def check_membership(identity: Identity, met: Mapping[str, Met], token: str | No
         return
     if met:
         where, other = next(iter(met.items()))
-        problem = f"{where} is of cluster {other.cluster_id}"
+        problem = f"{where} belongs to cluster {other.cluster_id}"
     elif _names_another_cluster(token, identity):
-        problem = "the join token is of another cluster"
+        problem = "the join token belongs to another cluster"
     else:
         return
     raise NotAMember(
         f"{problem}, but node {node!r} in {data_dir} is a member of cluster {cluster}. To join, start it without join,"
-        " take it out by `hivemind leave`, and start it again as now; to keep it where it is, start it without join"
+        " run `hivemind leave`, and start it again as now; to keep it where it is, start it without join"
     )
 
 

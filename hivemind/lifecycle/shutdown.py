@@ -65,7 +65,7 @@ class Shutdown:
         """If no daemon follows, return when each group has another writer or cannot get one in time."""
         if not any(group.mirrors for group in self._list_written()) or not await self._is_final():
             return
-        service_manager.delay_stop("handing volumes over to their copies", LONGEST_S + _REST_OF_STOP_S)
+        service_manager.delay_stop("handing volumes over to their replicas", LONGEST_S + _REST_OF_STOP_S)
         # Only those of now: a node that shuts down, too, must not get its own back.
         volumes = [group.volumes[0] for group in self._list_written() if group.mirrors]
         async with trio.open_nursery() as nursery:
@@ -100,7 +100,7 @@ class Shutdown:
     async def _try_targets(self, volume: str) -> str:
         """Return why the volume's group is still on this node; "" if it is not."""
         tried: set[str] = set()
-        problem = "no node with a complete copy is ready and can run its apps"
+        problem = "no node with a complete replica is ready and can run its apps"
         while (group := self._find_written(volume)) is not None:
             if group.handover is not None:
                 tried.add(group.handover.to)

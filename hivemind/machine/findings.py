@@ -266,7 +266,7 @@ def reserve(planned: Limits, present: Limits, *, outside: int) -> list[Finding]:
         outside: how many running containers are not covered by them.
     """
     advice = "give each app a `memory_limit` and a `pids_limit`"
-    found = [Finding("reserve", Level.NOTE, f"it is not kept in full: {each}", advice) for each in planned.problems]
+    found = [Finding("reserve", Level.NOTE, f"it is not fully reserved: {each}", advice) for each in planned.problems]
     if not planned.amounts:
         return found or [Finding("reserve", Level.NOTE, "it is off: containers may take all memory and process ids")]
     if present.amounts == planned.amounts:

@@ -150,7 +150,7 @@ def _property(name: str) -> str:
 
 def _check_machine() -> None:
     if os.geteuid() != 0:
-        raise ServiceError("expected root, since the unit is in /etc/systemd/system")
+        raise ServiceError("root is required, because the unit is in /etc/systemd/system")
     if not _SYSTEMD_RUNS.is_dir():
         raise ServiceError("systemd does not run on this machine. `--print` shows the unit, as an example for others")
 

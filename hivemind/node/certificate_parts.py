@@ -81,5 +81,5 @@ def _ca(fsm: StateMachine, member_keys: MemberKeys) -> ClusterCA:
     """Raises CertificateInvalid."""
     cluster = fsm.state.cluster
     if cluster is None:
-        raise CertificateInvalid("the cluster is not founded yet")
+        raise CertificateInvalid("the cluster is not bootstrapped yet")
     return ClusterCA.unseal(cluster.ca_certificate_pem.decode(), cluster.ca_key_sealed, *member_keys.all)

@@ -84,7 +84,7 @@ class FailureReporter:
             if len(failures) > _UNITS_NAMED:
                 causes.append(f"{len(failures) - _UNITS_NAMED} more")
             severity = Severity.WARNING if all(each.unit for each in failures) else Severity.CRITICAL
-            message = f"{node}: part {part} fails ({'; '.join(causes)}); the node's log has the traceback"
+            message = f"{node}: component {part} is failing ({'; '.join(causes)}); the node's log has the traceback"
             problems[part] = Problem(severity, resource, message)
         if self._safe_mode:
             message = (

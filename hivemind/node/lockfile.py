@@ -42,7 +42,7 @@ def locked(data_dir: Path) -> Iterator[None]:
             fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError as error:
             pid = os.pread(fd, 32, 0).decode().strip() or "unknown"
-            raise AlreadyRunning(f"a daemon runs on {data_dir} already (pid {pid})") from error
+            raise AlreadyRunning(f"a daemon is already running on {data_dir} (pid {pid})") from error
         os.ftruncate(fd, 0)
         os.pwrite(fd, f"{os.getpid()}\n".encode(), 0)
         yield

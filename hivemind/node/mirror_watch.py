@@ -66,8 +66,8 @@ def _describe(group: VolumeGroup, node_id: str, cause: str) -> Problem:
     names = ", ".join(f"{group.namespace}/{short(name)}" for name in group.volumes[:3])
     more = f" and {len(group.keys) - 3} more" if len(group.keys) > 3 else ""
     message = (
-        f"the copy of volume{'s' * (len(group.keys) > 1)} {names}{more} on node {node_id} is lagging: {cause}. If node"
-        f" {group.writer} is lost now, the newer data is lost with it (`hivemind help volume-copies`)"
+        f"the replica of volume{'s' * (len(group.keys) > 1)} {names}{more} on node {node_id} is lagging: {cause}. If"
+        f" node {group.writer} is lost now, the newer data is lost with it (`hivemind help volume-copies`)"
     )
     return Problem(Severity.WARNING, f"volume/{group.volumes[0]}", message)
 

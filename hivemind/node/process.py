@@ -108,7 +108,9 @@ def _raise_file_limit() -> None:
 
 def _protect_from_oom_killer() -> None:
     if (score := oom_scores.protect()) >= 0:
-        log.info("not_protected_from_oom_killer", oom_score_adj=score, reason="that takes root with CAP_SYS_RESOURCE")
+        log.info(
+            "not_protected_from_oom_killer", oom_score_adj=score, reason="that requires root with CAP_SYS_RESOURCE"
+        )
 
 
 async def _main(config: DaemonConfig, lag: LoopLag, reload: Callable[[], None]) -> None:
@@ -196,7 +198,7 @@ async def _choose_overlay(config: DaemonConfig, engine: NodeEngine, claim: Claim
         before = engine.away.facts
         if before.overlay is not OverlayMode.OFF and claim.take():
             return Choice(config.overlay)
-        return Choice(OverlayMode.OFF, before.overlay_reason or "the engine does not answer yet")
+        return Choice(OverlayMode.OFF, before.overlay_reason or "the engine does not respond yet")
     chosen = await choose(
         config.overlay,
         engine=engine.info.name,

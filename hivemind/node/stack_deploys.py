@@ -126,7 +126,7 @@ class StackDeploys:
             if code == 0:
                 return
             if code != TRY_AGAIN or tries == _MOST_TRIES:
-                raise progress.failed(reason or f"the process that deploys ended with exit code {code}")
+                raise progress.failed(reason or f"the deploy process exited with code {code}")
             await progress.line(f"{reason}; trying again")
             await trio.sleep(backoff.next_s())
 
@@ -159,7 +159,7 @@ class StackDeploys:
         while awaited := min(_list_blocking_rollouts(state := self._fsm.state, run), default=""):
             if awaited != shown:
                 shown = awaited
-                await progress.line(f"waiting for {shown}, which changes the stack now")
+                await progress.line(f"waiting for {shown}, which is changing the stack")
             row = find_open_deploy(state, run.namespace) if _is_chart(state, run.namespace) else None
             if row is not None and row.source.run_id and row.status is StackDeployStatus.APPLYING:
                 try:

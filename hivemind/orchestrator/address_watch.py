@@ -89,14 +89,18 @@ def _judge(
     elif not candidates:
         yield (
             AlertKind.ADDRESS_UNHELD,
-            f"no node holds floating address {row.address}: none has its node labels",
+            f"no node holds floating address {row.address}: none matches its node selector; label a node with"
+            " `hivemind node label NODE KEY=VALUE`",
         )
     elif not (silent and may_be_held):
         reasons = [f"{node_id}: {each.problem}" for node_id, each in sorted(found.items()) if each.problem][:_REASONS]
         reasons += [f"no response from {name_nodes(node.id for node in silent)}"] if silent else []
         who = "no node that responds" if silent else "no node"
         why = "; ".join(reasons) or "keepalived is running, but has not taken it"
-        yield AlertKind.ADDRESS_UNHELD, f"{who} holds floating address {row.address}: {why}"
+        yield (
+            AlertKind.ADDRESS_UNHELD,
+            f"{who} holds floating address {row.address}: {why}; `hivemind address info {row.address}` shows each node",
+        )
 
 
 class AddressWatch:

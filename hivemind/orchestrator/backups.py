@@ -93,9 +93,9 @@ def explain_loss(state: State, schedule: BackupSchedule, run: BackupRun, wall_s:
     """Return why no result of a backup or a verification will come; "" while one may."""
     node = state.nodes.get(run.node_id)
     if node is None or node.status in (NodeStatus.LOST, NodeStatus.LEFT):
-        return f"node {run.node_id} was lost meanwhile"
+        return f"node {run.node_id} was lost during the backup"
     if wall_s >= compute_deadline_s(schedule, run):
-        return f"it was not done within {schedule.spec.timeout}, and node {run.node_id} does not say why"
+        return f"it timed out after {schedule.spec.timeout}, and node {run.node_id} reported no error"
     return ""
 
 

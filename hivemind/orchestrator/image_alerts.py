@@ -44,6 +44,9 @@ def _problem(state: State, app: App, wall_s: float) -> Problem | None:
                 if one.id in later and one.severity > policy.worst_allowed
             ]
             if found:
-                message = f"new findings in image {scan.image} of {app.name}: {describe_findings(found)}"
+                message = (
+                    f"new vulnerabilities in image {scan.image} of {app.name}: {describe_findings(found)}; deploy a"
+                    " patched image"
+                )
                 return Problem(Severity.WARNING, f"app/{app.name}", message)
     return None

@@ -61,7 +61,7 @@ def _new_status(
 def _status_after_ready(node: Node, observed: Evidence, config: OrchestratorConfig) -> tuple[NodeStatus, str] | None:
     view = observed.view
     if view is not None and view.restarting and view.boot_id == node.boot_id:
-        return NodeStatus.RESTARTING, "its daemon restarts"
+        return NodeStatus.RESTARTING, "its daemon is restarting"
     if _announced_leave(node, observed):
         return NodeStatus.LEFT, "left"
     if (view is None or view.state is not MemberState.ALIVE) and _silent(observed, config):

@@ -48,8 +48,8 @@ def plan(
                 severity=Severity.CRITICAL,
                 resource="cluster",
                 message=(
-                    f"{down} of {base} nodes were lost at once; their tasks stay where they are until a majority is"
-                    " stable"
+                    f"{down} of {base} nodes were lost at once; their containers are not rescheduled until a majority"
+                    " is stable. Check the network between the nodes"
                 ),
                 wall_s=wall_s,
             )

@@ -92,7 +92,7 @@ def _late(state: State, run: PipelineRun, wall_s: float) -> tuple[EndPipelineRun
     if wall_s < late_at_s:
         return None, late_at_s
     timeout = state.pipelines[run.pipeline].spec.run_config.timeout
-    reason = f"{run.step}: the run was not finished within {timeout}"
+    reason = f"{run.step}: the run timed out after {timeout}"
     deploy = find_open_deploy(state, run.namespace)
     if deploy is not None and deploy.source.run_id == run.id:
         reason += f"; deploy {deploy.number} continues, and `hivemind stack wait {run.namespace}` watches it"

@@ -24,7 +24,7 @@ def plan(state: State, owners: Iterable[str], wall_s: float) -> list[Command]:
 
 def _plan_run(state: State, run: Run, wall_s: float) -> list[Command]:
     if wall_s >= run.ends_by_s:
-        return [EndRun(run.id, JobRunStatus.FAILED, f"it was not done within {run.policy.timeout_s:g} s")]
+        return [EndRun(run.id, JobRunStatus.FAILED, f"it timed out after {run.policy.timeout_s:g} s")]
     active = [task for task in state.list_run_tasks(run) if not task.is_ended_attempt]
     # An attempt on a draining node is stopped. When it has ended, the next one starts on another node.
     evicted = [

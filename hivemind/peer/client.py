@@ -56,7 +56,7 @@ class Dialler:
         self._counters.dialled += 1
         with trio.move_on_after(self._config.connect_timeout_s):
             return await self._dial(node_id, address, kind, service)
-        raise PeerUnreachable(node_id, f"no answer from {where} within {self._config.connect_timeout_s:g} s")
+        raise PeerUnreachable(node_id, f"no response from {where} within {self._config.connect_timeout_s:g} s")
 
     async def _dial(self, node_id: str, address: tuple[str, int], kind: Kind, service: str) -> Connection:
         socket_stream = await connect_tcp(node_id, address)
@@ -106,9 +106,9 @@ class Dialler:
                     self.duplicated.set()
                 raise refusal_error(node_id, refused)
             case None:
-                raise PeerUnreachable(node_id, "it closed the connection instead of answering our hello")
+                raise PeerUnreachable(node_id, "it closed the connection instead of responding to our hello")
             case other:
-                raise PeerUnreachable(node_id, f"it answered our hello with {type(other).__name__}")
+                raise PeerUnreachable(node_id, f"it responded to our hello with {type(other).__name__}")
 
 
 async def greet(trust: Trust, node_id: str, address: tuple[str, int], claim: Claim) -> None:

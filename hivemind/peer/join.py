@@ -171,7 +171,7 @@ def _answer(where: str, message: object) -> dict[str, Any]:
         case Failure(_, code, text):
             raise PeerRefusal(code, text)
         case _:
-            raise PeerUnreachable(where, "it gave no answer to our request", ambiguous=True)
+            raise PeerUnreachable(where, "it did not respond to our request", ambiguous=True)
 
 
 async def _connect(where: str, address: tuple[str, int], config: PeerConfig) -> Connection:
@@ -185,7 +185,7 @@ async def _connect(where: str, address: tuple[str, int], config: PeerConfig) -> 
         await trio.aclose_forcefully(stream)
         if stream.speaks_http:
             raise PeerIncompatible(
-                where, "HTTP answers there, as at the API's port: expected a member's peer port (--peer-port, 7946)"
+                where, "this is an HTTP port, such as the API's: expected a member's peer port (--peer-port, 7946)"
             ) from error
         raise PeerUnreachable(where, str(error)) from error
     except BaseException:
@@ -203,11 +203,11 @@ async def _greet(connection: Connection, where: str, node_id: str) -> Welcome:
         case Refused() as refused:
             raise refusal_error(where, refused)
         case _:
-            raise PeerUnreachable(where, "it did not answer our hello")
+            raise PeerUnreachable(where, "it did not respond to our hello")
 
 
 def _no_answer(where: str, config: PeerConfig) -> PeerUnreachable:
-    return PeerUnreachable(where, f"no answer to TCP and TLS within {config.connect_timeout_s:g} s")
+    return PeerUnreachable(where, f"no response to TCP and TLS within {config.connect_timeout_s:g} s")
 
 
 def check_seed(leaf_der: bytes, welcome: Welcome, token: JoinToken, *, now_s: float) -> None:

@@ -112,7 +112,7 @@ class PeerServer:
         if scope.cancelled_caught:
             raise ConnectionLost("no hello in time")
         if not isinstance(hello, Hello):
-            raise ConnectionLost("it said no hello")
+            raise ConnectionLost("it sent no hello")
         await self._welcome(connection, hello, client)
 
     async def _welcome(self, connection: Connection, hello: Hello, client: _Client) -> None:
@@ -166,10 +166,10 @@ class PeerServer:
         if hello.kind == "stream" and not self._admission.takes_stream(address):
             return Refused("too_many_streams", "it has too many streams from this address")
         if hello.kind == "link" and self._services.receiver is None:
-            return Refused("not_listening", "it does not take links yet")
+            return Refused("not_listening", "it does not accept links yet")
         if hello.kind == "join":
             if self._services.join is None:
-                return Refused("not_ready", "it does not take joiners yet")
+                return Refused("not_ready", "it does not accept join requests yet")
             return Welcome(answer.version, answer.node_id, answer.cluster_id, self._trust.identity.ca_pems)
         return answer
 

@@ -10,18 +10,18 @@ import trio
 from hivemind.peer.tls_stream import TlsStream
 
 _ALERTS = {
-    "TLSV1_ALERT_UNKNOWN_CA": "it does not know our certificate's CA: it is of another cluster",
+    "TLSV1_ALERT_UNKNOWN_CA": "it does not know our certificate's CA: it belongs to another cluster",
     "SSLV3_ALERT_CERTIFICATE_EXPIRED": "our certificate has expired: join again with a token",
-    "SSLV3_ALERT_BAD_CERTIFICATE": "it found our certificate bad",
+    "SSLV3_ALERT_BAD_CERTIFICATE": "it rejected our certificate as invalid",
     "SSLV3_ALERT_CERTIFICATE_UNKNOWN": "it did not accept our certificate",
-    "TLSV1_ALERT_DECRYPT_ERROR": "it could not verify our certificate's signature: it is of another cluster",
-    "TLSV13_ALERT_CERTIFICATE_REQUIRED": "it demands a certificate",
+    "TLSV1_ALERT_DECRYPT_ERROR": "it could not verify our certificate's signature: it belongs to another cluster",
+    "TLSV13_ALERT_CERTIFICATE_REQUIRED": "it requires a certificate",
 }
 _VERIFY = {
     18: "its certificate is self-signed, not of our cluster's CA",
     19: "its certificate is of another cluster's CA",
     20: "its certificate is of another cluster's CA",
-    7: "its certificate's signature is wrong: it is of another cluster's CA",
+    7: "its certificate's signature is wrong: it belongs to another cluster's CA",
 }
 _ALERT_LINGER_S = 1.0
 _LINGER_BYTES = 64 * 1024

@@ -54,12 +54,12 @@ def parse_token(text: str) -> JoinToken:
             "or from another version of it"
         )
     if len(parts) != 3:
-        raise TokenInvalid(f"the join token has {len(parts)} parts, expected 3: is it cut off?")
+        raise TokenInvalid(f"the join token has {len(parts)} parts, expected 3: is it truncated?")
     _, fingerprint, secret = parts
     if _FINGERPRINT.fullmatch(fingerprint) is None:
         raise TokenInvalid("the join token's CA fingerprint is not 52 characters of a-z and 2-7")
     if _SECRET.fullmatch(secret) is None:
-        raise TokenInvalid("the join token's secret is not 16 to 128 characters of a-z and 0-9: is it cut off?")
+        raise TokenInvalid("the join token's secret is not 16 to 128 characters of a-z and 0-9: is it truncated?")
     return JoinToken(fingerprint=fingerprint, secret=secret)
 
 

@@ -80,7 +80,7 @@ def vouching(request: Any, vouch: Vouch, token: JoinToken) -> dict[str, Any]:
     try:
         nonce = msgspec.convert(request, VouchRequest).nonce
     except msgspec.ValidationError as error:
-        raise PeerRefusal("invalid", f"the request is not understood: {error}") from error
+        raise PeerRefusal("invalid", f"invalid request: {error}") from error
     if len(nonce) != NONCE_BYTES:
         raise PeerRefusal("invalid", f"the nonce has {len(nonce)} bytes: expected {NONCE_BYTES}")
     answer = VouchAnswer(vouch, proof(token.secret, nonce=nonce, fingerprint=token.fingerprint, vouch=vouch))

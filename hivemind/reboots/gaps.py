@@ -60,7 +60,7 @@ def explain_quorum_loss(node_id: str, voters: Collection[str], up: Collection[st
     down = [voter for voter in others if voter not in up]
     if node_id not in voters or len(others) - len(down) > len(voters) // 2:
         return ""
-    cause = f"voter {name_nodes(down)} is not ready" if down else "too few other nodes vote"
+    cause = f"voter {name_nodes(down)} is not ready" if down else "too few other nodes are voters"
     return f"the cluster would lose its quorum: {cause}"
 
 
@@ -111,7 +111,7 @@ def _explain_stuck(state: State, tasks: list[Task]) -> Iterator[tuple[Task, str]
             volume = volumes[0]
             command = f"`hivemind volume update {in_command(volume.name, volume.namespace)} --copies 2`"
             advice = f" ({command} makes one)" if volume.type == "local" and not app.spec.is_global else ""
-            yield task, f"its volume {short(volume.name)} has no copy on another node{advice}"
+            yield task, f"its volume {short(volume.name)} has no replica on another node{advice}"
         elif not state.serves(task):
             continue
         elif app.spec.is_global:
@@ -131,7 +131,7 @@ def _explain_stuck(state: State, tasks: list[Task]) -> Iterator[tuple[Task, str]
 def _explain_immovable(state: State, group: VolumeGroup) -> str:
     volume = f"its volume {short(group.volumes[0])}"
     if not count_complete_copies(state, group):
-        return f"{volume} has no complete copy on a ready node"
+        return f"{volume} has no complete replica on a ready node"
     if not list_targets(state, group, Layout(state).make_hosts(group.volumes)):
         return f"no other node can take {volume} and run its apps"
     return explain_unavailable(state, group)

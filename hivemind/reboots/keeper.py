@@ -59,11 +59,11 @@ class RebootKeeper:
         up, addresses = _list_up(state, voters, machines), await survey_addresses(self._nodes, state)
         found = RebootObstacles([], [])
         if (running := find_running_reboot(state)) is not None:
-            found.problems.append(f"the reboot of node {running.step.node_id} is under way")
+            found.problems.append(f"the reboot of node {running.step.node_id} is in progress")
         # A run that has timed out or was cancelled cannot take its order back. A run that begins there awaits it.
         for node_id, machine in sorted(machines.items()):
             if machine.ordered_by and not machine.failure and running is None and node_id not in node_ids[:1]:
-                found.gaps.append(f"node {node_id} has an order to reboot, and may go down at any time")
+                found.gaps.append(f"node {node_id} was asked to reboot, and may go down at any time")
         for node_id in node_ids:
             if node_id not in state.nodes:
                 found.problems.append(f"{node_id}: the node has left the cluster")

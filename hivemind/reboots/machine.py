@@ -70,7 +70,7 @@ async def run_command(command: Sequence[str]) -> str:
     if done.returncode <= 0:
         return ""
     output = " ".join(done.stdout.decode(errors="replace").split())[-_LONGEST_OUTPUT:]
-    return f"`{shlex.join(command)}` ended with exit code {done.returncode}{output and ': '}{output}"
+    return f"`{shlex.join(command)}` exited with code {done.returncode}{output and ': '}{output}"
 
 
 class Machine:
@@ -131,7 +131,7 @@ class Machine:
             raise GatewayError(status.problem)
         order = (run_id, self._node_id, "rebooting", status.boot)
         if run is None or run.cancelling or (run.id, run.step.node_id, run.step.stage, run.step.boot) != order:
-            raise GatewayError("the order is out of date")
+            raise GatewayError("the reboot request is outdated")
         if self._ordered_by != run_id:
             self._ordered_by, self._failure = run_id, ""
             self._order.set()

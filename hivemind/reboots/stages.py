@@ -57,7 +57,7 @@ def decide(state: State, run: RebootRun, seen: Observation) -> Decision:
     machine = seen.machine
     is_unordered = machine is not None and machine.boot == step.boot and machine.ordered_by != run.id
     if not node.draining and (step.stage == "draining" or (step.stage == "rebooting" and is_unordered)):
-        return EndReboot(position, "cancelled", f"a user has ended the drain of node {node.id}", restores=False)
+        return EndReboot(position, "cancelled", f"a user cancelled the drain of node {node.id}", restores=False)
     if step.stage == "rebooting":
         return _decide_reboot(run, position, node, seen)
     if step.stage == "recovering":
@@ -85,7 +85,7 @@ def explain_unable(node: Node, machine: MachineStatus | None) -> str:
     if node.status is not NodeStatus.READY:
         return f"the node is {node.status}"
     if machine is None:
-        return "the node does not answer"
+        return "the node does not respond"
     return machine.problem and f"the node cannot reboot its machine: {machine.problem}"
 
 
@@ -112,16 +112,16 @@ def _decide_reboot(run: RebootRun, position: RebootPosition, node: Node, seen: O
     elif machine.ordered_by == run.id:
         if machine.failure:
             return EndReboot(position, "failed", machine.failure, restores=True)
-        reason = "the machine has its order, and has not gone down"
+        reason = "the machine accepted the reboot request, but has not gone down"
     elif run.cancelling:
-        return EndReboot(position, "cancelled", "a user has cancelled it", restores=True)
+        return EndReboot(position, "cancelled", "a user cancelled it", restores=True)
     else:
         # Under a new leader, the last check may be long ago.
         loss = "" if run.accept_gap else explain_quorum_loss(node.id, seen.voters, seen.up)
         reason = explain_unable(node, machine) or loss
         if not reason and not seen.is_overdue:
             return SendOrder()
-        return _wait(run, position, seen, reason or "the node has not accepted its order")
+        return _wait(run, position, seen, reason or "the node has not accepted the reboot request")
     if not seen.is_overdue:
         return DelayReboot(position, reason)
     advice = f"The node stays drained: when it is back, run `hivemind node activate {node.id}`"
@@ -131,11 +131,11 @@ def _decide_reboot(run: RebootRun, position: RebootPosition, node: Node, seen: O
 def _explain_unready(node: Node, machine: MachineStatus) -> str:
     """After a quick reboot, the state may still describe the daemon from before."""
     if node.status is not NodeStatus.READY or node.boot_id != machine.daemon:
-        return "the machine is back, and its node is not ready"
+        return "the machine is back, but its node is not ready"
     if node.obstacle is not None:
-        return f"the machine is back, and cannot start containers ({node.obstacle.message})"
+        return f"the machine is back, but cannot start containers ({node.obstacle.message})"
     if node.filters_packets and node.overlay is None:
-        return "the machine is back, and has not joined the overlay"
+        return "the machine is back, but has not joined the overlay"
     return ""
 
 
@@ -170,9 +170,9 @@ def _list_duties(state: State, run: RebootRun, node: Node, seen: Observation) ->
             yield f"the node still holds the floating address {address}"
     heirs = (state.nodes[voter] for voter in seen.voters if voter != node.id and voter in seen.up)
     if can_pass_vote(state, node.id, seen.voters, seen.up):
-        yield "the node has not yet given its vote to another"
+        yield "the node is still a voter"
     elif seen.leader_id == node.id and any(heir.schedulable for heir in heirs):
-        yield "the node still leads"
+        yield "the node is still the leader"
     elif not run.accept_gap and (loss := explain_quorum_loss(node.id, seen.voters, seen.up)):
         yield loss
 

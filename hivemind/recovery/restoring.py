@@ -83,7 +83,7 @@ def restore(
     """
     backup, image = backup_file.read(file)
     if image.state.cluster is None:
-        raise ValueError(f"{file}: its cluster was not founded yet, so there is nothing to restore")
+        raise ValueError(f"{file}: its cluster was not bootstrapped yet, so there is nothing to restore")
     if (data_dir / "identity").exists():
         raise ValueError(f"{data_dir} already has a node: expected an empty directory")
     member_keys = () if key_from is None else Identity.load_copy(key_from).member_keys

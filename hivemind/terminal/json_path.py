@@ -21,7 +21,7 @@ _STEP = re.compile(
 _ESCAPES = {r"\n": "\n", r"\t": "\t"}
 ADVICE = {
     ".data": "`hivemind help secrets` says who can read values",
-    ".loadBalancer": "every node answers at the ports of `hivemind port APP`",
+    ".loadBalancer": "every node listens on the ports of `hivemind port APP`",
     ".nodePort": "`hivemind port APP` lists the ports of the nodes",
 }
 """What to do without fields of Kubernetes that services and secrets lack here."""

@@ -49,14 +49,14 @@ def choose_source(survey: Survey, preferred: str) -> str:
         first_s[each.digest] = min(first_s.get(each.digest, math.inf), _date_installation(each))
     ranks = {node_id: (*_rank_version(each), first_s[each.digest]) for node_id, each in survey.list_described()}
     if not ranks:
-        raise UpgradeRefused("no node says which program it runs")
+        raise UpgradeRefused("no node reports its version")
     digests = {node_id: each.digest for node_id, each in survey.list_described()}
     highest = max(ranks.values())
     newest = [node_id for node_id, rank in ranks.items() if rank == highest]
     if len({digests[node_id] for node_id in newest}) > 1:
         raise UpgradeRefused(
-            f"{name_nodes(newest)} run different programs of one version, and none is known to be the newest: name the"
-            " source, as by `hivemind cluster upgrade --from NODE`"
+            f"{name_nodes(newest)} run different builds of one version, and none is known to be the newest: select the"
+            " source with `hivemind cluster upgrade --from NODE`"
         )
     return preferred if digests.get(preferred) == digests[newest[0]] else newest[0]
 
@@ -79,10 +79,10 @@ def list_absences(survey: Survey) -> Iterator[str]:
     if survey.leader is None:
         yield "the cluster has no leader"
     if find_running_reboot(survey.state) is not None:
-        yield "a reboot of nodes is under way"
+        yield "a reboot of nodes is in progress"
     for node in survey.list_members():
         if node.status is NodeStatus.LOST:
-            yield f"node {node.id} is lost: bring it back, or remove it by `hivemind node rm {node.id}`"
+            yield f"node {node.id} is lost: bring it back, or remove it with `hivemind node rm {node.id}`"
         elif node.status is not NodeStatus.READY:
             yield f"node {node.id} is {node.status}"
         elif node.id not in survey.installations:
@@ -93,20 +93,24 @@ def list_open_swaps(survey: Survey) -> Iterator[str]:
     """Yield the nodes whose program is not confirmed, so that their daemons may restart at any time."""
     for node_id, installed in survey.list_described():
         if installed.swap is not None and not installed.swap.state.is_final:
-            yield f"node {node_id} is still trying its new program"
+            yield f"node {node_id} is still verifying its new version"
 
 
 def list_downgrades(survey: Survey, source: str, program: Installation) -> Iterator[str]:
     """Yield why `program` is too old: it could not read what a program of a higher feature level has stored."""
     higher = [node_id for node_id, each in survey.list_described() if each.feature_level > program.feature_level]
     if higher:
-        yield f"node {source} knows feature level {program.feature_level} only, which is below {name_nodes(higher)}"
+        yield f"node {source} supports only feature level {program.feature_level}, which is below {name_nodes(higher)}"
 
 
 def list_troubles(state: State, node_id: str) -> set[str]:
     """Return the conditions and failing parts of a node. One that a new program brings stops the upgrade."""
     node = state.nodes.get(node_id)
-    parts = {f"its part {part} fails" for each, part in list_failing_parts(state.alerts.values()) if each == node_id}
+    parts = {
+        f"its component {part} is failing"
+        for each, part in list_failing_parts(state.alerts.values())
+        if each == node_id
+    }
     return parts | {f"it has the condition {each.kind}" for each in (node.conditions if node is not None else ())}
 
 

@@ -41,7 +41,7 @@ class _Cancelled(Exception):
 def end_upgrade(upgrade: Upgrade, status: UpgradeStatus, message: str) -> Upgrade:
     """Return `upgrade` as ended. A node in mid-swap counts as failed, as nobody has seen it come back."""
     nodes = [
-        replace(each, status=NodeUpgradeStatus.FAILED, message="the outcome of its swap is unknown")
+        replace(each, status=NodeUpgradeStatus.FAILED, message="the result of its upgrade is unknown")
         if each.status is NodeUpgradeStatus.UPGRADING
         else each
         for each in upgrade.nodes
@@ -52,8 +52,8 @@ def end_upgrade(upgrade: Upgrade, status: UpgradeStatus, message: str) -> Upgrad
 def conclude_upgrade(upgrade: Upgrade) -> Upgrade:
     """Return `upgrade` as ended after the last waiting node."""
     if manual := [each.node_id for each in upgrade.nodes if each.status is NodeUpgradeStatus.MANUAL]:
-        return end_upgrade(upgrade, UpgradeStatus.INCOMPLETE, f"{name_nodes(manual)} must be upgraded by hand")
-    return end_upgrade(upgrade, UpgradeStatus.COMPLETED, f"all nodes run the program of {upgrade.source}")
+        return end_upgrade(upgrade, UpgradeStatus.INCOMPLETE, f"{name_nodes(manual)} must be upgraded manually")
+    return end_upgrade(upgrade, UpgradeStatus.COMPLETED, f"all nodes run the version of {upgrade.source}")
 
 
 class Rollout:
@@ -118,7 +118,7 @@ class Rollout:
         manual = {each.node_id for each in self.upgrade.nodes if each.status is NodeUpgradeStatus.MANUAL}
         current = {node_id for node_id, each in survey.list_described() if each.digest == self.upgrade.digest}
         if behind := survey.installations.keys() - current - manual:
-            raise _Stopped(f"meanwhile, {name_nodes(behind)} got another program")
+            raise _Stopped(f"the version of {name_nodes(behind)} changed during the upgrade")
 
     async def _wait_until_whole(self) -> Survey:
         """Return when the next daemon may restart. Raises _Stopped, _Cancelled."""
@@ -170,7 +170,7 @@ class Rollout:
             await self._mark(node_id, NodeUpgradeStatus.CURRENT)
             return
         self._troubles_before[node_id] = plan.list_troubles(survey.state, node_id)
-        await self._mark(node_id, NodeUpgradeStatus.UPGRADING, "fetching the program")
+        await self._mark(node_id, NodeUpgradeStatus.UPGRADING, "downloading the new version")
         try:
             swap = await self._swap(node_id, before.swap if before is not None else None)
         except _Stopped as error:
@@ -178,13 +178,13 @@ class Rollout:
             raise _Stopped(f"node {node_id} was not upgraded: {error}") from error
         if swap.state is SwapState.ROLLED_BACK:
             await self._mark(node_id, NodeUpgradeStatus.ROLLED_BACK, swap.reason, log=list(swap.log))
-            raise _Stopped(f"node {node_id} has returned to its previous program: {swap.reason}")
+            raise _Stopped(f"node {node_id} was rolled back to its previous version: {swap.reason}")
         await self._mark(node_id, NodeUpgradeStatus.UPGRADED)
 
     async def _swap(self, node_id: str, earlier: Swap | None) -> Swap:
         """Return the node's swap when it is final. `earlier` is its last one before. Raises _Stopped."""
         request = SwapRequest(source=self.upgrade.source, digest=self.upgrade.digest)
-        problem = "it shows no swap of its program"
+        problem = "it reports no upgrade"
         try:
             await self._nodes.call(node_id, BEGIN_SWAP, request)
         except NodeUnreachable as error:
@@ -209,7 +209,7 @@ class Rollout:
                 elif swap.state.is_final:
                     return swap
                 elif swap.state is SwapState.ROLLING_BACK:
-                    await self._mark(node_id, NodeUpgradeStatus.UPGRADING, "returning to its previous program")
+                    await self._mark(node_id, NodeUpgradeStatus.UPGRADING, "rolling back to its previous version")
                 elif installed.digest == request.digest:
                     await self._mark(node_id, NodeUpgradeStatus.UPGRADING, "checking that it keeps running")
         raise _Stopped(

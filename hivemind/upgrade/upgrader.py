@@ -186,7 +186,7 @@ class Upgrader:
 
 
 def _make_rival_error(running: Upgrade) -> UpgradeRefused:
-    return UpgradeRefused(f"an upgrade to the program of node {running.source} is running")
+    return UpgradeRefused(f"an upgrade to the version of node {running.source} is running")
 
 
 def _refuse(reasons: list[str]) -> None:

@@ -215,7 +215,7 @@ def test_files_are_uploaded_edited_and_downloaded(open_wide, cluster):
     with cluster.client(1) as client:
         path = f"/api/volumes/{VOLUME}/file{HERE}&path={FILE}"
         edit()
-        expect(page.get_by_text("the data from before is kept")).to_be_visible()
+        expect(page.get_by_text("the previous data is kept")).to_be_visible()
         expect(page.get_by_role("row", name=FILE)).to_contain_text("10 B")
         answer = client.get(path)
         assert (answer.content, answer.headers["x-content-type-options"]) == (b"one\r\ntwo\r\n", "nosniff")

@@ -77,7 +77,7 @@ def _block_the_tunnel(cluster: LabCluster) -> None:
     print(f"\nblocked: reported after {time.monotonic() - blocked_s:.1f} s")
     one, two = cluster.node(1), cluster.node(2)
     question = f"is {VXLAN_PORT}/udp open between {one.address} and {two.address}?"
-    assert _parts(cluster)[1] == ("degraded", f"{two.name} does not answer through the overlay: {question}")
+    assert _parts(cluster)[1] == ("degraded", f"{two.name} does not respond through the overlay: {question}")
     opened_s = time.monotonic()
     cluster.lab.unpartition()
     _wait_connected(cluster)

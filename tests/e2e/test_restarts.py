@@ -105,7 +105,7 @@ def test_a_daemon_ends_on_sigterm_and_its_containers_stay(cluster: LabCluster, v
 def test_a_second_daemon_on_the_same_data_dir_is_refused(cluster: LabCluster) -> None:
     node = cluster.node(2)
     assert node.start_again() == 1
-    assert f"a daemon runs on {node.data_dir} already (pid " in node.log_tail()
+    assert f"a daemon is already running on {node.data_dir} (pid " in node.log_tail()
     assert node.is_running()
     cluster.wait_ready(cluster.numbers)
 

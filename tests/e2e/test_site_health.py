@@ -152,7 +152,7 @@ BREAKS = {
     "stopped-api": Break(lambda shop: shop.run("stop", "api"), "api is stopped"),
     "full-disk": Break(lambda shop: shop.shell("rm /spool/last; cat /dev/zero > /spool/x; true"), "No space left"),
     "slow": Break(lambda shop: shop.shell("echo 6 > /tmp/slow"), "is slow"),
-    "hanging": Break(lambda shop: shop.shell("echo 60 > /tmp/slow"), "no answer within"),
+    "hanging": Break(lambda shop: shop.shell("echo 60 > /tmp/slow"), "no response within"),
     "one-path": Break(lambda shop: shop.shell("touch /tmp/half"), "the search is broken", path="/search"),
     "behind-static": Break(
         lambda shop: shop.shell("rm -r /spool/*; mkdir /spool/last"), "cannot write", path="/static"

@@ -105,7 +105,7 @@ def test_the_last_node_goes_back_to_the_release_after_a_late_crash(lab, programs
     first, last = lab.machines
     before = describe(last)
     crashing = vary(pack_checkout(programs), programs / "crashing.tar", break_on(last, _CRASH_AFTER_JOINING))
-    with pytest.raises(LabError, match=r"(?s)a late crash.*back at its previous version: the new daemon ended soon"):
+    with pytest.raises(LabError, match=r"(?s)a late crash.*to its previous version: the new daemon exited soon"):
         install(last, crashing)
     last.shell("hivemind wait --nodes 2")
     assert (describe(last), read_level(first), read_level(last)) == (before, LAST_LEVEL, LAST_LEVEL)

@@ -61,7 +61,7 @@ def _follow(cluster: Cluster, folder: Path, endpoint: str) -> None:
     file = folder / "aws.json"
     file.write_text(json.dumps(provider))
     refused = hivemind("cloud-provider", "create", "-f", str(file))
-    assert "the nodes of this cluster are no cloud machines" in refused.stderr, "the role of a loopback address"
+    assert "the nodes of this cluster are not cloud machines" in refused.stderr, "the role of a loopback address"
     file.write_text(json.dumps({**provider, "secret": "aws-key"}))
     ask("cloud-provider", "create", "-f", str(file))
 

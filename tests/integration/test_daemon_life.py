@@ -168,7 +168,7 @@ class TestRefusedStarts:
         node = three.node(1)
         done = hivemind("daemon", "--data-dir", str(node.data_dir), "--bind", "127.0.0.1", "--runtime", "process")
         assert done.returncode == 1
-        assert f"a daemon runs on {node.data_dir} already (pid {node.pid})" in done.stderr
+        assert f"a daemon is already running on {node.data_dir} (pid {node.pid})" in done.stderr
         assert "Traceback" not in done.stderr
 
     @pytest.mark.parametrize("port", [API_PORT, PEER_PORT])

@@ -94,7 +94,7 @@ def test_a_node_with_damaged_files_recovers_or_refuses_to_start(filled: Cluster,
             assert victim.wait() != 0
             said = victim.log.read_text(errors="replace")[said_before:]
             assert str(victim.data_dir) in said, said[-2000:]
-            assert "Way out" in said or "restore it from a backup" in said, said[-2000:]
+            assert "To recover" in said or "restore it from a backup" in said, said[-2000:]
         assert volumes(filled, chief.number) >= names, "the others go on"
         shutil.rmtree(raft)
         shutil.copytree(kept, raft)

@@ -264,6 +264,6 @@ services:
     last = deliver(site.git.push("Mended", {"late/compose.yaml": compose.replace("CHECK", "true")}))
     wait_until(lambda: read_run(last)["end_time"], 180.0, lambda: str(read_run(last, "/log")), poll_s=0.5)
     assert (read_run(first)["message"], read_run(last)["status"]) == (
-        "it only waited, and gave way to run 3",
+        "it was still queued, and was superseded by run 3",
         "success",
     )

@@ -50,15 +50,15 @@ def test_logins_are_used_at_once(docker_host: str, tmp_path: Path) -> None:
             wait_until(there, 60.0, words, errors=NOT_YET, poll_s=0.1)
 
         done = hivemind("app", "deploy", "-d", "--name", "web", "--image", image, "--", *SLEEP)
-        assert f"namespace 'default' has no login for {host}" in done.stderr
-        wait_for(f"namespace 'default' has no login for {host}: `hivemind registry login {host} -n default`")
+        assert f"namespace 'default' has no credentials for {host}" in done.stderr
+        wait_for(f"namespace 'default' has no credentials for {host}: `hivemind registry login {host} -n default`")
 
         login = ("registry", "login", host, "-u", "ann", "--password-stdin")
         refused = hivemind(*login, stdin="wrong\n")
         assert refused.exit_code == Exit.USAGE
-        assert f"registry {host} refuses the login: " in refused.stderr
+        assert f"registry {host} rejects the credentials: " in refused.stderr
         assert hivemind(*login, "--no-check", stdin="expired\n").exit_code == 0
-        wait_for(f"registry {host} refuses the login of secret 'registry-{host.replace(':', '-')}'")
+        wait_for(f"registry {host} rejects the credentials of secret 'registry-{host.replace(':', '-')}'")
         assert hivemind(*login, stdin=f"{PASSWORD}\n").exit_code == 0
         wait_for("running: ")
 

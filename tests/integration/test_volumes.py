@@ -146,7 +146,7 @@ def test_backup_and_restore_keep_every_byte(
     cut = tmp_path / "cut"
     cut.write_bytes(plain.read_bytes()[:-100])
     refused = three.cli(2, "volume", "restore", name, str(cut))
-    assert (refused.returncode, "not a whole archive" in refused.stderr) == (Exit.USAGE, True), refused.stderr
+    assert (refused.returncode, "incomplete archive" in refused.stderr) == (Exit.USAGE, True), refused.stderr
     assert digest(directory_of(three, name)) == before
 
 

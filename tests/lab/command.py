@@ -109,5 +109,5 @@ def _status(host: Host) -> str:
     try:
         engine = f"{len(host.engine.containers({}, stopped=False))} containers"
     except NOT_UP:
-        engine = "engine does not answer"
+        engine = "engine does not respond"
     return f"{host.name} {host.address} init {host.init_pid()} {host.docker_host} {engine}"

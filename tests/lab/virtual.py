@@ -148,7 +148,7 @@ class VirtualMachine:
                 # Answers to requests that have timed out may come first.
                 answer = next((json.loads(line) for line in lines if mark.encode() in line), {"error": "it has ended"})
         except OSError as error:
-            raise LabError(f"the agent of {self.name} does not answer: {error}") from error
+            raise LabError(f"the agent of {self.name} does not respond: {error}") from error
         if "error" in answer:
             raise LabError(f"the agent of {self.name}: {command}: {answer['error']}")
         return answer["return"]

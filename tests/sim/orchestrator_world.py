@@ -349,7 +349,7 @@ class World:
         self.pings.append(node_id)
         await trio.sleep(self.rng.uniform(0.001, 0.02))
         if not self.nodes[node_id].answers:
-            raise PeerUnreachable(node_id, "it does not answer")
+            raise PeerUnreachable(node_id, "it does not respond")
 
     async def _cpu_times(self, node_id: str, task_ids: Sequence[str]) -> dict[str, CpuTime]:
         await trio.sleep(self.rng.uniform(0.001, 0.02))

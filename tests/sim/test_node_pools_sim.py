@@ -222,7 +222,7 @@ async def test_a_broken_image_does_not_create_machines_for_ever(autojump_clock: 
         assert not cloud.instances_by_id
         message = world.fsm.state.alerts["node-pool.workers"].message
         assert "did not join within 20 min" in message
-        assert "after 5 tries, the next one is tomorrow, or when the pool is updated" in message
+        assert "after 5 attempts, the next one is tomorrow, or when the pool is updated" in message
         cloud.broken = False
         await world.propose(c.UpdateNodePool(replace(pool, image="fixed")))
         await trio.sleep(600)

@@ -48,7 +48,7 @@ def fail_each_part(cluster: Cluster, number: int, data_dir: Path) -> list[str]:
 
         wait_until(is_announced, 60, f"the alert {alert}", errors=_NOT_YET, poll_s=0.05)
         message = read_events(cluster, number, "alert_created")[alert]["message"]
-        assert f"part {part} fails (KeyError in " in message
+        assert f"component {part} is failing (KeyError in " in message
         assert "secret" not in message
 
     def have_recovered() -> bool:

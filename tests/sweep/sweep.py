@@ -146,7 +146,7 @@ class Sweep:
             has_ended = self._daemon.has_ended()
             self._read_log(self._recent)
             if not (has_ended and self._logged):
-                what = "the daemon ends" if has_ended else "the daemon does not answer"
+                what = "the daemon ends" if has_ended else "the daemon does not respond"
                 self.faults.add(f"{what} after {self._recent[-1:]}", repr(error), self._recent)
             self._scene.build()
         self.counts["requests to the bystander"] += len(self._visits)

@@ -90,7 +90,7 @@ class Lego:
         # Version 4 makes its directory even to print help.
         with _make_folder() as folder, trio.move_on_after(_HELP_TIMEOUT_S):
             return await self._run(arguments, {}, folder)
-        raise AcmeError(f"domains.dns_provider: {self.path} has not answered within {_HELP_TIMEOUT_S:g} s")
+        raise AcmeError(f"domains.dns_provider: {self.path} has not responded within {_HELP_TIMEOUT_S:g} s")
 
     async def _run(self, arguments: Sequence[str], variables: Mapping[str, str], folder: str, **options: Any) -> str:
         inherited = {name: os.environ[name] for name in _OF_DAEMON if name in os.environ}

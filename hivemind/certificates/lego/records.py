@@ -144,7 +144,7 @@ def _summarize(output: str) -> str:
     """Return the errors in lego's output as one line."""
     lines = [_TIMESTAMP.sub("", line) for line in output.splitlines() if not _PROGRESS.search(line)]
     start = max((number for number, line in enumerate(lines) if "Could not obtain" in line), default=0)
-    reason = " ".join(" ".join(lines[start:]).split())[:_LONGEST_REASON] or "it has ended without a reason"
+    reason = " ".join(" ".join(lines[start:]).split())[:_LONGEST_REASON] or "it exited without an error message"
     if "unrecognized DNS provider" in reason:
         return f"{reason}; Debian's package lacks some providers: put a release of lego in /usr/local/bin on all nodes"
     return reason

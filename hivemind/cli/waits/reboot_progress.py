@@ -86,7 +86,7 @@ def report_reboot(session: Session, run: Run | None) -> None:
     if session.output != "table":
         show(session.output, {"reboot": run})
     elif run is None:
-        click.echo("The cluster has rebooted no machine")
+        click.echo("No node has been rebooted")
     elif run["status"] == "running":
         click.echo(f"{describe_stage(run)}\n{_GOES_ON}")
     elif run["rebooted"]:

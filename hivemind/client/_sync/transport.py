@@ -220,5 +220,5 @@ def _unreachable(server: str, error: httpx2.TransportError, *, pinned: bool = Fa
         reason = perhaps_tls(server, reason)
     elif isinstance(error, httpx2.TimeoutException):
         # Their causes say "cancelled due to deadline", or name a line of OpenSSL.
-        reason = "timed out while connecting" if refused else "timed out waiting for an answer"
+        reason = "timed out while connecting" if refused else "timed out waiting for a response"
     return ServerUnreachable(f"{server}: {reason}", refused=refused)

@@ -49,7 +49,7 @@ def volumes_on(state: State, node_id: str, moving: Collection[str] = ()) -> str:
     if volumes:
         return f"it has the data of volume {', '.join(volumes[:3])}"
     for hold in list_last_copies(state, node_id):
-        return f"it has a copy of volume {hold.volume}, whose writer is lost"
+        return f"it has a replica of volume {hold.volume}, whose writer is lost"
     kept = sorted(key for key, copy in state.kept_copies.items() if copy.node_id == node_id)
     return f"it has kept copy {', '.join(kept[:3])}" if kept else ""
 
@@ -80,9 +80,9 @@ def _explain_need(state: State, group: VolumeGroup, leaving: Collection[str]) ->
     name, members = group.volumes[0], (group.writer, *group.mirror_ids)
     is_complete = all(mirror.current for mirror in group.mirrors) and all(_is_ready(state, each) for each in members)
     if not is_complete or group.handover or group.failover or any(each in leaving for each in members):
-        return f"the copies of volume {name} are incomplete, or are being moved"
+        return f"the replicas of volume {name} are incomplete, or are being moved"
     if all(node.id in leaving for node in list_free_hosts(state, group, Layout(state).make_hosts(group.volumes))):
-        return f"no other node can take its copy of volume {name}"
+        return f"no other node can take its replica of volume {name}"
     return ""
 
 

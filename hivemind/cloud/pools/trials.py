@@ -54,10 +54,13 @@ def judge(state: State, machines: list[CloudMachine], now_s: float) -> Trials:
     tries = len({each.created_at_s for each in counted})
     in_vain = len({each.created_at_s for each in counted if each.instance_id})
     if in_vain >= MOST_TRIES:
-        next_at_s, then = float("inf"), f"after {in_vain} tries, the next one is tomorrow, or when the pool is updated"
+        next_at_s, then = (
+            float("inf"),
+            f"after {in_vain} attempts, the next one is tomorrow, or when the pool is updated",
+        )
     else:
         next_at_s = last.phase_since_s + min(LAST_PAUSE_S, FIRST_PAUSE_S * 2 ** (tries - 1))
-        then = f"the next try is at {format_utc(next_at_s)}"
+        then = f"the next attempt is at {format_utc(next_at_s)}"
     return Trials(
         next_at_s=next_at_s,
         message=f"machine {last.name} failed: {last.message.rstrip('.')}",

@@ -195,7 +195,7 @@ class Balancer:
             # Without the margin, the two nodes could only exchange their loads.
             if after <= source.booked - margin:
                 task = self._youngest(app, source.node.id)
-                reason = f"moved to share the load: {source.booked:.0%} of {source.node.id} was booked, "
+                reason = f"moved to share the load: {source.booked:.0%} of {source.node.id} was reserved, "
                 reason += f"{target.booked:.0%} of {target.node.id}"
                 yield max(after, _booked_with(source, app, -1)), task.id, Relocation(task, target.node.id, reason)
 

@@ -58,7 +58,12 @@ def find_pool_need(state: State, volumes: Collection[str], coming: Collection[st
     new = [each.volume for each in policies if each and each.needs_pool and state.volumes[each.volume].node_id is None]
     for name in (*new, *coming):
         problems = tuple(
-            (node_id, report.problem if (report := state.storage_pools.get(node_id)) else "it has not reported yet")
+            (
+                node_id,
+                report.problem
+                if (report := state.storage_pools.get(node_id))
+                else "it has not reported its resources yet",
+            )
             for node_id in sorted(state.nodes)
             if not can_have_pool(state, node_id) and find_live_copy(state, name, node_id) is None
         )

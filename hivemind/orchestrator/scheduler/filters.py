@@ -318,7 +318,7 @@ class TakesNoVolume:
         return False
 
     def explain(self, count: int) -> str:
-        return f"{count} because volume {self._volume!r} exists and was not made for this app"
+        return f"{count} because volume {self._volume!r} exists and was not created for this app"
 
 
 class HasCpu:

@@ -64,7 +64,7 @@ def choose_copy(
     complete = {node_id: found for node_id, found in select_complete(group, answers).items() if node_id in asked}
     if not complete:
         lacks = (_explain_incomplete(group, each, answers.get(each)) for each in asked)
-        return f"there is no complete copy ({', '.join(lacks) or 'no other node has had one'})"
+        return f"there is no complete replica ({', '.join(lacks) or 'no other node has had a replica'})"
 
     damaged = {node_id for node_id in complete if is_damaged(state, group.keys, node_id)}
     # If the writer's clock was wrong for one of the copies, only their ages can be compared.
@@ -90,14 +90,14 @@ def choose_copy(
         newest = choices[0].promotion
         max_loss_s = merge_policies(state, group.volumes).max_loss_s
         reasons = [
-            (f"the copy on node {each.promotion.node_id} is damaged" if each.promotion.node_id in damaged else "")
+            (f"the replica on node {each.promotion.node_id} is damaged" if each.promotion.node_id in damaged else "")
             or explain_missing_writes(state, group, each.promotion.node_id)
             or _explain_unsafe(group, complete[each.promotion.node_id], each, max_loss_s)
             for each in choices
         ]
         choices = [choice for choice, reason in zip(choices, reasons, strict=True) if not reason]
         if reason := explain_held_failover(state, group, wall_s) or ("" if choices else reasons[0]):
-            return f"{reason}; the copy on node {newest.node_id} has the data up to {format_utc(newest.data_at_s)}"
+            return f"{reason}; the replica on node {newest.node_id} has the data up to {format_utc(newest.data_at_s)}"
     choices = [choice for choice in choices if choice.promotion.node_id not in damaged] or choices
     # Data counts for more than a place to run: the apps can follow by a handover.
     equals = [choice for choice in choices if choice.rounds == choices[0].rounds]
@@ -141,7 +141,7 @@ def _make_choice(
 
 def _explain_unsafe(group: VolumeGroup, found: Mapping[str, MirrorStatus], choice: Choice, max_loss_s: float) -> str:
     if any(status.epoch != group.epoch for status in found.values()) or len(set(choice.rounds.values())) > 1:
-        return "no copy was completed since the volumes last moved or changed"
+        return "no replica has finished syncing since the volumes last moved or changed"
     if choice.promotion.lag_s > max_loss_s:
         return f"the lag may have been above max_loss ({max_loss_s:g} s)"
     return ""
@@ -157,6 +157,6 @@ def describe_waiting(state: State, group: VolumeGroup, failover: Failover) -> st
     else:
         way = f"accept the loss of newer data with `hivemind volume promote {in_command(name, group.namespace)}`"
     return (
-        f"node {group.writer}, which writes volume {short(name)}, {cause}, and no copy has taken over:"
+        f"node {group.writer}, which writes volume {short(name)}, {cause}, and no replica has taken over:"
         f" {failover.problem}. Bring that machine back, or {way}"
     )

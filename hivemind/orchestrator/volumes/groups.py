@@ -222,7 +222,7 @@ class _Planner:
     def _explain_obstacle(self, volumes: Sequence[str], writer: str, *, needs_move: bool) -> str:
         places = {name: len(self._state.get_members(lookups.LIVE_COPIES_BY_VOLUME, name)) for name in volumes}
         if shared := next((name for name in volumes if places[name] > 1), None):
-            return f"each node of a global app has other data in volume {short(shared)}"
+            return f"each node of a global app has its own data in volume {short(shared)}"
         if needs_move and not can_have_pool(self._state, writer):
             report = self._state.storage_pools.get(writer)
             return f"its node {writer} cannot have a storage pool ({report.problem if report else 'not reported'})"
@@ -276,7 +276,7 @@ class _Planner:
         if setback is not None:
             self._note_shortage(policy, f"it could not be moved into the storage pool ({setback.problem})")
         elif len(mirrors) - len(away) < policy.copies - 1:
-            cause = "no further node is ready, can have a storage pool and may run its apps"
+            cause = "no other ready node supports a storage pool and can run its apps"
             self._note_shortage(policy, f"node {', '.join(away)} is down" if away else cause)
             if away:
                 self._outages[self._state.volumes[policy.volume].namespace][policy.volume] = away
@@ -321,7 +321,7 @@ class _Planner:
     ) -> str:
         state = self._state
         if policy.copies == 1 or not mirrors:
-            return "it has no copy on another node"
+            return "it has no replica on another node"
         if policy.failover == "manual":
             return "its failover is set to manual"
         members = sum(node.status not in (NodeStatus.JOINING, NodeStatus.LEFT) for node in state.nodes.values())

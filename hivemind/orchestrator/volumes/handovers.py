@@ -116,7 +116,7 @@ def _explain_no_target(state: State, group: VolumeGroup, hosts: Hosts) -> str:
     mirrors = (state.nodes[each] for each in group.mirror_ids)
     nodes = (node for node in chain(mirrors, list_free_hosts(state, group, hosts)) if node.schedulable)
     reasons = filter(None, map(hosts.explain_unfit, nodes))
-    return next(reasons, "no other node takes containers, can have a storage pool and may run its apps")
+    return next(reasons, "no other schedulable node supports a storage pool and can run its apps")
 
 
 def explain_unavailable(state: State, group: VolumeGroup) -> str:
@@ -159,13 +159,13 @@ def plan_cancel(state: State, group: VolumeGroup, hosts: Hosts, *, is_whole: boo
     if is_away(state, to):
         problem = f"node {to} is down"
     elif not is_whole:
-        problem = "an app has begun to mount it together with another volume"
+        problem = "an app now mounts it together with another volume"
     elif group.is_stopping or handover.reason == "pool":
         problem = ""
     elif handover.reason == "drain" and not (writer.draining or writer.evacuated):
         problem = f"node {writer.id} is active again"
     elif state.nodes[to].status is NodeStatus.READY:
-        problem = f"node {to} takes no containers" if not state.nodes[to].schedulable else ""
+        problem = f"node {to} is not schedulable" if not state.nodes[to].schedulable else ""
         problem = problem or hosts.explain_unfit(state.nodes[to])
     else:
         problem = ""

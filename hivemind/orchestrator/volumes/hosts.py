@@ -87,7 +87,7 @@ class Hosts:
         if tie := self.explain_tied():
             return tie
         if not node.belongs_to(self._tenant):
-            return f"node {node.id} is not for the tenant of the volume"
+            return f"node {node.id} is not available to the volume's tenant"
         candidate = self._make_candidate(node)
         for spec, rules in zip(self._specs, self._filters, strict=True):
             app = self._state.apps.get(spec.name)

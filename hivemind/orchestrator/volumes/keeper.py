@@ -106,7 +106,7 @@ class VolumeKeeper:
                 if bounds != group.lag_bounds:
                     attempt = await self._try(BoundLags(group.id, group.epoch, bounds))
                     if not attempt.is_accepted:
-                        raise VolumeUnreachable(f"the lag of the copies was not recorded: {attempt.problem}")
+                        raise VolumeUnreachable(f"the replication lag was not recorded: {attempt.problem}")
 
     # -- groups
 
@@ -145,7 +145,10 @@ class VolumeKeeper:
                 problems[AlertKind.FAILOVER_WAITS, name] = Problem(Severity.CRITICAL, f"volume/{name}", message)
         for pool in state.storage_pools.values():
             if pool.has_failed and not is_away(state, pool.node_id):
-                message = f"the storage pool of node {pool.node_id} has failed: {pool.problem}"
+                message = (
+                    f"the storage pool of node {pool.node_id} has failed: {pool.problem}; run `hivemind doctor` on"
+                    " that node"
+                )
                 problems[AlertKind.POOL_FAILED, pool.node_id] = Problem(
                     Severity.CRITICAL, f"node/{pool.node_id}", message
                 )
@@ -227,7 +230,7 @@ class VolumeKeeper:
         try:
             engine_names = await self._nodes.call(node_id, PREPARE, request)
         except VolumeError as error:
-            return f"the copy on node {node_id} cannot be used ({error})"
+            return f"the replica on node {node_id} cannot be used ({error})"
         whole = await self._ask_lossless(state, group, choice) if failover.ordered else ()
         snapshots = choice.snapshots if state.feature_level >= COMPARED_FAILOVERS else {}
         finish = FinishFailover(

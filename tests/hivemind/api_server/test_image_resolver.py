@@ -44,7 +44,7 @@ async def test_only_the_first_call_waits_for_a_silent_registry(
     engine.registry["quay.io/web:1"] = None
     engine.registry_s = 3600.0
     began_s = trio.current_time()
-    with pytest.raises(ImageUnresolved, match=r"registry quay\.io did not answer within 5 s"):
+    with pytest.raises(ImageUnresolved, match=r"registry quay\.io did not respond within 5 s"):
         await resolver("quay.io/web:1", "default")
     assert trio.current_time() - began_s == pytest.approx(ANSWER_TIMEOUT_S)
     with pytest.raises(ImageUnresolved, match="a moment ago"):

@@ -83,7 +83,7 @@ async def test_wildcards_are_proved_by_dns_also_with_an_external_account(tmp_pat
         world.use(server, acme_secret="account")
         await world.lead_until(lambda: "or `domains.dns_hook`" in world.failure("*.example.com")())
         world.use(server, acme_secret="account", dns_hook=url, dns_secret="login")
-        await world.lead_until(lambda: "present answers 401" in world.failure("*.example.com")())
+        await world.lead_until(lambda: "present responded with 401" in world.failure("*.example.com")())
         world.stored["right-login"] = "bob:pass"
         world.use(server, acme_secret="account", dns_hook=url, dns_secret="right-login")
         await world.lead_until(world.has("*.example.com"))

@@ -38,7 +38,7 @@ def test_the_order_of_a_file_and_what_else_is_in_it_do_not_matter() -> None:
         assert (found.chain, found.key) == (LEAF.pem + MIDDLE.pem, LEAF.key_pem())
         assert found.domains == ("shop.example.com", "*.shop.example.com")
         assert found.issuer == "middle"
-        assert "'root', which issued it, is no public root" in found.remark
+        assert "'root', which issued it, is not a public root CA" in found.remark
 
 
 @pytest.mark.parametrize(
@@ -47,12 +47,12 @@ def test_the_order_of_a_file_and_what_else_is_in_it_do_not_matter() -> None:
         ("", "", "certificate: expected PEM"),
         (LEAF.pem, "", "key: expected PEM"),
         (LEAF.pem[:200] + LEAF.pem[260:], LEAF.key_pem(), "certificate: a certificate in it is damaged"),
-        (LEAF.pem, OTHER.key_pem(), "key: it belongs to another certificate than that of shop.example.com"),
+        (LEAF.pem, OTHER.key_pem(), "key: it does not match the certificate of shop.example.com"),
         (LEAF.pem, LEAF.key_pem(b"secret"), "key: the private key has a passphrase: remove it"),
         (LEAF.pem, LEAF.key_pem()[:60] + LEAF.key_pem()[70:], "key: the private key is damaged"),
         (LEAF.pem, LEAF.key_pem(), "certificate: the intermediate certificate 'middle' is missing: add it"),
         (LEAF.pem + TWIN.pem, LEAF.key_pem(), "certificate: the certificate of 'middle' in it has not signed"),
-        (MIDDLE.pem, MIDDLE.key_pem(), "certificate: expected an alternative name: browsers ignore"),
+        (MIDDLE.pem, MIDDLE.key_pem(), "certificate: expected a subject alternative name: browsers ignore"),
     ],
 )  # fmt: skip
 def test_unusable_files_are_refused_with_the_reason(chain: str, key: str, message: str) -> None:

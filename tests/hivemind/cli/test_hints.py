@@ -7,18 +7,21 @@ import re
 import shlex
 from functools import cache
 
+import click
 import pytest
 
 from hivemind.cli.exits import suggest_commands
+from hivemind.cli.main import cli
 from tests.hivemind.manual.parsing import lenient, refusal
 from tests.hivemind.manual.shell import ROOT
-from tests.tidy.sources import PACKAGES
+from tests.tidy.sources import PACKAGES, read_texts
 
 NAMESPACED = re.compile(
     r"(app|job|pipeline|volume|service|secret|config-file|certificate|logs|wait|stop|start|restart|rm) "
 )
 CARRIERS = re.compile(r"in_command\(|\.qualify\(|\b(app|argument|full|option|rest|scope|where)\b|busy\[2]")
 """Expressions whose value has `-n NAMESPACE` or ``NAMESPACE/`` where that is needed."""
+NO_COMMANDS = set()
 
 
 def render(node):
@@ -31,25 +34,48 @@ def render(node):
 
 
 @cache
+def list_texts():
+    """Return the file and the text of each string. Rules for other tools repeat what the user typed."""
+    return [
+        (name.rpartition("/")[2], render(node))
+        for name, source in read_texts(*PACKAGES)
+        if re.search(r"hivemind [a-z{]|[^`]`[a-z-]+ [a-z]", source) and "/compat/" not in name
+        for node in ast.walk(ast.parse(source))
+        if isinstance(node, ast.JoinedStr) or (isinstance(node, ast.Constant) and isinstance(node.value, str))
+    ]
+
+
+@cache
 def list_hints():
-    """Return the file and the words of each suggested command. Rules for other tools repeat what the user typed."""
+    """Return the file and the words of each suggested command."""
     hints = []
-    for path in (path for package in PACKAGES for path in (ROOT / package).rglob("*.py")):
-        if "`hivemind " not in (source := path.read_text()) or path.parent.name == "compat":
-            continue
-        for node in ast.walk(ast.parse(source)):
-            if isinstance(node, ast.JoinedStr) or (isinstance(node, ast.Constant) and isinstance(node.value, str)):
-                found = re.findall(r"(?<!`)`hivemind ([^`]+)`", render(node))
-                hints += [(path.name, " ".join(each.split())) for each in found]
+    for name, text in list_texts():
+        hints += [(name, " ".join(each.split())) for each in re.findall(r"(?<!`)`hivemind ([^`]+)`", text)]
     return hints
+
+
+def list_other_hints():
+    """Yield the commands that are built in steps, that omit the program's name, or that scripts and pages show."""
+    groups = "|".join(name for name in cli.list_commands(None) if isinstance(cli.get_command(None, name), click.Group))
+    for name, text in list_texts():
+        found = re.findall(r"(?:^|:  +)hivemind ([a-z][^`#,\n]*)", text)
+        found += re.findall(rf"(?<!`)`((?:{groups}) [a-z][^`]*)`", text)
+        yield from ((name, each) for each in found if (name, each) not in NO_COMMANDS)
+    for path in (*(ROOT / "hivemind/dashboard/static").rglob("*.js"), *(ROOT / "hivemind").rglob("*.sh")):
+        if "vendor" not in path.parts:
+            text = re.sub(r"\$\{[^}]*}", "X", path.read_text())
+            found = re.findall(r"""(?:[`"]|<code>|[.:] )hivemind ([a-z][^`"<\\\n.,;]*)""", text)
+            yield from ((path.name, each) for each in found)
 
 
 @pytest.mark.slow
 def test_each_suggested_command_and_flag_exists():
     assert len(list_hints()) > 100
+    others = list(list_other_hints())
+    assert {file.rpartition(".")[2] for file, _ in others} == {"py", "js", "sh"}
     wrong = []
     with lenient():
-        for file, hint in list_hints():
+        for file, hint in sorted({*list_hints(), *others}):
             # A flag whose name ends in a value cannot be checked here.
             words = shlex.split(re.sub(r"<.*?>", " X ", re.sub(r"--[\w-]*-<.*?>", "", hint)))
             problem = refusal(words) or ""

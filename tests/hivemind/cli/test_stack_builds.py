@@ -176,7 +176,7 @@ def test_a_repository_is_built_when_its_commit_changes(builder: Builder, git: Gi
     for ending in ("#v1:api", f"#{old}:/api/", f"#{old[:8]}:api", "?tag=v1&subdir=api"):
         builder.deploy({"api": {"build": git.url + ending}}, again=True)
         assert builder.files["shop-api"]["release"] == b"1\n", ending
-    with pytest.raises(DeployError, match="no valid login") as failure:
+    with pytest.raises(DeployError, match="no valid credentials") as failure:
         builder.deploy({"api": {"build": git.url.replace("//", "//ann:wrong@")}})
     assert "wrong" not in str(failure.value)
 

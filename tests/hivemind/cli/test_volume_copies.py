@@ -106,7 +106,7 @@ async def test_nothing_is_promoted_without_a_yes(world: Any, hivemind: Any, flag
     ("end", "code", "text"),
     [
         ("finish", 0, "is on node node-2 now: it has the data up to 2025-06-15T15:06:39Z; up to 1.0s of writes"),
-        ("delay", Exit.GENERAL, "no copy was promoted: node node-2 has no complete copy"),
+        ("delay", Exit.GENERAL, "no replica was promoted: node node-2 has no complete copy"),
         ("none", Exit.GENERAL, "the promotion continues: `hivemind volume info data -n shop`"),
     ],
 )

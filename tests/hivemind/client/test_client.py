@@ -197,7 +197,7 @@ def test_an_unreachable_server_has_a_reason(run: Callable[..., Any]) -> None:
         (verification, "certificate verify failed"),
         (httpx2.ConnectError(""), "ConnectError"),
         (httpx2.ConnectTimeout(""), "timed out while connecting"),
-        (httpx2.ReadTimeout("cancelled due to deadline"), "timed out waiting for an answer"),
+        (httpx2.ReadTimeout("cancelled due to deadline"), "timed out waiting for a response"),
         (httpx2.RemoteProtocolError("Server disconnected."), r"disconnected\. Does it use TLS\?"),
     ):
         with pytest.raises(ServerUnreachable, match=reason):

@@ -89,7 +89,7 @@ async def ask_busy_server():
     async with trio.open_nursery() as nursery:
         (listener,) = await nursery.start(partial(trio.serve_tcp, serve, 0, host="127.0.0.1"))
         url = f"http://127.0.0.1:{listener.socket.getsockname()[1]}"
-        with trio.fail_after(LONGEST_S), pytest.raises(ServerUnreachable, match="has not answered in time"):
+        with trio.fail_after(LONGEST_S), pytest.raises(ServerUnreachable, match="has not responded in time"):
             async with open_exec([url], None, "web-1", ["sh"]):
                 await trio.sleep_forever()
         nursery.cancel_scope.cancel()

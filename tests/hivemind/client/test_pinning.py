@@ -115,7 +115,7 @@ def test_the_installer_pins_by_the_token_or_the_script(tmp_path: Path) -> None:
             unpack.download(node.url, f"hm1.{CA.fingerprint}.{'0' * 16}")
         assert unpack.download(node.secure_url, "", CA.certificate_pem)
         for url, ca in ((node.secure_url, make_ca()), (plain.url, CA)):
-            with pytest.raises(unpack.InstallError, match="does not give the program"):
+            with pytest.raises(unpack.InstallError, match="the download from"):
                 unpack.download(url, "", ca.certificate_pem)
         assert (node.requests, plain.requests) == (["https", "https"], [])
 

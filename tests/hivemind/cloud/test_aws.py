@@ -143,7 +143,7 @@ async def test_a_rehearsal_finds_mistakes(account: Account) -> None:
     (subnet, *_) = await account.driver.networks()
     await account.driver.rehearse(order(image="", network=subnet.id, zone=subnet.zone))
     for change, expected in (
-        ({"image": "", "instance_type": "t4g.micro"}, "image: expected one, because AWS has no Debian for 't4g.micro'"),
+        ({"image": "", "instance_type": "t4g.micro"}, "image: required, because AWS has no Debian for 't4g.micro'"),
         ({"instance_type": "t4g.micro"}, "is for amd64, but 't4g.micro' has arm64"),
         ({"disk_size_gb": 1}, "disk_size_gb: the image needs a disk of"),
         ({"network": "subnet-none"}, "network: AWS has no 'subnet-none'"),

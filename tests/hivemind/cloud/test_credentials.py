@@ -92,7 +92,7 @@ async def test_a_provider_that_does_not_end(autojump_clock: Any) -> None:
         async def types(self) -> None:
             await trio.sleep_forever()
 
-    with pytest.raises(CloudAway, match="provider 'h' has not answered within 25 s"):
+    with pytest.raises(CloudAway, match="provider 'h' has not responded within 25 s"):
         await Guarded("h", Slow()).types()
 
 
@@ -155,7 +155,7 @@ async def test_credentials_are_renewed_before_they_expire(autojump_clock: Any) -
     ("kind", "secret", "expected"),
     [
         ("aws", "AKIA", "expected ACCESS_KEY_ID:SECRET_ACCESS_KEY"),
-        ("aws", "", "the nodes of this cluster are no cloud machines"),
+        ("aws", "", "the nodes of this cluster are not cloud machines"),
         ("gcp", "{}", "expected the JSON key of a service account"),
         ("gcp", "not JSON", "expected credentials as JSON"),
         ("azure", json.dumps({**AZURE, "tenant": ""}), "expected a field tenantId or tenant"),

@@ -62,7 +62,7 @@ async def test_without_a_debian_nothing_is_ordered(kind: str) -> None:
     server = SERVERS[kind](())
     async with open_driver(kind, server) as driver:
         for step in (driver.rehearse, driver.create):
-            with pytest.raises(CloudRefusal, match=r"image: expected one, because \w+ has no Debian for"):
+            with pytest.raises(CloudRefusal, match=r"image: required, because \w+ has no Debian for"):
                 await step(order(instance_type=TYPES[kind]))
     assert list_orders(server) == []
 

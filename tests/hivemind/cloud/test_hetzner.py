@@ -187,7 +187,7 @@ async def test_offers(driver: Hetzner) -> None:
         ({"instance_type": "huge"}, "instance_type: Hetzner has no 'huge'"),
         ({"disk_size_gb": 26}, "disk_size_gb: 'cx11' has a disk of 25 GB"),
         ({"ssh_keys": ["none"]}, "ssh_keys: Hetzner has no 'none'"),
-        ({"network": "mynet"}, "network: expected a number"),
+        ({"network": "mynet"}, "network: expected a numeric"),
         ({"instance_type": "cx99"}, "instance_type: 'cx99' is not available in fsn1"),
         ({"instance_type": "cx22"}, "instance_type: 'cx22' is not available in fsn1"),
         ({"image": "132"}, "image: '132' is for arm, but 'cx11' has x86"),

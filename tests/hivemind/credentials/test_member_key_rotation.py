@@ -135,7 +135,7 @@ async def test_all_sealed_values_and_all_nodes_change_to_the_new_key(nodes: Clus
 
         # A node that does not answer stops the rotation, unless it is lost: then it fetches the key later.
         del channels["n2"]
-        with pytest.raises(KeyRoundRefused, match="did not take the new one: n2: "):
+        with pytest.raises(KeyRoundRefused, match="did not accept the new one: n2: "):
             await first.rotation.rotate()
         before = second.key
         assert first.key == before

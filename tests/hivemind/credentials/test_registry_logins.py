@@ -88,5 +88,7 @@ async def test_a_secret_serves_its_namespace() -> None:
     assert await found("ghcr.io/other/web:1", "default") is None
     assert await found(IMAGE, "shop") == ("AWS", "ecr:2")
     damaged = ClusterLogins(lambda: state, _no_value, {})
-    with pytest.raises(LoginUnavailable, match=r"no login for docker.io: secret 'hub': it was sealed with another key"):
+    with pytest.raises(
+        LoginUnavailable, match=r"no credentials for docker.io: secret 'hub': it was sealed with another key"
+    ):
         await damaged.login_for("nginx", "default")

@@ -67,14 +67,14 @@ async def test_of_all_statuses_only_those_about_the_lines_drop_them(target: Any,
     found = {status: await _judge(target, httpx2.Response(status, text="why")) for status in range(300, 600)}
     expected = dict.fromkeys(found, WAIT) | dict.fromkeys(final, DROP) | {413: SPLIT}
     assert {status: fate for status, (fate, _) in found.items()} == expected
-    assert all(reason.endswith(f"answers {status}: why") for status, (_, reason) in found.items())
+    assert all(reason.endswith(f"responded with {status}: why") for status, (_, reason) in found.items())
 
 
 @pytest.mark.parametrize("target", TARGETS)
 @pytest.mark.parametrize(
     ("status", "body", "fate", "reason"),
     [
-        (200, {"html": "<html>\n<title>Sign in</title>"}, WAIT, "answers with a web page: Sign in"),
+        (200, {"html": "<html>\n<title>Sign in</title>"}, WAIT, "responded with a web page: Sign in"),
         (400, {"html": "<html>\n<title>400 The plain HTTP request was sent to HTTPS port</title>"}, WAIT, "HTTPS port"),
         (400, {"text": "Client sent an HTTP request to an HTTPS server.\n"}, WAIT, "HTTPS server."),
         (400, {"text": "http: request body too large"}, SPLIT, "too large"),
@@ -96,7 +96,10 @@ async def test_answers_of_servers_and_their_proxies(
 async def test_the_collector_gives_its_reason_in_protobuf() -> None:
     body = b"\x08\x0d\x12\x19Permanent error: bad line"  # google.rpc.Status with the code INTERNAL
     answer = httpx2.Response(500, headers={"content-type": PROTOBUF}, content=body)
-    assert await _judge(OtlpReceiver, answer) == (DROP, "http://logs.test answers 500: Permanent error: bad line")
+    assert await _judge(OtlpReceiver, answer) == (
+        DROP,
+        "http://logs.test responded with 500: Permanent error: bad line",
+    )
 
 
 @given(
@@ -211,7 +214,7 @@ async def test_only_the_lines_that_loki_refuses_count_as_dropped(logs: dict[str,
     delivery = await _deliver(loki, parts)
     lines = sum(len(part.lines) for part in parts)
     assert (delivery.sent, delivery.dropped) == (len(loki.stored), lines - len(loki.stored))
-    assert "answers 400" in delivery.status("loki").message
+    assert "responded with 400" in delivery.status("loki").message
 
 
 async def test_a_rate_limit_while_refused_lines_are_counted_holds_up_nothing() -> None:

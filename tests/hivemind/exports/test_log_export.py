@@ -140,7 +140,7 @@ async def test_the_state_says_why_a_target_takes_nothing(feed: Feed, target: Fak
         await wait_until_async(fails, 10)
         assert "gone" in export.status().message
         feed.accepted(c.ChangeSettings({"logging.secret": ""}))
-        assert await export.test() == f"{target.url} answers 401: missing authentication credentials"
+        assert await export.test() == f"{target.url} responded with 401: missing authentication credentials"
         target.answer = None
         await _arrived(target, "one")
         nursery.cancel_scope.cancel()
@@ -165,7 +165,7 @@ async def test_a_stored_endpoint_that_is_no_url_fails_until_it_is_corrected(
             return export.status().state == "failing"
 
         await wait_until_async(fails, 10)
-        assert f"{endpoint} is no valid URL" in export.status().message
+        assert f"{endpoint} is not a valid URL" in export.status().message
         feed.accepted(c.ChangeSettings({"logging.endpoint": target.url}))
         await _arrived(target, "one")
         nursery.cancel_scope.cancel()

@@ -113,7 +113,7 @@ def test_a_library_by_an_older_pip_is_found_on_the_next_machine(tmp_path: Path) 
 
 @pytest.mark.parametrize("data", [b"", b"<html>", b"\x1f\x8b" + bytes(100)])
 def test_something_else_than_the_program_is_not_unpacked(data: bytes, tmp_path: Path) -> None:
-    with pytest.raises(InstallError, match="not an archive of the program"):
+    with pytest.raises(InstallError, match="not a Hivemind archive"):
         unpack(data, tmp_path)
     assert not list(tmp_path.iterdir())
 

@@ -72,7 +72,7 @@ def test_an_upgrade_under_way_is_ended_only_on_request(tmp_path):
     paths = ("active/hivemind-swap.service", "etc/systemd/system/hivemind-swap.service", f"{FOLDER}/swap.json")
     files = [machine.write(path, "") for path in paths]
     for options in ([], ["--uninstall"]):
-        assert "under way" in machine.run(*options).stderr
+        assert "in progress" in machine.run(*options).stderr
     assert machine.list_changes() == []
     assert machine.run("--no-rollback").returncode == 0
     assert machine.list_changes() == ["systemctl disable --now hivemind-swap.service", RESTART]

@@ -70,7 +70,7 @@ class Node:
             yield self.archive
 
         if self.archive is None:
-            raise NodeUnreachable(f"node {node_id} does not answer")
+            raise NodeUnreachable(f"node {node_id} does not respond")
         yield read()
 
 
@@ -94,9 +94,9 @@ async def test_a_checked_program_is_handed_to_the_watcher_once(node):
 @pytest.mark.parametrize(
     ("archive", "problem"),
     [
-        (None, "cannot be fetched: node n1 does not answer"),
-        (pack("print('new')")[:-60], "not an archive of the program"),
-        (pack("print('other')"), "expected the program new from node n1, got other"),
+        (None, "cannot be downloaded: node n1 does not respond"),
+        (pack("print('new')")[:-60], "not a Hivemind archive"),
+        (pack("print('other')"), "expected build new from node n1, got other"),
         (pack("import missing"), "does not run on this machine: ModuleNotFoundError"),
     ],
     ids=["away", "cut", "other", "broken"],
@@ -109,11 +109,13 @@ async def test_a_wrong_program_leaves_nothing_behind(node, archive, problem):
     assert (node.begun, os.listdir(node.folder)) == ([], ["old"])
 
 
-@pytest.mark.parametrize("obstacle", ["does not run as hivemind.service", "another program", "free space", "script"])
+@pytest.mark.parametrize(
+    "obstacle", ["does not run as hivemind.service", "differs from the version", "free space", "script"]
+)
 async def test_a_node_with_an_obstacle_names_it_and_refuses(node, obstacle, monkeypatch):
     assert (await node.swapper.describe()).obstacle == ""
     match obstacle:
-        case "another program":
+        case "differs from the version":
             monkeypatch.setattr(method, "COMMAND", node.folder / "other/bin/hivemind")
         case "free space":
             monkeypatch.setattr(swapper, "_LEAST_FREE_MIB", 1 << 60)

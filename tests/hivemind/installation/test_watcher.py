@@ -21,10 +21,10 @@ from hivemind.installation.watcher import SERVICE, WATCHER, Host, SwapError, Wat
 FAULTS = {
     "import": "ImportError: broken",
     "start": "the daemon does not start: broken",
-    "hang": "did not end within",
+    "hang": "did not finish within",
     "join": "did not rejoin its cluster within 180 s",
-    "crash": "ended soon after its start",
-    "exit": "ended soon after its start",
+    "crash": "exited soon after its start",
+    "exit": "exited soon after its start",
     "freeze": "hung or lost contact",
 }
 """What a new version may fail at, and the reason that is then recorded."""
@@ -224,7 +224,7 @@ def test_a_second_swap_is_refused_only_while_the_first_is_watched(tmp_path):
     with pytest.raises(SwapError, match="another upgrade"):
         machine.begin()
     machine.is_watching = False
-    with pytest.raises(SwapError, match="ended from outside"):
+    with pytest.raises(SwapError, match="stopped externally"):
         machine.watcher.wait()
     assert machine.upgrade().state == watcher.CONFIRMED
 

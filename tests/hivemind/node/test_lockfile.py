@@ -22,7 +22,7 @@ with locked(pathlib.Path(sys.argv[1])):
 
 def test_a_second_daemon_is_refused_with_the_pid_of_the_first(tmp_path: Path) -> None:
     with locked(tmp_path):
-        says = rf"a daemon runs on {tmp_path} already \(pid {os.getpid()}\)"
+        says = rf"a daemon is already running on {tmp_path} \(pid {os.getpid()}\)"
         for _ in range(2):
             with pytest.raises(AlreadyRunning, match=says), locked(tmp_path):
                 pass

@@ -51,7 +51,7 @@ def test_the_alert_has_the_cause_and_ends_with_a_fresh_round(world):
     assert watch(world, **(FULL | {"failing_s": NOW_S - 5})) == []
     assert watch(world, lag_s=None) == []
     (message,) = watch(world, **FULL)
-    assert "the copy of volume shop/data on node b is lagging: on node b: no room." in message
+    assert "the replica of volume shop/data on node b is lagging: on node b: no room." in message
     assert watch(world, lag_s=None, began_s=NOW_S) == [message]
     assert watch(world) == []
 

@@ -71,7 +71,10 @@ def test_a_silent_node_may_be_the_holder(leader):
 def test_an_address_without_candidates_has_an_alert_until_it_is_deleted(leader):
     row = FloatingAddress(address=ADDRESS, node_selector={"edge": "yes"})
     leader.feed.accepted(c.DeleteAddress(ADDRESS), c.CreateAddress(row))
-    assert "none has its node labels" in leader.see()["address-unheld"]
+    assert (
+        "none matches its node selector; label a node with `hivemind node label NODE KEY=VALUE`"
+        in leader.see()["address-unheld"]
+    )
     leader.feed.accepted(c.DeleteAddress(ADDRESS))
     assert leader.see(rounds=1) == {}
 

@@ -54,7 +54,7 @@ def test_a_backup_on_a_lost_node_ends_and_waits_for_the_node() -> None:
     feed.accepted(c.BeginBackup("nightly", 1, 1020.0))
     feed.accepted(c.SetNodeStatus("n1", NodeStatus.READY, NodeStatus.LOST, "n1-1", "gone"))
     (ended,) = watch.plan(feed.state, 1021.0)
-    assert ended == c.EndBackup("nightly", 1, error="node n1 was lost meanwhile")
+    assert ended == c.EndBackup("nightly", 1, error="node n1 was lost during the backup")
     feed.accepted(ended)
     assert watch.plan(feed.state, 2000.0) == []
     feed.accepted(c.SetNodeStatus("n1", NodeStatus.LOST, NodeStatus.READY, "n1-1"))
@@ -69,7 +69,7 @@ def test_a_backup_without_a_report_ends_after_its_timeout() -> None:
     assert watch.plan(feed.state, run.started_at_s + 659) == []
     assert watch.due_at_s == run.started_at_s + 660
     (ended,) = watch.plan(feed.state, run.started_at_s + 660)
-    assert "not done within 10m" in ended.error
+    assert "timed out after 10m" in ended.error
 
 
 def test_volumes_without_data_and_suspended_schedules_are_skipped() -> None:

@@ -165,7 +165,7 @@ def test_a_drain_without_room_elsewhere_says_what_blocks_it() -> None:
     assert progress.total == 1
     (one,) = progress.remaining
     assert one.blocked
-    assert one.message.startswith("its successor finds no place: ")
+    assert one.message.startswith("its replacement fits on no node: ")
     assert feed.state.tasks[one.task_id].serving
 
 

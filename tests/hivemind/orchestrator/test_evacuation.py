@@ -18,7 +18,7 @@ from tests.consensus.making import Feed, running, spec
 from tests.hivemind.orchestrator.test_reconcilers import cluster, serve_all
 
 CONFIG = OrchestratorConfig()
-ENGINE = NodeCondition(kind=ConditionKind.ENGINE_UNAVAILABLE, message="no answer from the engine")
+ENGINE = NodeCondition(kind=ConditionKind.ENGINE_UNAVAILABLE, message="no response from the engine")
 DISK = NodeCondition(kind=ConditionKind.DISK_FULL, message="/data has 0 bytes left")
 PORT = NodeCondition(kind=ConditionKind.PORT_CLOSED, message="port 80/tcp: permission denied")
 
@@ -161,8 +161,8 @@ def test_each_condition_has_an_alert_with_node_and_cause() -> None:
         "engine-unavailable.n1": (
             Severity.CRITICAL,
             "node/n1",
-            "node n1: no answer from the engine;"
-            " start the engine on that machine, usually with `systemctl start docker`",
+            "node n1: no response from the engine; start the engine on that machine, usually with `systemctl start"
+            " docker`",
         ),
         "disk-full.n1": (Severity.CRITICAL, "node/n1", "node n1: /data has 0 bytes left"),
         "port-closed.n1": (Severity.WARNING, "node/n1", "node n1: port 80/tcp: permission denied"),

@@ -82,12 +82,12 @@ def test_no_replica_makes_room_if_none_may_be_missing() -> None:
         (
             RollingUpdate(max_surge=1),
             {},
-            ", and no old replica stops first, since max_unavailable lets none be missing",
+            ", and no old replica stops first, since max_unavailable does not allow that",
         ),
         (
             RollingUpdate(max_unavailable=1, max_surge=1),
             {"min_available": "100%"},
-            ", and no old replica stops first, since min_available lets none be missing",
+            ", and no old replica stops first, since min_available does not allow that",
         ),
         (BlueGreen(progress_deadline="10m"), {}, ""),
     ],

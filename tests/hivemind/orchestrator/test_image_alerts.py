@@ -39,12 +39,12 @@ def test_only_later_findings_raise_an_alert() -> None:
     _scan(feed, 1.0, KNOWN)
     assert _messages(feed) == []
     _scan(feed, 2.0, KNOWN, LATER)
-    text = "new findings in image web:1 of web: it has the vulnerability CVE-2026-2 (Critical)"
-    assert _messages(feed) == [text]
+    text = "new vulnerabilities in image web:1 of web: it has the vulnerability CVE-2026-2 (Critical)"
+    assert _messages(feed) == [f"{text}; deploy a patched image"]
     exception = VulnerabilityException(id="CVE-2026-2", reason="not used")
     feed.accepted(c.UpdateSecurityPolicy(SecurityPolicy(id="default", exceptions=[exception])))
     assert _messages(feed) == []
     feed.accepted(c.DeleteSecurityPolicy("default"))
-    assert _messages(feed) == [text]
+    assert _messages(feed) == [f"{text}; deploy a patched image"]
     feed.accepted(c.DeleteApp("web"))
     assert _messages(feed) == []

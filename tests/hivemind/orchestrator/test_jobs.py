@@ -87,7 +87,7 @@ def test_a_run_fails_after_its_timeout() -> None:
     (run,) = feed.state.runs.values()
     assert runs.due_s(feed.state, "backup") == run.created_at_s + 90
     (end,) = plan_runs(feed, run.created_at_s + 90)
-    assert end == c.EndRun(run.id, JobRunStatus.FAILED, "it was not done within 90 s")
+    assert end == c.EndRun(run.id, JobRunStatus.FAILED, "it timed out after 90 s")
 
 
 def test_a_run_that_replaces_another_waits_only_for_its_containers() -> None:

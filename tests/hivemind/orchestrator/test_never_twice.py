@@ -100,8 +100,8 @@ def test_a_drain_stops_only_replicas_that_min_available_does_not_need() -> None:
         Remaining(
             task.id,
             "db",
-            "it must not run twice and so would stop first, but min_available (1) lets none be missing;"
-            " more replicas, a lower min_available, or a restart of the app move it",
+            "it must not run twice and so would stop first, but min_available (1) does not allow that; more replicas,"
+            " a lower min_available, or a restart of the app move it",
             blocked=True,
         )
     ]

@@ -219,7 +219,7 @@ def test_a_schedule_begins_one_run_that_a_timeout_ends() -> None:
     _, late_s = pipelines.plan(feed.state, 0.0)
     assert late_s == _run(feed, run_id).steps[0].begun_at_s + 600
     _plan(feed, late_s)
-    assert _run(feed, run_id).message == "clone: the run was not finished within 10m"
+    assert _run(feed, run_id).message == "clone: the run timed out after 10m"
     _trigger(feed)
     assert len(feed.state.pipeline_runs) == 1, "older runs than the history has are forgotten"
 

@@ -119,7 +119,7 @@ def test_a_volume_that_appears_later_is_not_taken_either() -> None:
     first, second = feed.tasks("db")
     assert first.serving
     assert second.placement_message == (
-        "no node fits: 1 node because volume 'data-2' exists and was not made for this app"
+        "no node fits: 1 node because volume 'data-2' exists and was not created for this app"
     )
 
 

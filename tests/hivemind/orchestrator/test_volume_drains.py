@@ -44,7 +44,7 @@ def test_a_replica_serves_without_a_successor_until_the_move_stops_it(app):
     assert list_places(cluster) == [("db", "n2", True)]
     assert read_drain(cluster) == []
     assert [hold.message for hold in list_mirrored(cluster.state, "n1")] == [
-        "the copy of volume data stays until the one on node n3 is complete"
+        "the replica of volume data stays until the one on node n3 is complete"
     ]
     cluster.complete()
     assert cluster.group.mirror_ids == ["n3"]
@@ -137,7 +137,7 @@ def test_a_node_with_the_only_data_is_removed_only_by_force():
     assert "still writes volume 'data'" in cluster(c.RemoveNode("n1")).message
     cluster.lose_writer()
     assert "may be the newest data of volume data" in cluster(c.RemoveNode("n2")).message
-    assert data_on(cluster.state, "n2") == "it has a copy of volume data, whose writer is lost"
+    assert data_on(cluster.state, "n2") == "it has a replica of volume data, whose writer is lost"
     cluster.accepted(c.SetMaintenance(node_id="n2", enable=True, drain=True))
     assert [(name, blocked) for name, _, blocked, _ in read_drain(cluster, "n2")] == [("data", True)]
     assert not isinstance(cluster(c.RemoveNode("n3")), Refusal)
@@ -154,10 +154,10 @@ def test_a_scale_in_takes_a_node_only_if_as_many_complete_copies_remain(node_id)
     rest = Remainder(cluster.state, {}, cluster.wall_s)
     assert rest.try_remove_node(node_id)
     assert not any(rest.try_remove_node(other) for other in cluster.state.nodes if other != node_id)
-    assert explain(cluster, ["n3"]) == "no other node can take its copy of volume data"
-    assert explain(make_copied(copies=3)) == "no other node can take its copy of volume data"
+    assert explain(cluster, ["n3"]) == "no other node can take its replica of volume data"
+    assert explain(make_copied(copies=3)) == "no other node can take its replica of volume data"
     cluster.accepted(c.ReportMirror(cluster.group.id, cluster.group.epoch, "n2", current=False))
-    assert explain(cluster) == "the copies of volume data are incomplete, or are being moved"
+    assert explain(cluster) == "the replicas of volume data are incomplete, or are being moved"
 
 
 def test_a_scale_in_keeps_a_writer_whose_app_fits_nowhere_else_or_that_is_lost():

@@ -196,7 +196,7 @@ def test_data_stays_off_the_nodes_that_its_app_must_avoid():
     cluster.create(copies=3)
     cluster.deploy(node_affinity="region=eu")
     assert cluster.group.mirror_ids == ["n4"]
-    assert "no further node" in cluster.plan.shortages["data"]
+    assert "no other ready node" in cluster.plan.shortages["data"]
 
 
 def test_the_groups_of_a_stack_share_one_alert_about_a_node_that_is_down():
@@ -458,7 +458,7 @@ def test_a_damaged_copy_takes_over_only_by_an_order_and_without_an_intact_one():
     cluster.lose_writer()
     for age_s in (12, 13):
         assert cluster.choose(n2=12, n3=age_s).promotion.node_id == "n3"
-    assert "the copy on node n2 is damaged" in cluster.choose(n2=12)
+    assert "the replica on node n2 is damaged" in cluster.choose(n2=12)
     cluster.accepted(c.PromoteCopy("data"))
     assert cluster.choose(n2=12, n3=4000).promotion.node_id == "n3"
     assert cluster.choose(n2=12).promotion.node_id == "n2"

@@ -128,7 +128,7 @@ async def test_unreachable_seeds(cluster: Any) -> None:
 async def test_a_node_without_a_certificate_can_only_join(cluster: Any) -> None:
     channel = cluster.channel("seed", config=PeerConfig())
     await cluster.start(channel)
-    with pytest.raises(PeerUnreachable, match="does not take joiners yet"):
+    with pytest.raises(PeerUnreachable, match="does not accept join requests yet"):
         await ask(channel, make_token(cluster.ca.fingerprint, SECRET))
 
 

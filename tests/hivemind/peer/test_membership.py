@@ -34,14 +34,17 @@ def test_the_answer_of_a_live_member_overrides_the_token(authority: Any) -> None
     """The token may be from before a restore, which creates a new CA."""
     stale = str(make_token(ClusterCA.make("old", now_s=0).fingerprint, SECRET))
     check_membership(authority.identity("a"), met(authority, ("b", "alpha")), stale, HERE)
-    with pytest.raises(NotAMember, match="the join token is of another cluster, but node 'a' in /data"):
+    with pytest.raises(NotAMember, match="the join token belongs to another cluster, but node 'a' in /data"):
         check_membership(authority.identity("a"), {}, stale, HERE)
 
 
 @pytest.mark.parametrize(
     ("others", "words"),
     [
-        ([("b", "beta")], r"10\.0\.0\.1:7946 is of cluster beta, but node 'a' in /data is a member of cluster alpha"),
+        (
+            [("b", "beta")],
+            r"10\.0\.0\.1:7946 belongs to cluster beta, but node 'a' in /data is a member of cluster alpha",
+        ),
         ([("b", "alpha"), ("a", "alpha")], r"10\.0\.0\.2:7946 is node 'a', and /data is a copy"),
     ],
 )

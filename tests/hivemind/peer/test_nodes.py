@@ -58,7 +58,7 @@ async def test_this_node_and_another_get_the_same_values_and_errors(two: Any, ca
         assert await nodes.call("n1", service, Query("a")) == Found(b"\x00\xff")
     with pytest.raises(ContainerGone, match="it is gone"):
         await nodes.call("n1", FIND, Query("gone"))
-    with pytest.raises(NodeUnreachable, match="node n9 does not answer"):
+    with pytest.raises(NodeUnreachable, match="node n9 does not respond"):
         await nodes.call("n9", FIND, Query("a"))
 
 
@@ -75,7 +75,7 @@ async def test_other_types_than_declared_are_errors_of_the_family(two: Any) -> N
     nodes = two[1][0]
     with pytest.raises(GatewayError, match="invalid request"):
         await nodes.call("n1", Service(FIND.name, int, Found), 1)
-    with pytest.raises(GatewayError, match="invalid answer from node n1"):
+    with pytest.raises(GatewayError, match="invalid response from node n1"):
         await nodes.call("n1", Service(FIND.name, Query, int), Query("a"))
 
 

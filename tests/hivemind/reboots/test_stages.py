@@ -67,7 +67,7 @@ def test_data_is_a_gap_unless_a_complete_copy_can_take_over():
     lone.create(pooled=True)
     lone.deploy()
     (gap,) = list_gaps(lone.state, "n1", ALL, ALL)
-    assert gap.startswith("app db would stop: its volume data has no copy")
+    assert gap.startswith("app db would stop: its volume data has no replica")
     assert list_gaps(lone.state, "n2", ALL, ALL) == []
 
     assert "min_available" in list_gaps(make_copied(app={"min_available": 1}).state, "n1", ALL, ALL)[0]
@@ -119,7 +119,7 @@ def test_a_machine_reboots_after_its_volume_has_moved_and_the_next_after_the_cop
     drain(cluster)
     assert "volume data moves to node n2" in look(cluster).message
     cluster.hand_over()
-    assert look(cluster, leader_id="n1").message == "the node still leads"
+    assert look(cluster, leader_id="n1").message == "the node is still the leader"
     advance(cluster)
     assert look(cluster) == SendOrder()
     assert isinstance(look(cluster, ordered_by=find_reboot(cluster.state).id), c.DelayReboot)

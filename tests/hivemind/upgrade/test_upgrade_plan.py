@@ -79,7 +79,7 @@ def test_only_ready_nodes_and_former_ones_allow_a_restart(status: NodeStatus) ->
     assert bool(absences) == (status not in (NodeStatus.READY, NodeStatus.LEFT))
 
 
-@pytest.mark.parametrize(("status", "absences"), [("running", ["a reboot of nodes is under way"]), ("failed", [])])
+@pytest.mark.parametrize(("status", "absences"), [("running", ["a reboot of nodes is in progress"]), ("failed", [])])
 def test_no_daemon_restarts_during_a_reboot(status, absences: list[str]) -> None:
     step = RebootStep(node_id="a", since_s=0)
     run = RebootRun(id="1", node_ids=("a",), timeout_s=1, step=step, status=status, started_at_s=0)

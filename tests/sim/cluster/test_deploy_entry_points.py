@@ -374,5 +374,5 @@ def test_a_run_that_times_out_says_that_its_deploy_continues(shop):
     with shop.cluster.client(1) as client:
         client.put(f"/api/stacks/{shop.name}/source", json=body).raise_for_status()
     assert shop.wait_for_run() == Exit.GENERAL
-    assert "not finished within 20m; deploy 1 continues" in shop.output
+    assert "timed out after 20m; deploy 1 continues" in shop.output
     assert shop.cli("stack", "wait", shop.name, "--timeout", "1h") == 0

@@ -341,4 +341,4 @@ class TestWithAState:
 def test_the_port_of_the_api_is_recognised(member: SimulatedCluster, newcomer: Newcomer) -> None:
     address = f"{member.node(1).address}:{API_PORT}"
     node = newcomer("--join", address, "--token", member.join_token())
-    assert f"{address} was not joined: HTTP answers there" in refused(node)
+    assert f"{address} was not joined: this is an HTTP port" in refused(node)

@@ -103,7 +103,7 @@ def test_secrets_are_readable_after_rotations_and_stored_nowhere_in_plain_form(
     run(2, "cluster", "rotate-secrets-key")
     away.start()
     three.wait_ready([3])
-    assert "has this value already" in run(3, "secret", "update", "token", str(file)), "node 3 can read it"
+    assert "already has this value" in run(3, "secret", "update", "token", str(file)), "node 3 can read it"
     wait_all_voting(three)
     assert json.loads(run(3, "secret", "info", "token", "-o", "json"))["versions"] == [1]
     run(1, "admin", "backup", str(backup))

@@ -26,16 +26,16 @@ SERVE = "test $$MODE != none && check-files || exit 3; listen 80"
 WEB = service(SERVE, environment={"MODE": "on"}, ports=["28080:80"], configs=["site"], restart="always")
 BREAKS = {
     "image": ({"image": "busybxo:local"}, "busybxo", "correct the image's name"),
-    "port": ({"ports": ["28080:8080"], "expose": ["80"]}, "nothing listens on 8080", "name the port"),
+    "port": ({"ports": ["28080:8080"], "expose": ["80"]}, "nothing listens on 8080", "set the port"),
     "command": ({"command": ["sh", "-c", "sevre"]}, "sevre: not found", "correct the command"),
     "variable": ({"environment": {"MODE": "none"}}, "exited with code 3", "wrong variable"),
     "memory": ({"command": ["outgrow"], "mem_limit": "16m"}, "memory", "raise the memory limit"),
     "config file": ({"configs": ["broken"]}, "exited with code 3", "config file"),
-    "late crash": ({"command": ["listen", "80", "3"]}, "cannot find module", "look in the logs"),
+    "late crash": ({"command": ["listen", "80", "3"]}, "cannot find module", "check the logs"),
     "migration": (
         {"depends_on": AFTER_MIGRATION, "environment": {"MODE": "new"}},
         "relation exists",
-        "look in the logs",
+        "check the logs",
     ),
 }
 """The change of the service, and parts of the reason and of the next step that the deploy must give."""

@@ -126,7 +126,11 @@ def test_a_lone_node_names_all_gaps_and_reboots_if_they_are_accepted(start, mach
     for arguments in (["--all"], ["--all", "--dry-run"]):
         refused = reboot(cluster, *arguments)
         assert refused.returncode == 7
-        for reason in ("lose its quorum", "app db would stop: its volume data has no copy", "web would stop: its rep"):
+        for reason in (
+            "lose its quorum",
+            "app db would stop: its volume data has no replica",
+            "web would stop: its rep",
+        ):
             assert reason in refused.stdout + refused.stderr
     assert reboot(cluster, "--all", "--dry-run", "--accept-gap").returncode == 0
     assert (machines.commands, get(cluster, "/cluster/reboot")) == ([], {"reboot": None})
@@ -151,7 +155,7 @@ def test_a_daemon_that_is_no_service_reboots_nothing(simulate, machines, monkeyp
 
 def test_a_command_that_fails_is_reported_and_the_node_is_active_again(start, machines):
     cluster = start(1)
-    machines.failure = "`true` ended with exit code 1: inhibited"
+    machines.failure = "`true` exited with code 1: inhibited"
     done = reboot(cluster, "--all", "--accept-gap")
     assert (done.returncode, list_inactive(cluster), len(machines.commands)) == (1, [], 1)
     assert "inhibited" in done.stderr
@@ -190,8 +194,8 @@ def test_a_new_leader_orders_no_second_reboot_and_restores_the_maintenance(start
     assert cluster.cli(1, "node", "maintenance", target.name).returncode == 0
     machines.delay_s = 30.0
     assert reboot(cluster, target.name, "--detach").returncode == 0
-    wait_for(cluster, message="the machine has its order, and has not gone down")
-    assert "is under way" in reboot(cluster, other.name).stderr
+    wait_for(cluster, message="the machine accepted the reboot request, but has not gone down")
+    assert "is in progress" in reboot(cluster, other.name).stderr
     chief.kill9()
     time.sleep(5)
     chief.start()
@@ -207,7 +211,7 @@ def test_a_cancel_awaits_the_machine_and_a_restart_of_the_daemon_is_no_reboot(st
     at, (target, other) = leader(cluster).number, followers(cluster)
     machines.delay_s = 30.0
     assert reboot(cluster, target.name, other.name, "--detach", at=at).returncode == 0
-    wait_for(cluster, at, message="the machine has its order, and has not gone down")
+    wait_for(cluster, at, message="the machine accepted the reboot request, but has not gone down")
     assert "ends when" in reboot(cluster, "--cancel", at=at).stdout
     ended = reboot(cluster, "--status", "-o", "json", at=at)
     run = json.loads(ended.stdout)["reboot"]
@@ -216,7 +220,7 @@ def test_a_cancel_awaits_the_machine_and_a_restart_of_the_daemon_is_no_reboot(st
 
     machines.delay_s = 1000.0
     assert reboot(cluster, other.name, "--detach", at=at).returncode == 0
-    wait_for(cluster, at, message="the machine has its order, and has not gone down")
+    wait_for(cluster, at, message="the machine accepted the reboot request, but has not gone down")
     other.sigterm()
     other.start()
     time.sleep(20)
@@ -243,5 +247,5 @@ def test_a_machine_that_has_an_order_of_an_ended_run_holds_the_others_back(start
     assert "has not gone down" in reboot(cluster, slow.name, "--timeout", "10", at=at).stderr
     refused = reboot(cluster, other.name, "--detach", at=at)
     assert (refused.returncode, machines.commands) == (7, [slow.name])
-    assert f"node {slow.name} has an order to reboot" in refused.stderr
+    assert f"node {slow.name} was asked to reboot" in refused.stderr
     assert reboot(cluster, slow.name, other.name, "--dry-run", at=at).returncode == 0

@@ -126,7 +126,7 @@ def test_on_a_full_cluster_a_rollout_reports_the_reason_or_replaces_an_old_repli
         room = min(node["resources"]["cpu_total"] for node in client.get("/api/nodes").json()["data"]["nodes"])
     walk = Walk(three, "full", 3, resources={"cpu": room})
     first = walk.begin({"type": "rolling-update", "max_surge": 1, "max_unavailable": 0}, image="two")
-    wait_until(lambda: "max_unavailable lets none be missing" in walk.status(first)["message"], 10.0, "the reason")
+    wait_until(lambda: "max_unavailable does not allow that" in walk.status(first)["message"], 10.0, "the reason")
     assert "3 nodes lack cpu" in walk.ask("GET", "/apps/full")["deployment_message"]
     walk.ask("POST", f"/deployments/{first}/rollback")
     walk.until(first, "rolled_back")
@@ -142,7 +142,7 @@ def test_a_drain_postpones_a_replica_that_must_not_run_twice(three: SimulatedClu
     node = containers(three, 1, "lone")[0]["node_id"]
     blocked = three.cli(2, "node", "drain", node, "--wait", "--timeout", "2")
     assert blocked.returncode == 1
-    assert "min_available (1) lets none be missing" in blocked.stderr
+    assert "min_available (1) does not allow that" in blocked.stderr
     assert walk.ids() == {before}
     with _counted(walk) as counts:
         walk.ask("POST", "/restart", {"name": "lone"})

@@ -81,7 +81,7 @@ def test_two_at_once_and_a_third_one_later(cluster: SameSettings) -> None:
 
 def test_a_late_founder_that_is_killed_while_founding(cluster: SameSettings) -> None:
     cluster.start_nodes([2, 3])
-    cluster.wait_logged(2, "founds the cluster")
+    cluster.wait_logged(2, "bootstraps the cluster")
     founder = cluster.node(1)
     founder.start()
     cluster.wait_logged(1, "founding")

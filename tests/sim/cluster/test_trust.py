@@ -71,7 +71,7 @@ def test_leadership_is_transferred_on_request_and_by_maintenance(odd: SimulatedC
     heir = next(node for node in odd.nodes if node is not before)
     asked = next(node for node in odd.nodes if node not in (before, heir))
     done = odd.cli(asked.number, "cluster", "transfer-leader", heir.name)
-    assert (done.returncode, done.stdout) == (0, f"Node {heir.name} leads now\n"), done.stderr
+    assert (done.returncode, done.stdout) == (0, f"Node {heir.name} is now the leader\n"), done.stderr
     assert leader(odd) is heir
     with odd.client(asked.number) as client:
         for node, code in ((heir.name, 409), ("nobody", 404)):

@@ -96,7 +96,7 @@ def test_it_stops_at_a_node_that_rolls_back_and_goes_on_when_repeated(cluster, m
 
     done = cluster.cli(source.number, "cluster", "upgrade")
     assert done.returncode == 1
-    assert f"node {second.name} has returned to its previous program: the new daemon ended" in done.stdout
+    assert f"node {second.name} was rolled back to its previous version: the new daemon exited" in done.stdout
     assert "lasers" in done.stdout
     assert "\x1b" not in done.stdout
     assert machines[chief.number].installed.digest == OLD
@@ -109,7 +109,7 @@ def test_it_stops_at_a_node_that_rolls_back_and_goes_on_when_repeated(cluster, m
     cancelled = upgrade(cluster, source.number, "--cancel")
     assert cancelled["status"] == "cancelled"
     assert statuses(cancelled) == {source.name: "current", second.name: "upgraded", chief.name: "waiting"}
-    assert "no upgrade runs" in refusal(cluster, 1, "--cancel")
+    assert "no upgrade is running" in refusal(cluster, 1, "--cancel")
 
 
 def test_refusals_name_their_reason_and_change_nothing(cluster, machines: Machines) -> None:
@@ -136,7 +136,7 @@ def test_refusals_name_their_reason_and_change_nothing(cluster, machines: Machin
 @pytest.mark.soak
 @pytest.mark.parametrize(
     ("outcome", "reason"),
-    [("refused", "no space left"), ("ignored", "shows no swap"), ("gone", "has not come back")],
+    [("refused", "no space left"), ("ignored", "reports no upgrade"), ("gone", "has not come back")],
 )
 def test_it_stops_at_a_node_that_fails(cluster, machines: Machines, monkeypatch, outcome: str, reason: str) -> None:
     monkeypatch.setattr(rollout, "LONGEST_SWAP_S", 5.0)
@@ -160,7 +160,7 @@ def test_it_stops_when_the_new_program_brings_a_failing_part(cluster, machines: 
     )
     machines[source.number].install(NEW)
     report = upgrade(cluster, source.number, code=1)
-    assert report["message"] == f"since the upgrade of node {second.name}, its part proxy fails"
+    assert report["message"] == f"since the upgrade of node {second.name}, its component proxy is failing"
     assert statuses(report)[chief.name] == "waiting"
 
 
@@ -171,7 +171,7 @@ def test_no_node_restarts_while_the_source_may_still_roll_back(cluster, machines
     machines[1].change(swap=replace(swap, state=SwapState.TRYING))
     upgrade(cluster, 2, "--detach")
     time.sleep(10)
-    assert "still trying" in upgrade(cluster, 2, "--status")["message"]
+    assert "still verifying" in upgrade(cluster, 2, "--status")["message"]
     assert not machines.swaps
     machines[1].change(swap=swap)
     assert upgrade(cluster, 2)["status"] == "completed"
@@ -244,7 +244,7 @@ def test_packages_are_named_and_releases_are_upgraded_by_ssh(machines: Machines,
         return subprocess.CompletedProcess(command, 0)
 
     monkeypatch.setattr(upgrade_by_ssh, "subprocess", type("Subprocess", (), {"run": ssh}))
-    assert "does not run the new program" in refusal(cluster, 1, "--ssh", "root", code=1)
+    assert "does not run the new version" in refusal(cluster, 1, "--ssh", "root", code=1)
     report = upgrade(cluster, 1, "--ssh", "ada", "--sudo", code=1)
     assert logins[1:] == [["ssh", "-l", "ada", "--", old.address, "sudo -n sh -s"]]
     assert (statuses(report)[old.name], statuses(report)[packaged.name]) == ("current", "manual")

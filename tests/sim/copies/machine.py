@@ -291,7 +291,7 @@ class Machine:
 
     def locate(self, container):
         if container not in self.containers.values():
-            raise FenceError("the container has ended")
+            raise FenceError("the container has exited")
         return container.pid
 
     def open(self, container, network):

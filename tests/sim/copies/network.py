@@ -197,7 +197,7 @@ class Member:
         # An answer that has arrived is read however long the daemon was frozen.
         await self._machine.wait_awake()
         if not done.is_set():
-            raise VolumeUnreachable(f"node {node_id} does not answer")
+            raise VolumeUnreachable(f"node {node_id} does not respond")
         if isinstance(results[0], Exception):
             raise results[0]
         return results[0]

@@ -283,10 +283,10 @@ class DatabaseMachine(Machine):
     async def _start_receiver(self, member, server, stream_id, password, resumes):
         stream = self._find_own_stream(member)
         if stream is None or stream.id != stream_id or find_group(member.state, "data").failover is not None:
-            raise VolumeUnreachable("it does not know of this stream, or the writer counts as lost")
+            raise VolumeUnreachable("it does not know this WAL stream, or the writer counts as lost")
         assert server.machine.name == find_group(member.state, "data").writer, "a former writer feeds the stream"
         if resumes and stream_id not in self.folders:
-            raise VolumeUnreachable("it has lost the WAL that it had")
+            raise VolumeUnreachable("its received WAL is missing")
         await trio.sleep(self.start_s)
         await self.wait_awake()
         is_cut = frozenset((self.name, server.machine.name)) in self._network.cuts

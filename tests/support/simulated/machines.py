@@ -45,7 +45,7 @@ class Machine:
 
     async def begin(self, request: SwapRequest) -> Swap:
         if self.outcome == "refused":
-            raise GatewayError("the program cannot be installed: no space left")
+            raise GatewayError("the new version cannot be installed: no space left")
         swap = Swap(state=SwapState.TRYING, digest=request.digest, began_at_s=time.time())
         if self.outcome != "ignored":
             self.change(swap=swap)
@@ -66,7 +66,7 @@ class Machine:
             await trio.sleep(TRIAL_S)
             self.change(swap=replace(swap, state=SwapState.CONFIRMED))
         else:
-            reason, log = "the new daemon ended", ("ImportError: \x1b[2Jlasers",)
+            reason, log = "the new daemon exited", ("ImportError: \x1b[2Jlasers",)
             self.change(swap=replace(swap, state=SwapState.ROLLED_BACK, reason=reason, log=log))
             node.start_in_loop()
         self._swaps.append(("end", node.name))

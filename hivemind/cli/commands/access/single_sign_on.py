@@ -34,7 +34,7 @@ def sign_on(session: Session, provider: str | None, *, has_browser: bool) -> dic
     flow, query = _wait_for_redirect(start) if has_browser else _ask_for_code(start)
     if "error" in query:
         reason = query.get("error_description") or query["error"]
-        raise click.ClickException(f"the provider has refused the login: {reason!r}")
+        raise click.ClickException(f"the provider rejected the login: {reason!r}")
     if not {"provider", "code", "state"} <= query.keys():
         raise click.ClickException("expected the full text shown in the browser, which starts with provider=")
     body = {"flow": flow["flow"], **{key: query.get(key) for key in ("provider", "code", "state", "iss")}}

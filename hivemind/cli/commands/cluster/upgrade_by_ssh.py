@@ -31,7 +31,7 @@ def upgrade_by_ssh(session: Session, source: str, user: str, *, sudo: bool) -> b
         nodes = session.run(lambda client: _wait_for_plan(client, source))["nodes"]
         left = [node for node in nodes if node["status"] == "manual" and node["method"] in ("", "script")]
         if failed := done & {node["node_id"] for node in left}:
-            raise click.ClickException(f"node {failed.pop()} does not run the new program after its install script")
+            raise click.ClickException(f"node {failed.pop()} does not run the new version after its install script")
         if not left:
             return bool(done)
         _run_installer(session, left[0], user, sudo=sudo)

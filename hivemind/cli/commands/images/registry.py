@@ -84,7 +84,7 @@ async def _check(client: AsyncRequests, place: str, username: str, password: str
     except ApiError as error:
         if error.status not in (403, 503):
             raise
-        click.echo(f"warning: the login was not checked: {error}", err=True)
+        click.echo(f"warning: the credentials were not checked: {error}", err=True)
 
 
 async def _find_login(client: AsyncRequests, session: Session, place: str) -> str | None:
@@ -113,7 +113,7 @@ def logout(session: Session, host: str) -> None:
     async def delete(client: AsyncRequests) -> Any:
         name = await _find_login(client, session, place)
         if name is None:
-            raise click.ClickException(f"namespace {session.namespace or 'default'!r} has no login for {place}")
+            raise click.ClickException(f"namespace {session.namespace or 'default'!r} has no credentials for {place}")
         return await client.delete(f"{_PATH}/{path_part(name)}")
 
     show(session.output, session.ask(delete))

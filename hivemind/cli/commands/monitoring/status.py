@@ -62,7 +62,7 @@ def status(session: Session) -> None:
     if health["leader"] is None:
         advice = loss["message"] if loss else "start the machines that are down, or see `hivemind help recovery`"
         print_remark(escape_controls(f"there is no leader: {advice}"))
-        print_remark("until then, apps on replicated volumes are fenced unless their node reaches all their copies")
+        print_remark("until then, apps on replicated volumes are fenced unless their node reaches all their replicas")
     elif session.credentials is not None:
         print_backup_summary(session)
         for line in session.ask(fetch_waits):

@@ -97,7 +97,7 @@ def promote(session: Session, name: str, node: str | None, yes: bool, dry_run: b
     if dry_run:
         return
     if not yes:
-        question = "Promote the newest copy?" if node is None else f"Promote the copy on node {node}?"
+        question = "Promote the newest replica?" if node is None else f"Promote the replica on node {node}?"
         click.confirm(question, abort=True, err=True)
     # With its namespace, the name means the volume of the plan.
     path = "/volumes/" + path_part(f"{plan['namespace']}/{plan['name']}")
@@ -137,7 +137,7 @@ async def _wait(client: Client, path: str, former: str, timeout_s: float) -> Row
 def _explain_failure(volume: Row | None, former: str, follow: str) -> str:
     """Return why the volume is not on another node. None is a wait that timed out."""
     if volume is None:
-        return f"no copy has taken over yet, and the promotion continues: {follow}"
+        return f"no replica has taken over yet, and the promotion continues: {follow}"
     pending = (volume["replication"] or {}).get("pending_failover")
     reason = f"node {former} is back" if pending is None else pending["problem"]
-    return f"no copy was promoted: {reason}"
+    return f"no replica was promoted: {reason}"

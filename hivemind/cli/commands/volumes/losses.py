@@ -44,7 +44,7 @@ async def announce_loss(
         if error.status == 401:
             raise
         if error.status >= 500 or "/replacement" in error.message:
-            confirm(f"What this loses is not known ({error.message}). {question}", yes=yes)
+            confirm(f"The amount of data loss is unknown ({error.message}). {question}", yes=yes)
         return {}
     if preview["loses_data"]:
         for remark in filter(None, (first, preview["message"])):

@@ -166,11 +166,11 @@ def test_a_provider_that_does_not_answer_is_reported() -> None:
     world = World(replace(POOL, min=1))
     name = world.order("workers", joins=False)
     machine = world.state.cloud_machines[name]
-    waits = replace(machine, phase=MachinePhase.PENDING, message="AWS does not answer")
+    waits = replace(machine, phase=MachinePhase.PENDING, message="AWS does not respond")
     state = replace(world.state, cloud_machines=world.state.cloud_machines.set(name, waits))
     plan = make_plan(state, KNOWN, Memory(), world.now_s)
     assert not plan.creations
-    assert world.message(plan) == f"machine {name} is not created yet: AWS does not answer"
+    assert world.message(plan) == f"machine {name} is not created yet: AWS does not respond"
     assert any(isinstance(each, c.RaiseAlert) for each in plan.commands)
 
 
