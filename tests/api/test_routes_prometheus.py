@@ -72,7 +72,7 @@ async def test_the_metrics_of_a_replica(world: Any, admin: Any, monkeypatch: pyt
     for answer, expected in (
         (b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n", b"the container responded with 404 at /numbers"),
         (b"", b"closed the connection before the end"),
-        (b"SSH-2.0-OpenSSH_9.2\r\n\r\n", b"does not answer in HTTP"),
+        (b"SSH-2.0-OpenSSH_9.2\r\n\r\n", b"does not respond with HTTP"),
         (_PAGE + b"7\r\nup_", b"closed the connection before the end"),
     ):
         monkeypatch.setattr(Server, "answer", answer)

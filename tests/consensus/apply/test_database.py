@@ -402,7 +402,7 @@ def test_an_upgrade_switches_data_image_and_mount_at_once(site):
     # The node repeats a command whose answer it has not got.
     site.accepted(*[c.PassUpgradeCheck("db", upgrade, "fit")] * 2)
     assert site.runs == ("postgres:15", OLD_PATH, 0)
-    assert "other data" in site.refused(replace(site.make_finish(), source="another"))
+    assert "data was replaced" in site.refused(replace(site.make_finish(), source="another"))
     site.accepted(site.make_finish())
     assert (site.row.upgrade.stage, site.runs, site.confirmer) == ("completed", ("postgres:18", NEW_PATH, 1), "")
     assert find_present_data(site.state, site.row).major == 18

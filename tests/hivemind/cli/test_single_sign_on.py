@@ -57,7 +57,7 @@ def test_a_code_can_be_pasted(monkeypatch: pytest.MonkeyPatch) -> None:
     texts = iter((f" {ANSWER} ", "code=c", "state=ours&error=access_denied"))
     monkeypatch.setattr(click, "prompt", lambda *arguments, **options: next(texts))
     assert sign_on(FakeSession("company", "other"), "company", has_browser=False) == FINISH
-    for expected in ("expected the full text", "rejected the credentials: 'access_denied'"):
+    for expected in ("expected the full text", "rejected the login: 'access_denied'"):
         with pytest.raises(click.ClickException, match=expected):
             sign_on(FakeSession("company"), None, has_browser=False)
 
