@@ -394,7 +394,7 @@ async def _replace_data(
         cause=f"the restore to {when}",
         image=restored.image,
     )
-    kept = _describe_kept(call, data, "The data from before")
+    kept = _describe_kept(call, data, "The previous data")
     await call.propose(command)
     return f"Database {short(database.app)} restarts with the data of {when}{kept}"
 

@@ -318,7 +318,7 @@ async def _restored(
             cause = cause if can_undo(call.state) else ""
             await call.propose(BindVolume(volume.name, volume.node_id, node_id, done.engine_name, cause=cause))
     if not note and any(copy.id not in before for copy in list_kept_copies(call.state, volume)):
-        note = f"The data from before is kept {describe_keeping(call.state, volume)}"
+        note = f"The previous data is kept {describe_keeping(call.state, volume)}"
     return _done(call, volume.name, node_id, done, _join(message, note, remark))
 
 

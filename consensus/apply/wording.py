@@ -69,7 +69,6 @@ STANDARD = {
     "this one was used already; expected the next one": "this code was already used; wait for the next one",
     " got another value meanwhile": " was changed meanwhile",
     " has changed since; get it again": " was modified since it was read; read it again",
-    "needs the network between containers": "needs the overlay network",
 }
 """Phrases of version 0.6.0, and what replaces them from the level `STANDARD_TERMS` on.
 

@@ -53,7 +53,7 @@ async def test_a_tenants_operator_reads_a_private_repository_only_for_own_stacks
     assert (found["web_ports"], found["missing_variables"]) == ([{"service": "web", "port": 81}], ["A"])
     for more, expected in (
         ({"branch": "none"}, "has no branch none"),
-        ({"repository_secret": None}, "needs a login"),
+        ({"repository_secret": None}, "requires credentials"),
         ({"repository_secret": "none"}, "repository_secret: namespace 'shop' has no secret"),
         ({"path": "../a"}, "path: "),
         ({"repository_url": "file:///repository"}, "repository_url: expected a URL that begins with https://"),

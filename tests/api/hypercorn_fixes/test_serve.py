@@ -485,7 +485,7 @@ async def test_empty_binary_websocket_messages_are_accepted(world: Any) -> None:
             assert b"app_created" in await reader.until(b'"id"')
             server.shutdown.set()
             rest = await reader.to_end()
-            assert b"\x03\xe9the server shuts down" in rest
+            assert b"\x03\xe9the server is shutting down" in rest
 
 
 async def test_a_refused_websocket_gets_a_response_and_its_connection_is_closed(make_world: Any) -> None:

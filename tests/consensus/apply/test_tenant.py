@@ -234,6 +234,6 @@ def test_an_isolated_tenant_gets_no_access_to_nodes() -> None:
 
 
 def test_isolation_needs_a_node_that_enforces_it() -> None:
-    assert "isolation_level: hard needs the overlay network" in refused(
+    assert "isolation_level: hard needs the network" in refused(
         cluster(), c.UpdateTenant("red", isolation_level="hard")
     )

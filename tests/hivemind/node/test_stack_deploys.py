@@ -73,7 +73,7 @@ async def test_a_deploy_is_repeated_while_the_cluster_gives_no_answer(deploy):
     [
         (r"printf '\036no leader\n'; exit 75", "^deploy: no leader\n"),
         (r"printf 'detail\n\036bad file\n'; exit 1", "^deploy: bad file\n  detail$"),
-        ("printf 'half a line'; kill -9 $$", "exit code -9\n  half a line$"),
+        ("printf 'half a line'; kill -9 $$", "exited with code -9\n  half a line$"),
     ],
 )
 async def test_a_failure_has_its_reason(deploy, script, message):

@@ -60,5 +60,5 @@ async def test_an_order_holds_only_for_its_run_its_stage_and_its_boot(monkeypatc
 async def test_the_failure_of_a_command_has_its_output():
     assert await machine.run_command(["true"]) == ""
     assert await machine.run_command(["sh", "-c", "kill $$"]) == ""
-    assert (await machine.run_command(["sh", "-c", "echo busy >&2; exit 3"])).endswith("exit code 3: busy")
+    assert (await machine.run_command(["sh", "-c", "echo busy >&2; exit 3"])).endswith("exited with code 3: busy")
     assert "could not be started" in await machine.run_command(["/no/such/program"])

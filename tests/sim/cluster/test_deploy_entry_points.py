@@ -146,7 +146,7 @@ class Shop:
         # The child process starts in real time, while simulated minutes pass.
         run = wait_until(find_ended_run, 3000, "the end of the run", errors=(httpx2.HTTPError,), poll_s=5)
         self.output += run["message"]
-        if "exit code -9" in run["message"]:
+        if "exited with code -9" in run["message"]:
             raise Killed
         return 0 if run["status"] == "success" else Exit.CONFLICT if "superseded" in run["message"] else Exit.GENERAL
 

@@ -309,7 +309,7 @@ async def test_output_is_whole_only_with_its_mark(size: int, cut: int) -> None:
         return b"".join(unpack_dump(io.BytesIO(b"".join(stored))))
 
     assert await store(rows + mark[:cut], mark[cut:]) == rows
-    with pytest.raises(DumpFailed, match="cut off"):
+    with pytest.raises(DumpFailed, match="truncated"):
         await store(rows + mark[:cut])
 
 

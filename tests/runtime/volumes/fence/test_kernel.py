@@ -182,6 +182,6 @@ def test_no_other_network_than_the_containers_own_is_touched(replica):
     for foreign in ({"engine_id": "of-another-machine"}, {"pid": None}, {"pid": 2**30}):
         with pytest.raises(FenceError, match="does not see the process of db"):
             kernel.locate(replace(replica.container, **foreign))
-    with pytest.raises(FenceError, match="has ended"):
+    with pytest.raises(FenceError, match="has exited"):
         kernel.open(replica.container, kernel.locate(replica.container) + 1)
     assert not subprocess.run(["nft", "list", "ruleset"], check=True, capture_output=True).stdout
