@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+import threading
 from typing import Annotated, TypeVar
 
 import msgspec
@@ -51,20 +52,32 @@ def derive_passkey(passphrase: bytes) -> Passkey:
         raise sealing.KeyUnavailable(str(error)) from error
 
 
+class _Counter(threading.local):
+    """AES in counter mode. Creating a context takes longer than a small blob does, so each thread keeps one."""
+
+    def __init__(self, secret: bytes) -> None:
+        self._context = Cipher(algorithms.AES(secret), modes.CTR(bytes(_NONCE_BYTES))).encryptor()
+
+    def apply(self, nonce: bytes, data: bytes | memoryview) -> bytes:
+        """Encrypt or decrypt."""
+        self._context.reset_nonce(nonce)
+        return self._context.update(data)
+
+
 class Key:
     """`secret` has 32 bytes for AES, and the 16 bytes each of the MAC's k and r. Threads may share a key."""
 
     def __init__(self, secret: bytes) -> None:
         self._secret = secret
-        self._cipher, self._mac_cipher = algorithms.AES(secret[:32]), algorithms.AES(secret[32:48])
+        self._cipher, self._mac_cipher = _Counter(secret[:32]), _Counter(secret[32:48])
 
     def _find_mac_key(self, nonce: bytes) -> bytes:
         # The first block of the counter mode's key stream is the encrypted nonce.
-        return self._secret[48:] + Cipher(self._mac_cipher, modes.CTR(nonce)).encryptor().update(bytes(_NONCE_BYTES))
+        return self._secret[48:] + self._mac_cipher.apply(nonce, bytes(_NONCE_BYTES))
 
     def seal(self, plain: bytes | memoryview, nonce: bytes = b"") -> bytes:
         nonce = nonce or os.urandom(_NONCE_BYTES)
-        encrypted = Cipher(self._cipher, modes.CTR(nonce)).encryptor().update(plain)
+        encrypted = self._cipher.apply(nonce, plain)
         return b"".join((nonce, encrypted, Poly1305.generate_tag(self._find_mac_key(nonce), encrypted)))
 
     def open(self, sealed: bytes | memoryview) -> bytes:
@@ -76,7 +89,7 @@ class Key:
             Poly1305.verify_tag(self._find_mac_key(nonce), encrypted, bytes(sealed[-_NONCE_BYTES:]))
         except InvalidSignature:
             raise Corrupt from None
-        return Cipher(self._cipher, modes.CTR(nonce)).decryptor().update(encrypted)
+        return self._cipher.apply(nonce, encrypted)
 
     def seal_json(self, value: object) -> bytes:
         return self._seal_file(_COMPRESSED + zstandard.ZstdCompressor().compress(msgspec.json.encode(value)))
