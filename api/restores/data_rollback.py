@@ -11,6 +11,7 @@ from api.dispatch.call import Call
 from api.formats.compose.rollbacks import add_deletions, rely_on_mounted_data
 from api.formats.compose.settings_rollback import restore_settings
 from api.http.errors import Conflict, NotFound
+from api.restores.host_paths import keep_excluded
 from api.restores.submission import make_restore, read_local_contents, read_point
 from api.restores.values import put_settings
 from consensus.encoding.timestamp import format_utc
@@ -18,7 +19,7 @@ from consensus.model.restore import Restore, RestoreSource, VolumeRestore, make_
 from consensus.model.stack_contents import StackContents
 from consensus.model.stack_deploy import StackDeploy, make_deploy_id
 from consensus.queries.deploy_points import LocalPoint, find_local_point, list_undone_deploys
-from consensus.queries.stack_backups import list_uncovered
+from consensus.queries.stack_backups import get_stack_backup, list_uncovered
 from consensus.queries.stack_state import find_current_deploy
 from consensus.store.state import State
 
@@ -73,8 +74,11 @@ async def prepare_from_backup(call: Call, stack: str, point: str) -> Restore:
         kind="rollback",
         source=found.source,
         contents=found.contents,
-        volumes=found.volumes,
-        warnings=found.warnings,
+        volumes=keep_excluded(call.state, found.point, found.volumes),
+        warnings=(
+            *found.warnings,
+            *(f"{each.title} keeps its current data" for each in found.point.volumes if each.host_path),
+        ),
     )
 
 
@@ -104,5 +108,7 @@ def _warn(state: State, contents: StackContents, local: LocalPoint) -> Iterator[
     for name, _ in list_uncovered(state, contents.namespace):
         if name not in local.missing:
             yield f"{name} keeps its current data: it is not a local volume"
+    for path in sorted(get_stack_backup(state, contents.namespace).settings.included):
+        yield f"host path {path} keeps its current data"
     if local.spread_s:
         yield f"the snapshots were taken up to {math.ceil(local.spread_s)} s apart, so their last writes may not match"

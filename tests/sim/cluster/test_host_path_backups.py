@@ -158,6 +158,20 @@ def test_only_a_user_with_power_over_nodes_reads_or_writes_a_host_path(simulate,
     assert "include" not in shop.get_status("shop")["settings"]
 
 
+def test_a_rollback_with_data_from_a_backup_keeps_excluded_files_and_host_paths(simulate, tmp_path):
+    shop = Media(simulate(nodes=1), tmp_path)
+    shop.release(backup := {"include": [str(shop.path)], "exclude": ["uploads:/raw"]})
+    write(shop.locate("uploads"), {"logo": "one"})
+    shop.run("backup", "run")
+    time.sleep(2)
+    shop.release(backup, environment={"VERSION": "2"})
+    write(shop.locate("uploads"), {"logo": "two", "raw/film": "two"})
+    write(shop.path, {"a/photo": "two"})
+    assert f"{shop.path} keeps its current data" in shop.run("stack", "rollback", "shop", "--with-data")
+    (process,) = (each for each in shop.cluster.list_running() if each.volumes)
+    assert (read(process.volumes["/data"]), read(shop.path)) == ({"logo": "one", "raw/film": "two"}, {"a/photo": "two"})
+
+
 def test_a_restore_test_finds_damage_in_a_host_path(simulate, tmp_path):
     shop = Media(simulate(nodes=1), tmp_path)
     (shop.path / "video").write_bytes(os.urandom(100_000))
