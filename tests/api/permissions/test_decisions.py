@@ -90,7 +90,7 @@ def test_every_destination_has_somebody_who_is_responsible() -> None:
 
 
 def test_every_input_names_its_operations_its_writers_and_a_test() -> None:
-    tests = "".join(read_sources("tests/api", "tests/sim/deploys").values())
+    tests = "".join(read_sources("tests/api", "tests/sim/deploys", "tests/sim/cluster").values())
     for name, each in read_decisions()["inputs"].items():
         assert {"read_by", "written_by"} <= each.keys(), name
         assert "limitation" in each or f"def {each['test']}(" in tests or f'"{each["test"]}": (' in tests, name

@@ -1,4 +1,4 @@
-"""A daemon gets a large backup through a store that keeps failing, and sends little of it twice."""
+"""A large backup gets through a store that keeps failing, and little of it is sent twice."""
 
 from __future__ import annotations
 
@@ -7,22 +7,26 @@ import random
 import time
 
 import pytest
+import trio
 
-from tests.sim.cluster.test_backup_policy import Owner
-from tests.support.cluster import Cluster
+from consensus.model.recovery_point import PointRetention
+from runtime.backups.repository.repository import Repository
+from runtime.volumes.backups.location import S3Location
 from tests.support.faulty_s3 import FAULTS, serve_faulty_s3
-from tests.support.repositories import PASSPHRASE
+from tests.support.repositories import back_up, make_repository
 from tests.support.restic import describe_tree, run_restic
-from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.soak, pytest.mark.needs("restic")]
+pytestmark = [pytest.mark.soak, pytest.mark.needs("restic"), pytest.mark.timeout(3600)]
 MEGABYTES = int(os.environ.get("HIVEMIND_BACKUP_MB", "2000"))
 OUTAGE_S = float(os.environ.get("HIVEMIND_OUTAGE_SECONDS", "180"))
 
 
-@pytest.mark.timeout(3600)
 def test_failing_requests_an_outage_and_a_restart(tmp_path):
-    """The store allows no multipart upload at all, which is stricter than any limit on its parts."""
+    """The store has no multipart uploads, so no limit on their parts matters."""
+    key = trio.run(make_repository, tmp_path / "repository").key
+    (root := tmp_path / "volume").mkdir()
+    for number in range(MEGABYTES // 5):
+        (root / str(number)).write_bytes(os.urandom(5_000_000))
     rng, size, outage_ends_s = random.Random(0), MEGABYTES * 1e6, []
 
     def choose_fault(_method):
@@ -32,37 +36,25 @@ def test_failing_requests_an_outage_and_a_restart(tmp_path):
             return "down"
         return rng.choice(FAULTS) if rng.random() < 0.05 else ""
 
-    def get_status():
-        return cluster.get(1, "/backups/stacks/shop")
+    def start_daemon():
+        location = S3Location(server.target, "secret", has_worked=True)
+        return Repository(location, key, "first", tmp_path / "cache")
 
-    with serve_faulty_s3(tmp_path / "bucket") as server, Cluster(nodes=1, data_dir=tmp_path / "cluster") as cluster:
-        owner = Owner(cluster, tmp_path)
-        owner.deploy("shop", uploads=1)
-        root = owner.locate("uploads")
-        for number in range(MEGABYTES // 5):
-            (root / str(number)).write_bytes(os.urandom(5_000_000))
-        expected = describe_tree(root)
-        (tmp_path / "passphrase").write_text(PASSPHRASE)
-        (tmp_path / "key").write_text("secret")
-        place = ("s3://backups", "--passphrase-file", tmp_path / "passphrase", "--s3-endpoint", server.target.endpoint)
-        place += ("--s3-access-key-id", "id", "--s3-secret-key-file", tmp_path / "key")
-        owner.run("backup", "init", *place, "--verify-schedule", "off")
+    async def run():
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(back_up, start_daemon(), "shop", {"data": root})
+            while server.received_bytes < 0.7 * size:  # noqa: ASYNC110
+                await trio.sleep(0.01)
+            nursery.cancel_scope.cancel()
+        await (repository := start_daemon()).prune("shop", PointRetention(), before_s=time.time() + 1)
+        point = await back_up(repository, "shop", {"data": root})
+        await repository.restore_files(point, point.volumes[0], tmp_path / "copy")
+
+    (tmp_path / "copy").mkdir()
+    with serve_faulty_s3(tmp_path / "repository") as server:
         server.choose_fault = choose_fault
-        owner.run("backup", "run", "shop", "--detach")
-        wait_until(lambda: server.received_bytes > 0.7 * size, 1200, "most of the upload")
-        assert get_status()["last"] is None, "the first attempt did not outlast the outage"
-        cluster.node(1).kill9()
-        cluster.node(1).start()
-        cluster.wait_ready([1])
-        wait_until(lambda: get_status()["last_good_point"], 1200, "the automatic retry", poll_s=2)
-        print(f"sent {server.received_bytes / size:.3f} times the data")
-        assert server.received_bytes <= 1.1 * size
-        for file in list(root.iterdir()):
-            file.unlink()
-        owner.run("backup", "restore", "shop", "--detach")
-        wait_until(lambda: cluster.get(1, "/stacks/shop/restores/1")["is_final"], 1200, "the restore", poll_s=2)
-        assert cluster.get(1, "/stacks/shop/restores/1")["status"] == "succeeded"
-        (restored,) = {each.parent for each in (tmp_path / "cluster").glob("**/hivemind-*-uploads-IN-*/**/0")}
-        assert describe_tree(restored) == expected
-    (folder,) = (tmp_path / "bucket").glob("clusters/*/restic/shop")
-    assert "no errors" in run_restic(folder, "check", "--read-data")
+        trio.run(run)
+    print(f"sent {server.received_bytes / size:.3f} times the data")
+    assert server.received_bytes <= 1.1 * size
+    assert describe_tree(tmp_path / "copy") == describe_tree(root)
+    assert "no errors" in run_restic(tmp_path / "repository/clusters/first/restic/shop", "check", "--read-data")
