@@ -214,15 +214,15 @@ class Agent:
             self._tasks is not None and task_id in self._tasks
         )
 
-    def _may_write_together(self, task_id: str, other_id: str) -> bool:
-        """Whether the task's container may start to write to its volumes while the other's may still write to them."""
+    def _is_contested(self, task_id: str, other_id: str) -> bool | None:
+        """Whether the task's container must not write to its volumes while the other's may; None if one is unknown."""
         state, task_id, other_id = self._fsm.state, labels.replica_of(task_id), labels.replica_of(other_id)
         if task_id == other_id:
-            return True
+            return False
         task, other = state.tasks.get(task_id), state.tasks.get(other_id)
         if other is not None and other.wanted and not follows_when_ready(state):
-            return True
-        return task is not None and other is not None and not find_contested_volume(state, task, other)
+            return False
+        return None if task is None or other is None else bool(find_contested_volume(state, task, other))
 
     async def _wait_before_stop(self, task_id: str) -> None:
         if not self._dismissed:
@@ -288,7 +288,7 @@ class Agent:
         self._fsm.on_write(self._note_written)
         try:
             async with trio.open_nursery() as nursery:
-                turns = VolumeTurns(self._may_write_together)
+                turns = VolumeTurns(self._is_contested)
                 tasks = self._tasks = TaskDriver(
                     nursery, self._operations, self._prober, self._reporter, turns, self._wait_before_stop
                 )

@@ -31,10 +31,15 @@ class Writer(Protocol):
 
 
 class VolumeTurns:
-    """`may_write_together(task_id, other_id)`: whether the task may start to write while the other may still write."""
+    """`is_contested(task_id, other_id)`: whether the task must not start to write while the other may still write; None
+    if the cluster does not know both.
 
-    def __init__(self, may_write_together: Callable[[str, str], bool]) -> None:
-        self._may_write_together = may_write_together
+    Known tasks take turns even if the volume has got other data between their starts, as by an undo: clients would
+    otherwise reach two databases with different contents.
+    """
+
+    def __init__(self, is_contested: Callable[[str, str], bool | None]) -> None:
+        self._is_contested = is_contested
 
     def before(self, task: Writer, others: Iterable[Writer]) -> Writer | None:
         """One of `others` that must end before the container of `task` may start; None if there is none.
@@ -46,10 +51,12 @@ class VolumeTurns:
         for other in sorted(others, key=lambda other: other.wanted):
             if other.task_id == task.task_id:
                 continue
-            if other.container is None or other.container.writes.isdisjoint(task.container.writes):
+            if other.container is None or not other.container.writes:
                 continue
             # The outstanding operation on a container that does not run may be its start.
-            may_write = other.container.status in ALIVE or not other.idle
-            if may_write and not self._may_write_together(task.task_id, other.task_id):
+            if other.container.status not in ALIVE and other.idle:
+                continue
+            is_contested = self._is_contested(task.task_id, other.task_id)
+            if is_contested or (is_contested is None and not other.container.writes.isdisjoint(task.container.writes)):
                 return other
         return None

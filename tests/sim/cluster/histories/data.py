@@ -58,7 +58,7 @@ class Ledger:
 
     def write(self, db: Container) -> None:
         """Append a row, and acknowledge it. Nothing is acknowledged if the volume was deleted."""
-        if _is_given_up(self._record, db):
+        if _is_deleted(self._record, db) or _is_left_behind(self._record, db):
             return
         self.read(db)
         row = len(self._acknowledged_s)
@@ -115,19 +115,19 @@ def check_writers(record: Record, writers: list[Container]) -> None:
     for position, db in enumerate(writers):
         for other in writers[:position]:
             has_same_name = (db.namespace, db.volume) == (other.namespace, other.volume)
-            is_same_volume = has_same_name and not _is_given_up(record, other)
+            is_same_volume = has_same_name and not _is_left_behind(record, other)
             if is_same_volume or db.process.volumes["/data"] == other.process.volumes["/data"]:
                 message = f"{other} and {db} both write to volume {db.volume}"
                 record.fail("one-writer", message, since_s=db.started_s, container=db)
 
 
-def _is_given_up(record: Record, db: Container) -> bool:
-    """Return whether a person has given up the data under a database that runs on. Its successor has other data.
+def _is_deleted(record: Record, db: Container) -> bool:
+    """Return whether a person has forced the deletion of the volume under the database."""
+    return any(each.name == "volume-rm" for each in record.list_operations(Effect.STOPS, db.started_s))
 
-    That is so after a forced deletion, and after a restore that has warned of the unreachable node, until that is back.
-    """
-    if any(each.name == "volume-rm" for each in record.list_operations(Effect.STOPS, db.started_s)):
-        return True
+
+def _is_left_behind(record: Record, db: Container) -> bool:
+    """Return whether a restore has warned that it cannot stop the database, whose node is unreachable."""
     faults = record.list_operations(Effect.LOSES_NODE, trio.current_time() - _RETURN_S)
     return any(
         f"may still write to the replaced data of volume {db.volume};" in warning

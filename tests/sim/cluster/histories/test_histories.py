@@ -37,6 +37,7 @@ REGRESSIONS = [
     "1 pooled+; deploy secret; until migrating; restart",
     "1 plain+; restart",
     "1 plain; volume-rm force; deploy db",
+    "1 plain; restore; settle; volume-undo",
     "3 plain; isolate data; wait 15; restore; wait 10",
 ]
 SEEDS = [pytest.param(9, marks=pytest.mark.soak), 12]
