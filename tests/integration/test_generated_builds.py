@@ -25,7 +25,7 @@ _SERVER = f"FROM {BUSYBOX_IMAGE}\nARG WORD\nRUN echo $WORD > /www/index.html\nEX
 def site(docker_host, tmp_path_factory) -> Iterator[Site]:
     EngineApi(docker_host).load_image(nginx_archive())
     with open_site(docker_host, tmp_path_factory.mktemp("site")) as opened:
-        run(opened, "config", "set", "builds.static_image", NGINX_IMAGE)
+        opened.ask("PUT", "/config/builds.static_image", {"value": NGINX_IMAGE})
         yield opened
 
 
@@ -130,7 +130,7 @@ def test_a_generated_project_deploys_and_an_edit_reinstalls_nothing(site, docker
         tmp_path, framework, manager
     )
     EngineApi(docker_host).load_image(project.image)
-    run(site, "config", "set", f"builds.{project.language}_image", project.name)
+    site.ask("PUT", f"/config/builds.{project.language}_image", {"value": project.name})
     monkeypatch.chdir(project.folder)
 
     assert not is_cached(run(site, "stack", "deploy", case), project.install)
