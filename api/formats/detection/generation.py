@@ -20,7 +20,8 @@ from api.formats.detection.recipe import Inputs, Recipe, make_command, parse_por
 from consensus.model.build_settings import BuildSettings
 from consensus.model.secret_references import REFERENCE
 
-_PYTHON_FILES = (*python_install.MANIFESTS, "manage.py", "main.py", "app.py", "server.py")
+_PYTHON_PROJECTS = (*python_install.MANIFESTS, "manage.py")
+_PYTHON_SCRIPTS = ("main.py", "app.py", "server.py")
 _OTHER_LANGUAGES = {
     "go.mod": "Go",
     "Cargo.toml": "Rust",
@@ -53,7 +54,10 @@ class Generated(Struct, frozen=True, kw_only=True):
 
 def is_application(folder: Folder) -> bool:
     """Return whether `generate_project` has a way to build the folder, if its files are complete."""
-    return bool(folder.find(*dockerfile.NAMES, "package.json", *_PYTHON_FILES) or static.find_root(folder))
+    return bool(
+        folder.find(*dockerfile.NAMES, "package.json", "Procfile", *_PYTHON_PROJECTS, *_PYTHON_SCRIPTS)
+        or static.find_root(folder)
+    )
 
 
 def generate_project(
@@ -121,7 +125,11 @@ def _choose_recipe(folder: Folder, inputs: Inputs) -> Recipe:
         return dockerfile.describe_dockerfile(folder, name, inputs)
     names = folder.list_names()
     foreign = [(name, language) for end, language in _OTHER_LANGUAGES.items() for name in names if name.endswith(end)]
-    detectors = [describe_python] * bool(folder.find(*_PYTHON_FILES)) + [describe_node] * folder.has("package.json")
+    has_package, commands = folder.has("package.json"), "\n".join(inputs.processes.values())
+    # Beside package.json, a lone script is only a tool.
+    has_script = folder.find(*_PYTHON_SCRIPTS) or re.search(r"^(python3?|gunicorn|uvicorn)\b", commands, re.MULTILINE)
+    is_python = folder.find(*_PYTHON_PROJECTS) or (has_script and not has_package)
+    detectors = [describe_python] * bool(is_python) + [describe_node] * has_package
     if re.match(r"(\w+=\S*\s+)*(node|npm|npx|yarn|pnpm|bun)\b", inputs.processes.get(WEB, "")):
         detectors.reverse()
     errors = []

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from api.formats.detection.folder import DetectionError, Folder
 from api.formats.detection.procfile import RELEASE, WEB, has_only_workers
-from api.formats.detection.python_install import choose_version, install_with_pip, plan_installation
+from api.formats.detection.python_install import MANIFESTS, choose_version, install_with_pip, plan_installation
 from api.formats.detection.recipe import (
     COPY_ALL,
     Inputs,
@@ -125,7 +125,7 @@ def _find_django(folder: Folder, inputs: Inputs) -> _Server | None:
             command += f" {flag} {place}" if place else ""
     # `startproject` lists no requirements, but names its version.
     made_by = re.search(r"using Django (\d+\.\d+)", settings)
-    has_list = folder.find("requirements.txt", "requirements", "pyproject.toml", "Pipfile", "setup.py")
+    has_list = folder.find(*MANIFESTS)
     warnings = []
     if re.search(r"^ALLOWED_HOSTS *= *\[\]", settings, re.MULTILINE):
         warnings.append("ALLOWED_HOSTS is empty in the Django settings, so requests for your domain get status 400")

@@ -14,8 +14,8 @@ from msgspec import Struct
 from api.formats.detection.folder import DetectionError, Folder
 from api.formats.detection.recipe import COPY_ALL, copy_files, is_plain_path, read_version_file
 
-MANIFESTS = ("requirements.txt", "pyproject.toml", "Pipfile", "setup.py")
 _REQUIREMENTS = ("requirements.txt", "requirements/production.txt", "requirements/prod.txt", "requirements/base.txt")
+MANIFESTS = (*_REQUIREMENTS, "pyproject.toml", "Pipfile", "setup.py")
 _MINORS = (13, 14, 12, 11, 10, 9, 8)
 """Of Python 3, in the order of preference."""
 _MANAGERS = {

@@ -164,6 +164,8 @@ def requires(text):
     ("files", "image"),
     [
         (SERVER, "node:24-slim"),
+        ({**SERVER, "main.py": ""}, "node:24-slim"),
+        ({"bot.py": "", "Procfile": "worker: python bot.py"}, "python:3.13-slim"),
         ({**engines("18"), ".nvmrc": "# ours\nv20.11.1\n"}, "node:20.11.1-slim"),
         ({**SERVER, ".nvmrc": "lts/iron"}, "node:20-slim"),
         ({**SERVER, ".node-version": "22\n"}, "node:22-slim"),
