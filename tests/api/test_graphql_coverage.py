@@ -108,6 +108,7 @@ WITHOUT = {
     "GET /operations": "its items are derived, and have no identity",
     "GET /stacks/{stack_name}/settings": "they are encrypted, and need a request of their own",
     "GET /stacks/{stack_name}/variables": "they are encrypted, and their stack need not exist",
+    "GET /stacks/{stack_name}/availability": "its stack need not exist",
     "GET /stacks/{stack_name}/restores": "its stack need not exist",
     "GET /stacks/{stack_name}/restores/{number}": "its stack need not exist",
     "GET /stacks/{stack_name}/deploys/{number}": "its logs need a further permission; stack.deploys has its result",

@@ -8,9 +8,7 @@ from ipaddress import ip_network
 import pytest
 
 from api.formats.detection.inspection import describe_checkout
-from consensus.commands import CreateUser
 from consensus.model.build_settings import BuildSettings
-from consensus.model.user import Role
 from runtime.user_urls import UserUrls
 from tests.api import conftest
 from tests.api.conftest import Client
@@ -30,9 +28,8 @@ def git(tmp_path, monkeypatch) -> Iterator[GitServer]:
 
 @pytest.mark.slow
 async def test_a_tenants_operator_reads_a_private_repository_only_for_own_stacks(git, world, admin):
-    await admin.send("POST", "/tenants", {"id": "team", "namespaces": ["shop"]})
-    await world.propose(CreateUser(user=conftest.user("tom", Role.VIEWER)))
-    member = {"username": "tom", "role": "operator"}
+    await admin.send("POST", "/tenants", {"name": "team", "namespaces": ["shop"]})
+    member = {"username": "tom", "password": "tom-password", "role": "operator"}
     assert (await admin.send("POST", "/tenants/team/members", member))[0] < 300
     tom, vera = Client(world, await world.login("tom")), Client(world, await world.login("vera"))
     await tom.send("POST", "/security/secrets/create", {"name": "git", "namespace": "shop", "value": "ann:secret\n"})

@@ -56,7 +56,7 @@ async def test_a_preview_gets_added_services_but_no_variable_or_domain_of_produc
     }
     await shop.must("PATCH", SETTINGS, {"services": {"web": web, "cache": {"spec": cache}}})
     await shop.send(github())
-    assert await admin.get("/stacks/shop-pr-7/variables") == {"variables": {}}
+    assert (await admin.get("/stacks/shop-pr-7/variables"))["variables"] == {}
     await shop.must("PUT", "/stacks/shop-pr-7", {"compose": PROJECT})
     web, cache = (shop.state.apps[f"shop-pr-7/{name}"].spec for name in ("web", "cache"))
     assert (web.env, web.secrets, cache.env, "shop-pr-7/rows" in shop.state.volumes) == ({}, [], {}, True)

@@ -64,7 +64,6 @@ def test_a_repository_is_read_before_it_is_deployed(site, page):
     with page.expect_download() as download:
         click(page, "Download Dockerfile")
     assert "FROM nginx:stable-alpine" in download.value.path().read_text()
-    page.screenshot(path="/tmp/build-gen/a.png", full_page=True)
 
     fill(page, {"Folder": "api"})
     click(page, "Continue")
@@ -73,8 +72,6 @@ def test_a_repository_is_read_before_it_is_deployed(site, page):
     expect(page.get_by_label("Domain", exact=True)).to_have_value("shop.apps.test")
     expect(page.get_by_label("Variables", exact=True)).to_have_value("API_TOKEN=\nTITLE=\nUNUSED=")
     fill(page, {"Port": "4000", "Variables": 'API_TOKEN=s3cret-token\nTITLE="a b"\nUNUSED='})
-    page.set_viewport_size({"width": 390, "height": 800})
-    page.screenshot(path="/tmp/build-gen/b.png", full_page=True)
     click(page, "Deploy")
     expect(page.locator("header.page")).to_contain_text("is running", timeout=RUN_MS)
     env = site.get_app("shop", "web")["env"]
@@ -102,7 +99,6 @@ def test_a_compose_file_and_an_image_are_offered_a_url(site, page):
     fill(page, {"Name": "pasted"})
     click(page, "Deploy")
     expect(page.get_by_role("alert")).to_contain_text("already exists")
-    page.screenshot(path="/tmp/build-gen/c.png", full_page=True)
     fill(page, {"Name": "single"})
     click(page, "Deploy")
     page.wait_for_url("**/stacks/single")

@@ -130,6 +130,7 @@ def test_a_generated_project_deploys_and_an_edit_reinstalls_nothing(site, docker
         tmp_path, framework, manager
     )
     EngineApi(docker_host).load_image(project.image)
+    assert EngineApi(docker_host).has_image(project.name)
     site.ask("PUT", f"/config/builds.{project.language}_image", {"value": project.name})
     monkeypatch.chdir(project.folder)
 

@@ -84,7 +84,7 @@ def make_node_project(work: Path, framework: str, manager: str) -> Project:
     sources = {str(path)[1:]: path.resolve() for path in (*libraries([node]), *needed)}
     sources |= {"usr/local/bin": work / "links", "usr/local/lib/node_modules/npm": npm.parents[1], "cache": cache}
     offline = {**locate("/cache"), **settings, "npm_config_offline": "true"}
-    name = f"node-{framework}-{manager}"
+    name = f"node:{framework}-{manager}"
     image = assemble(name, sources, writable="cache", Env=[_PATH, *map("=".join, offline.items())])
     page, text = _PAGES[framework]
     install = "npm ci" if manager == "npm" else f"{manager} install"
@@ -117,7 +117,7 @@ def make_python_project(work: Path, framework: str, manager: str) -> Project:
     (work / "python").symlink_to("/usr/bin/python3")
     sources = {".": unpack_package("bookworm", "python3-venv"), "usr/local/bin/python": work / "python", "cache": cache}
     offline = ["PIP_NO_INDEX=1", "PIP_FIND_LINKS=/cache/wheels", "UV_OFFLINE=1", "UV_CACHE_DIR=/cache/uv"]
-    name = f"python-{framework}-{manager}"
+    name = f"python:{framework}-{manager}"
     return Project(
         folder=folder,
         language="python",

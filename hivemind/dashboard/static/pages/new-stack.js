@@ -9,7 +9,7 @@ import { ImageForm } from "./new-stack/image.js";
 
 /** The forms show their own commands. @type {import("../parts/page.js").Tab[]} */
 const TABS = [
-  { path: "", name: "Git repository", needs: "POST /cicd/pipelines", show: GitForm },
+  { path: "", name: "Git", needs: "POST /cicd/pipelines", show: GitForm },
   { path: "compose", name: "Compose file", needs: "POST /deploy", show: () => html`<${ComposeForm} stack="" />` },
   { path: "image", name: "Image", needs: "POST /deploy", show: ImageForm },
   { path: "template", name: "Template", needs: "GET /catalog/templates", show: Templates, command: ["catalog", "search"] },
