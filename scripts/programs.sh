@@ -59,6 +59,9 @@ full postgres18 postgresql=18 postgres
 soak postgres14 postgresql=14 postgres
 soak traefik traefik=3.7
 soak garage garage=2.2
+soak minio minio-server minio
+soak mc minio-client mc
+soak rclone rclone
 soak compose docker-compose=5.5
 '
 
