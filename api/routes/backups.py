@@ -42,7 +42,7 @@ from runtime.backups.capture.services import PROGRESS, Progress, Step
 from runtime.backups.presence import check_presence
 from runtime.backups.repository.errors import PointPinned
 from runtime.backups.repository.repository import Repository
-from runtime.databases.repository_archive import remove_stack_wal
+from runtime.backups.repository.wal import remove_stack_wal
 from runtime.volumes.results import VolumeError
 
 _CHECK = Parameter("check", Kind.BOOLEAN, "look for each last good backup in the repository now")

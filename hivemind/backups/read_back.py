@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import hashlib
 from bisect import bisect_right
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
 
 import trio
@@ -16,8 +16,11 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus.model.database import ARCHIVE_PERIOD_S
+from consensus.model.image_pin import images_of
 from consensus.model.namespace import qualified
 from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
+from consensus.model.stack_contents import StackContents
+from consensus.queries.backup_images import list_outside_images
 from consensus.queries.stack_backups import archives_wal
 from consensus.store.state import State
 from hivemind.recovery import saved_states
@@ -27,9 +30,13 @@ from runtime.backups.repository.repository import Repository
 from runtime.databases.catalog import Catalog, Chunk, Entry
 from runtime.databases.repository_archive import RepositoryArchive
 from runtime.databases.verification import verify_archive
+from runtime.engine.errors import EngineError
 from runtime.volumes.results import VolumeError
 
+IsInRegistry = Callable[[str, str], Awaitable[bool]]
+"""Takes an image and the namespace whose credentials to use. Raises EngineError."""
 _POLL_S = 5.0
+_REGISTRY_TIMEOUT_S = 60.0
 
 
 class Selection(Struct, frozen=True):
@@ -156,6 +163,28 @@ async def _wait_for_wal(archive: RepositoryArchive, volume: str) -> set[Chunk]:
             raise RepositoryDamaged(f"volume {volume}: the repository has no WAL that follows a backup of it")
         await trio.sleep(_POLL_S)
     return chunks
+
+
+async def ask_registries(point: RecoveryPoint, contents: StackContents, is_in_registry: IsInRegistry) -> list[str]:
+    """Check the images that the point does not store, and return a sentence for each that cannot be confirmed.
+
+    Raises RepositoryDamaged if a registry has dropped one.
+    """
+    doubts, stored = [], {each.name for each in point.engine_images}
+    for image in (each for each in list_outside_images(contents) if each not in stored):
+        if all(spec.pull_policy == "never" for spec in contents.workloads if image in images_of(spec)):
+            doubts.append(f"image {image} is not in the recovery point, and is never pulled")
+            continue
+        try:
+            with trio.fail_after(_REGISTRY_TIMEOUT_S):
+                is_found = await is_in_registry(image, point.name)
+        except (EngineError, trio.TooSlowError) as error:
+            reason = str(error) or "no response"
+            doubts.append(f"image {image} is not in the recovery point, and its registry cannot be asked: {reason}")
+        else:
+            if not is_found:
+                raise RepositoryDamaged(f"image {image} is neither in the recovery point nor in its registry")
+    return doubts
 
 
 async def read_cluster_state(repository: Repository) -> None:

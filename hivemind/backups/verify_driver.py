@@ -20,6 +20,7 @@ from consensus.queries.verify_budget import compute_limit_bytes
 from consensus.replica.attempts import insist, try_command
 from consensus.replica.proposer import Proposer
 from consensus.store import lookups
+from hivemind.backups.read_back import IsInRegistry
 from hivemind.backups.verify_run import VerifyRun
 from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
@@ -33,9 +34,12 @@ _INTERRUPTED = RestoreTestResult("skipped", "the leader restarted or changed dur
 
 
 class VerifyDriver:
-    """`proposer` submits to this node's Raft only."""
+    """`proposer` submits to this node's Raft only. `is_in_registry` is None for an engine without images."""
 
-    def __init__(self, services: Services, proposer: Proposer, raft: RaftView) -> None:
+    def __init__(
+        self, services: Services, proposer: Proposer, raft: RaftView, is_in_registry: IsInRegistry | None
+    ) -> None:
+        self._is_in_registry = is_in_registry
         self._services = services
         self._fsm = services.deps.replica
         self._proposer = proposer
@@ -78,7 +82,9 @@ class VerifyDriver:
         if not (name := get_stack_backup(self._fsm.state, stack).tests.namespace):
             return
         try:
-            run = VerifyRun(self._services, self._proposer, Clone(namespace=name, source=stack, is_test=True))
+            run = VerifyRun(
+                self._services, self._proposer, self._is_in_registry, Clone(namespace=name, source=stack, is_test=True)
+            )
             result = await run.run(wanted, None if is_requested else compute_limit_bytes(self._fsm.state, row, now_s))
         except Exception as error:
             contain(f"restore test of stack {stack}", error)

@@ -28,7 +28,7 @@ from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from consensus.store.tables import list_keys
 from hivemind.backups.presets import find_dump, is_database
-from hivemind.backups.read_back import ReadBack, read_cluster_state, select_objects
+from hivemind.backups.read_back import IsInRegistry, ReadBack, ask_registries, read_cluster_state, select_objects
 from hivemind.backups.verify_plan import MEMORY_RESERVE_BYTES, Needs, NoRoom, plan_test
 from runtime.backups.opening import Repositories
 from runtime.backups.repository.errors import RepositoryDamaged
@@ -50,7 +50,10 @@ _LONGEST_START_S = 1800.0
 class VerifyRun:
     """The caller deletes the clone afterwards."""
 
-    def __init__(self, services: Services, proposer: Proposer, clone: Clone) -> None:
+    def __init__(
+        self, services: Services, proposer: Proposer, is_in_registry: IsInRegistry | None, clone: Clone
+    ) -> None:
+        self._is_in_registry = is_in_registry
         self._proposer = proposer
         self._services = services
         self._deps = services.deps
@@ -101,6 +104,12 @@ class VerifyRun:
         if result.status in ("passed", "data_verified"):
             await reader.read_rest(chosen.names)
             await self._check_state(repository)
+            if self._is_in_registry and (
+                doubts := await ask_registries(found.point, found.contents, self._is_in_registry)
+            ):
+                result = replace(
+                    result, status="data_verified", message="; ".join(filter(None, (result.message, *doubts)))
+                )
         return replace(result, total_bytes=total_bytes)
 
     async def _check_state(self, repository: Repository) -> None:

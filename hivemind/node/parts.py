@@ -59,6 +59,7 @@ from membership import Membership
 from runtime.addresses.listeners import AddressChanges
 from runtime.agent_config import AgentConfig, starts_for
 from runtime.backups.images import load_images, store_images
+from runtime.engine.docker.engine import DockerEngine
 from runtime.gateway.client import ContainerGateway
 from runtime.outgoing_tls import PRIVATE_CAS, PrivateCas
 from runtime.proxy.sync import sync_proxies
@@ -203,7 +204,12 @@ class Parts:
             ),
             lambda: sync_proxies(core.nodes, core.fsm.state),
         )
-        self._verify_driver = VerifyDriver(self.api.services, core.leader_proposer, LeaderRaft(core.raft))
+        self._verify_driver = VerifyDriver(
+            self.api.services,
+            core.leader_proposer,
+            LeaderRaft(core.raft),
+            self.images.pulls.is_in_registry if isinstance(core.engine, DockerEngine) else None,
+        )
         self._deploy_driver = DeployDriver(
             self.api.services, core.leader_proposer, LeaderRaft(core.raft), LastLines(self.containers.gateway)
         )

@@ -26,8 +26,9 @@ from runtime.backups.repository.errors import PointPinned, RepositoryDamaged
 from runtime.backups.repository.image_blobs import BlobFolder
 from runtime.backups.repository.manifests import PointListing
 from runtime.backups.repository.repository import PROBE_PREFIX, Repository
-from runtime.databases.catalog import Catalog, Chunk, Damage, Entry, History
-from runtime.databases.repository_archive import RepositoryArchive, list_archived_volumes, remove_stack_wal
+from runtime.backups.repository.wal import WAL, list_snapshots, remove_stack_wal, select_bases
+from runtime.databases.catalog import Catalog, Chunk, Damage, Entry, History, parse_damage, parse_entry
+from runtime.volumes.backups.names import BackupName
 from runtime.volumes.backups.store import StoreError
 
 _KEEP_ALL = PointRetention(last=sys.maxsize)
@@ -154,34 +155,48 @@ class _ClusterPrune:
         return policy.settings.keep, ""
 
     async def _prune_wal(self, stack: str) -> None:
-        for volume in await list_archived_volumes(self.repository, stack):
-            archive = RepositoryArchive(self.repository, stack, volume, [self.repository.incarnation])
+        for volume in await self.repository.open_folder(WAL, stack).list_folders():
+            # In this order, no base is listed without its recovery point.
+            names = await (folder := self.repository.open_folder(WAL, stack, volume)).list_sizes()
+            bases = select_bases(list_snapshots(await self._list_intact(stack), volume))
             lines = {each.line for each in list_live_copies(self.state, qualified(stack, volume))}
-            catalog = await archive.read_catalog()
-            await archive.remove(await trio.to_thread.run_sync(_list_expired_wal, catalog, lines, self._saved_s))
+            await folder.remove_many(
+                await trio.to_thread.run_sync(list_expired_wal, names, bases, lines, self._saved_s)
+            )
+
+    async def _list_intact(self, stack: str | None) -> list[RecoveryPoint]:
+        listing = await self.repository.list_points(stack, self.repository.incarnation)
+        if listing.problems:
+            raise RepositoryDamaged(f"an unreadable recovery point may need them: {listing.problems[0]}")
+        return listing.points
 
     async def prune_shared(self, earlier: Sequence[RecoveryPoint]) -> PruneResult:
         """`earlier` are the recovery points from before this prune."""
         repository = self.repository
         try:
-            listing = await repository.list_points(incarnation=repository.incarnation)
-            if listing.problems:
-                raise RepositoryDamaged(f"an unreadable recovery point may need them: {listing.problems[0]}")
+            points = await self._list_intact(None)
             # A blob that no point has ever had may be one that a running backup has just uploaded.
             unused = {digest for point in earlier for digest in point.image_blobs}
-            needed = {digest for point in listing.points for digest in point.image_blobs}
+            needed = {digest for point in points for digest in point.image_blobs}
             versions = (each for row in self.state.cluster_images.values() for each in row.versions)
             needed.update(digest for each in versions for digest in each.blobs)
             await (await BlobFolder.open(repository)).remove(unused, needed)
-            await saved_states.prune_states(repository, [point.at_s for point in listing.points])
+            await saved_states.prune_states(repository, [point.at_s for point in points])
         except StoreError as error:
             message = f"old cluster states and images were not deleted: {error}"
             return PruneResult(cluster=repository.incarnation, message=message, has_failed=True)
         return PruneResult(cluster=repository.incarnation)
 
 
-def _list_expired_wal(catalog: Catalog, lines: Collection[str], saved_s: float) -> list[Entry | Damage]:
-    """A history that may be the present one keeps its WAL even without a base backup, which may be on its way."""
+def list_expired_wal(
+    names: Collection[str], bases: Sequence[BackupName], lines: Collection[str], saved_s: float
+) -> list[str]:
+    """Return the objects of one volume that no base backup needs. `lines` are those of its data at `saved_s`.
+
+    A history that may be the present one keeps its WAL even without a base backup, which may be on its way.
+    """
+    damaged = (each.entry for each in filter(None, map(parse_damage, names)))
+    catalog = Catalog(filter(None, map(parse_entry, names)), bases, damaged)
     expired: list[Entry | Damage] = []
     for history in catalog.histories:
         chunks = (each for each in catalog.list_entries(history) if isinstance(each, Chunk))
@@ -191,4 +206,4 @@ def _list_expired_wal(catalog: Catalog, lines: Collection[str], saved_s: float) 
         )
         listed = catalog.list_expired(History(history.owner, "", "") if has_ended else history)
         expired += (each for each in listed if (each.entry if isinstance(each, Damage) else each).history == history)
-    return expired
+    return [each.name for each in expired]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import asynccontextmanager
 
@@ -12,19 +11,15 @@ from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
 from consensus.store.state import State
 from runtime.backups.opening import Repositories
 from runtime.backups.repository.errors import ObjectLost, RepositoryDamaged
-from runtime.backups.repository.names import mark_owner, name_base
+from runtime.backups.repository.names import mark_owner
 from runtime.backups.repository.repository import Repository
+from runtime.backups.repository.wal import WAL, list_snapshots, select_bases
 from runtime.databases.archive import ObjectDamaged, WalArchive
 from runtime.databases.catalog import Damage, Entry, parse_entry
 from runtime.volumes.backups.names import BackupName
 from runtime.volumes.backups.store import BackupStore, StoreError
 from runtime.volumes.backups.volume_backups import VolumeBackups
 from runtime.volumes.results import ArchiveRefused, BackupMissing, BackupStoreFailed, StoredBackup
-
-_FOLDER = "wal"
-WINDOW_S = 7 * 86400.0
-"""Older points are no base backups, or the oldest monthly point would keep all WAL since."""
-_FEWEST_BASES = 2
 
 
 class RepositoryArchive(WalArchive):
@@ -49,7 +44,7 @@ class RepositoryArchive(WalArchive):
 
     def _open_store(self, owner: str) -> BackupStore:
         incarnation = next((each for each in self._incarnations or () if mark_owner(each) == owner), None)
-        return self._repository.open_folder(_FOLDER, self._stack, self._volume, incarnation=incarnation)
+        return self._repository.open_folder(WAL, self._stack, self._volume, incarnation=incarnation)
 
     async def _list_objects(self) -> list[StoredBackup]:
         owners = map(mark_owner, await self._list_incarnations())
@@ -62,20 +57,13 @@ class RepositoryArchive(WalArchive):
     async def _list_snapshots(self) -> list[tuple[RecoveryPoint, VolumeEntry]]:
         """Newest first for each incarnation."""
         return [
-            (point, entry)
-            for incarnation in await self._list_incarnations()
-            for point in (await self._repository.list_points(self._stack, incarnation)).points
-            for entry in point.volumes
-            if entry.name == self._volume and entry.consistency == "snapshot"
+            snapshot
+            for each in await self._list_incarnations()
+            for snapshot in list_snapshots((await self._repository.list_points(self._stack, each)).points, self._volume)
         ]
 
     async def list_backups(self) -> list[BackupName]:
-        lines: dict[tuple[str, str], list[BackupName]] = defaultdict(list)
-        for point, entry in await self._list_snapshots():
-            newer = lines[point.incarnation, entry.line]
-            if len(newer) < _FEWEST_BASES or point.at_s >= newer[0].began_s - WINDOW_S:
-                newer.append(name_base(point, entry))
-        return [name for names in lines.values() for name in names]
+        return select_bases(await self._list_snapshots())
 
     async def read(self, entry: Entry) -> bytes:
         try:
@@ -116,15 +104,3 @@ def open_archive(
         raise StoreError(f"there is no backup schedule {short(name)!r}")
     incarnations = [*state.cluster.earlier_ids, state.cluster.id]
     return RepositoryArchive(repositories.open(), state.volumes[volume].namespace, volume, incarnations)
-
-
-async def list_archived_volumes(repository: Repository, stack: str) -> list[str]:
-    """Return the volumes of which this incarnation has WAL. Raises StoreError."""
-    return await repository.open_folder(_FOLDER, stack).list_folders()
-
-
-async def remove_stack_wal(repository: Repository, stack: str) -> None:
-    """Delete this incarnation's WAL of a stack that has neither apps nor recovery points. Raises StoreError."""
-    for volume in await list_archived_volumes(repository, stack):
-        folder = repository.open_folder(_FOLDER, stack, volume)
-        await folder.remove_many(list(await folder.list_sizes()))

@@ -239,10 +239,11 @@ class ImagePulls:
         with suppress(ImageNotFound):
             await self._shared(replace(request, policy="never"), None, lambda _: None)
             return True
-        if request.policy == "never":
-            return False
-        login = await self._logins.login_for(request.image, request.namespace)
-        return await self._engine.in_registry(request.image, login=login)
+        return request.policy != "never" and await self.is_in_registry(request.image, request.namespace)
+
+    async def is_in_registry(self, image: str, namespace: str) -> bool:
+        """Ask the registry, whatever this node has. Raises EngineError."""
+        return await self._engine.in_registry(image, login=await self._logins.login_for(image, namespace))
 
     async def _from_registry(self, request: ImageRequest, on_progress: Listener) -> ImageRef:
         try:

@@ -11,6 +11,7 @@ restic/        volumes and dumps, in restic's format
 snapshots      the restic repositories of all stacks, and their key files
 files          the format of volumes below feature level 7
 image_blobs    the blobs of images, in parts of bounded size
+wal            the folder of WAL, and which recovery points are its base backups
 names          the names of image blobs and base backups
 errors         what can be wrong with a repository
 """

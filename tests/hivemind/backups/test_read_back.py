@@ -8,17 +8,22 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
+from consensus.model.app_spec import AppSpec
 from consensus.model.backup_policy import PointReport, PointResult, PolicySettings, StackBackup
-from consensus.model.recovery_point import SavedImage
+from consensus.model.recovery_point import RecoveryPoint, SavedImage, StoredData, VolumeEntry
 from consensus.model.schedule import next_due_s
+from consensus.model.stack_contents import StackContents
 from consensus.queries import verify_budget
 from consensus.store.state import State
 from hivemind.backups import read_back
 from hivemind.backups.read_back import ReadBack, select_objects
+from hivemind.recovery.pruning import list_expired_wal
 from runtime.backups.repository import image_blobs
 from runtime.backups.repository.errors import RepositoryDamaged
-from runtime.databases.catalog import Base, BaseFacts, Chunk
+from runtime.backups.repository.names import mark_owner, name_base
+from runtime.databases.catalog import Base, BaseFacts, Chunk, History
 from runtime.databases.repository_archive import RepositoryArchive
+from runtime.engine.errors import EngineError
 from runtime.volumes import sealing
 from tests.consensus.making import CLUSTER
 from tests.support.repositories import back_up, make_repository
@@ -114,3 +119,37 @@ async def test_a_damaged_image_is_found_and_the_offline_removal_spares_other_blo
     part.write_bytes(part.read_bytes()[:-1])
     with pytest.raises(RepositoryDamaged, match="image web:1"):
         await reader.read_rest(reader.sizes)
+
+
+async def test_the_registry_is_asked_for_the_images_that_a_point_lacks():
+    async def is_in_registry(image, _namespace):
+        if image == "down":
+            raise EngineError("503")
+        return image == "kept"
+
+    def ask(*images):
+        apps = {
+            each: AppSpec(name=each, image=each, pull_policy="never" if each == "local" else "missing")
+            for each in images
+        }
+        return read_back.ask_registries(point, StackContents(namespace="shop", apps=apps), is_in_registry)
+
+    stored = SavedImage(name="stored", blobs=(f"sha256:{'0' * 64}",), sizes=(1,))
+    point = RecoveryPoint(id="", incarnation="first", name="shop", at_s=NOW_S, images=(stored,))
+    assert await ask("stored", "kept") == []
+    down, local = await ask("down", "local")
+    assert ("cannot be asked: 503" in down, "never pulled" in local) == (True, True)
+    with pytest.raises(RepositoryDamaged, match="image dropped is neither"):
+        await ask("kept", "dropped")
+
+
+def test_an_offline_prune_keeps_the_wal_of_base_backups_and_of_what_may_be_the_present_data():
+    saved_ms, owner = int(NOW_S * 1000), mark_owner("first")
+    present, replaced, newer = (History(owner, line, "7") for line in ("a1", "b2", "c3"))
+    point = RecoveryPoint(id="point", incarnation="first", name="shop", at_s=NOW_S, number=2)
+    volume = VolumeEntry(name="pg", consistency="snapshot", line="a1", data=StoredData(name="x", stored_bytes=0))
+    expired = [Base(present, 1, 0, 1, 1, 1), Chunk(present, 1, 0, 100, 1), Chunk(replaced, 1, 0, 100, 1)]
+    kept = [Base(present, 1, 100, 101, 2, 2), Chunk(present, 1, 100, 200, 2), Chunk(newer, 1, 0, 100, saved_ms + 1)]
+    names = [each.name for each in (*expired, *kept)]
+    assert list_expired_wal(names, [name_base(point, volume)], {"a1"}, NOW_S) == names[:3]
+    assert list_expired_wal(names[1:2], [], {"a1"}, NOW_S) == []

@@ -53,6 +53,8 @@ async def test_a_file(block: Block, hivemind: Hivemind, tmp_path: Path) -> None:
     file.write_text(block.text.replace("…", "x" * 32))
     if set(documents[0]) & {"scrape_configs", "groups"}:
         return  # Prometheus reads it.
+    if "Statement" in documents[0]:
+        return  # An S3 service reads it.
     if "jobs" in documents[0]:
         return  # GitHub Actions reads it.
     if set(documents[0]) <= {setting.name for setting in SETTINGS}:
