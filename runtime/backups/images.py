@@ -15,9 +15,9 @@ from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from runtime.backups.repository.image_blobs import BlobFolder, ImageBlobs
 from runtime.backups.repository.repository import Repository
-from runtime.registry.blobs import BlobError
 from runtime.registry.collection import is_orphaned
 from runtime.registry.content import Content
+from runtime.registry.digests import BlobError
 from runtime.registry.reading import BlobUnavailable
 from runtime.volumes.backups.store import StoreError
 

@@ -1,6 +1,7 @@
 """The cluster's own image registry: each image is on two nodes, and every node serves all of them on loopback.
 
 blobs         stores blobs by digest on this node's disk
+digests       pure: the digests of blobs, and their errors
 manifests     pure: which blobs an image consists of
 paths         pure: repository paths for the names of images
 content       the blobs and images of the whole cluster: reads them from their nodes, and stores them on two

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import hashlib
 import os
-import re
 import secrets
 from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
@@ -19,22 +18,14 @@ import trio
 from consensus.durable import sync_directory
 from runtime.folders import list_folder, read_entries
 from runtime.node.disks import measure
+from runtime.registry.digests import DIGEST, BlobError, WrongDigest, digest_of
 from runtime.registry.messages import Bytes
 
-DIGEST = re.compile(r"sha256:[0-9a-f]{64}")
 SPARED_S = 24 * 3600.0
 """Unneeded blobs and unfinished uploads stay for this time: the image that they are for may be on its way, over a slow
 link."""
 _LOOK_AT_DISK_BYTES = 16 << 20
 _FLUSH_BYTES = 8 << 20
-
-
-class BlobError(Exception):
-    """The blob cannot be stored; the text says why."""
-
-
-class WrongDigest(BlobError):
-    """The data does not have the digest that its sender says."""
 
 
 class DiskTooFull(BlobError):
@@ -181,7 +172,3 @@ class Upload:
     def _remove(self) -> None:
         self._file.close()
         self._path.unlink(missing_ok=True)
-
-
-def digest_of(data: bytes) -> str:
-    return f"sha256:{hashlib.sha256(data).hexdigest()}"

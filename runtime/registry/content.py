@@ -25,8 +25,9 @@ from consensus.replica.proposer import UserProposer
 from consensus.replica.state_machine import StateMachine
 from runtime.container_access import GatewayError
 from runtime.peers.nodes import NOTHING, Nodes, Service
-from runtime.registry.blobs import DIGEST, BlobError, Blobs
+from runtime.registry.blobs import Blobs
 from runtime.registry.collection import COPIES, in_order, is_ready, repository_of, sources_for
+from runtime.registry.digests import DIGEST, BlobError
 from runtime.registry.holders import BlobHolders
 from runtime.registry.incoming import WRITE_SERVICE, IncomingBlob, write_all
 from runtime.registry.manifests import MAX_BYTES, Descriptor, Manifest, ManifestInvalid, image_config, parsed

@@ -16,8 +16,9 @@ import trio
 from msgspec.structs import replace
 
 from consensus.log.errors import ConsensusError
-from runtime.registry.blobs import DIGEST, BlobError, DiskTooFull
+from runtime.registry.blobs import DiskTooFull
 from runtime.registry.content import Content, ImageRefused, NotStoredTwice
+from runtime.registry.digests import DIGEST, BlobError
 from runtime.registry.incoming import IncomingBlob
 from runtime.registry.manifests import MAX_BYTES, parsed
 from runtime.registry.messages import (

@@ -20,7 +20,8 @@ from runtime.network.bulk import BulkPieces, Steps, limited, transfer
 from runtime.peers.channel import PeerStream
 from runtime.peers.errors import PeerError
 from runtime.peers.responses import GATEWAY_ERRORS, Response
-from runtime.registry.blobs import BlobError, Blobs, Upload
+from runtime.registry.blobs import Blobs, Upload
+from runtime.registry.digests import BlobError
 from runtime.registry.messages import Bytes
 from runtime.registry.reading import PEER_IDLE_S, PIECE_BYTES
 

@@ -12,8 +12,8 @@ from runtime.network.bulk import Steps, transfer
 from runtime.peers.channel import PeerStream
 from runtime.peers.errors import PeerError
 from runtime.peers.nodes import Nodes
-from runtime.registry.blobs import BlobError
 from runtime.registry.content import Content
+from runtime.registry.digests import BlobError
 from runtime.registry.incoming import WRITE_SERVICE, receive_copy
 from runtime.registry.reading import (
     PIECE_BYTES,

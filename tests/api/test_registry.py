@@ -16,8 +16,9 @@ from msgspec.structs import replace
 from api.app import create_app
 from api.http.request import Request
 from runtime.engine.image_build import BuildEvent, BuildRequest
-from runtime.registry.blobs import Blobs, digest_of
+from runtime.registry.blobs import Blobs
 from runtime.registry.content import Content
+from runtime.registry.digests import digest_of
 from runtime.registry.distribution import Distribution
 from runtime.registry.manifests import OCI_MANIFEST
 from tests.api.test_scopes import OURS, scoped

@@ -26,7 +26,7 @@ import zstandard
 from runtime.backups.repository.errors import ObjectLost, RepositoryDamaged
 from runtime.backups.repository.names import IMAGES, LAYERS, name_blob
 from runtime.backups.repository.repository import Repository
-from runtime.registry.blobs import DIGEST, WrongDigest, digest_of
+from runtime.registry.digests import DIGEST, WrongDigest, digest_of
 from runtime.volumes.backups.store import StoreError
 from runtime.waiting import open_plain_nursery
 

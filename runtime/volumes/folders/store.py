@@ -20,9 +20,10 @@ import trio
 from consensus.model.cluster_image import ImageVersion
 from consensus.model.volume import Volume
 from consensus.store.state import State
-from runtime.registry.blobs import BlobError, DiskTooFull
+from runtime.registry.blobs import DiskTooFull
 from runtime.registry.collection import is_orphaned
 from runtime.registry.content import Content, ImageRefused, NotStoredTwice
+from runtime.registry.digests import BlobError
 from runtime.registry.manifests import OCI_MANIFEST, parsed
 from runtime.registry.reading import BlobUnavailable
 from runtime.trees import remove_tree

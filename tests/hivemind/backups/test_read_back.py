@@ -109,7 +109,7 @@ async def test_a_damaged_image_is_found_and_the_offline_removal_spares_other_blo
     repository = await make_repository(tmp_path / "repository")
     folder = await image_blobs.BlobFolder.open(repository)
     old, new = await store(b"baseold!"), await store(b"basenew!")
-    await folder.remove([old])
+    await folder.remove([old], [new])
     files = sorted((tmp_path / "repository").glob("*/*/layers/*"))
     assert len(files) == 3
     point = await back_up(repository, "shop", {}, images=(SavedImage(name="web:1", blobs=(new,)),))

@@ -17,7 +17,7 @@ from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.image_blobs import BlobFolder, ImageBlobs
 from runtime.backups.repository.repository import Repository
 from runtime.backups.repository.sealed_store import SealedStore
-from runtime.registry.blobs import digest_of
+from runtime.registry.digests import digest_of
 from tests.support.repositories import back_up, make_repository
 
 pytestmark = pytest.mark.slow

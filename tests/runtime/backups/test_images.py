@@ -4,7 +4,7 @@ import pytest
 
 from runtime.backups.images import load_images, prune_images, store_images
 from runtime.backups.repository.image_blobs import ImageBlobs
-from runtime.registry.blobs import digest_of
+from runtime.registry.digests import digest_of
 from runtime.volumes.backups.store import StoreError
 from tests.runtime.registry.registries import Registries
 from tests.support.repositories import make_repository

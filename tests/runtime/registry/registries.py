@@ -15,8 +15,9 @@ from consensus.commands import AddNode, SetNodeStatus, StartNode
 from consensus.model.cluster_image import ClusterImage
 from consensus.model.node import NodeStatus
 from consensus.replica.proposer import LocalProposer
-from runtime.registry.blobs import Blobs, digest_of
+from runtime.registry.blobs import Blobs
 from runtime.registry.content import Content
+from runtime.registry.digests import digest_of
 from runtime.registry.manifests import OCI_INDEX, OCI_MANIFEST
 from runtime.registry.server import ContentServer
 from runtime.registry.upkeep import RegistryUpkeep

@@ -9,7 +9,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from runtime.registry.blobs import BlobError, Blobs, DiskTooFull, WrongDigest, digest_of
+from runtime.registry.blobs import Blobs, DiskTooFull
+from runtime.registry.digests import BlobError, WrongDigest, digest_of
 
 
 def _files(folder: Path) -> list[str]:

@@ -12,9 +12,9 @@ import trio
 
 from consensus.commands import ForgetImages, RemoveImageName
 from runtime.peers.errors import PeerRefusal
-from runtime.registry.blobs import digest_of
 from runtime.registry.collection import KEPT_S
 from runtime.registry.content import ImageRefused
+from runtime.registry.digests import digest_of
 from runtime.registry.manifests import OCI_INDEX, OCI_MANIFEST
 from runtime.registry.reading import READ_SMALL, SMALL_BYTES
 from tests.runtime.registry.registries import NAMES, Registries, index_of, manifest_of, part_of

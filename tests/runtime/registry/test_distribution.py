@@ -12,8 +12,9 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from runtime.registry.blobs import Blobs, digest_of
+from runtime.registry.blobs import Blobs
 from runtime.registry.content import Content
+from runtime.registry.digests import digest_of
 from runtime.registry.distribution import UPLOAD_IDLE_S, Distribution
 from runtime.registry.messages import RegistryAnswer, RegistryCaller, RegistryRequest
 from runtime.registry.upkeep import RegistryUpkeep

@@ -15,8 +15,9 @@ import pytest
 import trio
 import trio.testing
 
-from runtime.registry.blobs import Blobs, digest_of
+from runtime.registry.blobs import Blobs
 from runtime.registry.content import Content
+from runtime.registry.digests import digest_of
 from runtime.registry.distribution import Distribution
 from runtime.registry.door import Door
 from runtime.registry.http import serve_connection

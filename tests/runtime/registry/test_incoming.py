@@ -12,7 +12,8 @@ import pytest
 import trio
 
 from runtime.registry import incoming
-from runtime.registry.blobs import Blobs, WrongDigest, digest_of
+from runtime.registry.blobs import Blobs
+from runtime.registry.digests import WrongDigest, digest_of
 from runtime.registry.incoming import PIECE_BYTES, WRITE_SERVICE, IncomingBlob, receive_copy
 from tests.runtime.peer_net import PeerNet
 from tests.runtime.registry.frozen import frozen_stream

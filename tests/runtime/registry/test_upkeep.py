@@ -11,8 +11,9 @@ import trio
 from consensus.commands import RemoveNode
 from consensus.model.node import NodeStatus
 from hivemind.node.data_dir import forget_cluster
-from runtime.registry.blobs import SPARED_S, digest_of
+from runtime.registry.blobs import SPARED_S
 from runtime.registry.collection import LOST_S
+from runtime.registry.digests import digest_of
 from tests.runtime.registry.registries import Registries
 
 IMAGES = ("a", "b", "c", "d")
