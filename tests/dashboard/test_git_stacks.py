@@ -72,7 +72,7 @@ def test_a_stack_fails_follows_drifts_and_goes_back(
 
             second = git.push("Scale it", {"deploy/compose.yaml": f"{COMPOSE}    scale: 1\n"})
             open_tab(page, "Settings")
-            confirm(page, "Settings", {"Polling interval": "1h"}, by="Deploy")
+            confirm(page, "Edit", {"Polling interval": "1h"}, by="Deploy")
             expect(page.locator(".facts").first).to_contain_text(second[:10], timeout=RUN_MS)
             open_tab(page, "Deploys")
             confirm(page, "Roll back to this deploy", by="Roll back")

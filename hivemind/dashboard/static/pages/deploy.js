@@ -1,7 +1,7 @@
 // Deploys an app by a form, or a stack by a compose file. Both show first what will happen.
 
 import { html } from "../core/html.js";
-import { place } from "../core/router.js";
+import { place, to } from "../core/router.js";
 import { useStore } from "../core/store.js";
 import { Page } from "../parts/page.js";
 import { AppForm } from "./deploy/app-form.js";
@@ -20,5 +20,7 @@ export function Deploy({ path }) {
     const namespace = query.get("namespace") ?? "default";
     return html`<${Page} title=${`Edit ${app}`} up=${[["Services", "apps"]]}><${AppForm} key=${`${namespace}/${app}`} app=${app} namespace=${namespace} /><//>`;
   }
-  return html`<${Page} title="Deploy" tabs=${tabs}>${compose ? html`<${ComposeForm} stack="" />` : html`<${AppForm} namespace=${query.get("namespace") ?? ""} />`}<//>`;
+  const stack = !compose && query.get("namespace");
+  if (stack) return html`<${Page} title="Add a service" up=${[["Stacks", "stacks"], [stack, to("stacks", stack)]]}><${AppForm} namespace=${stack} /><//>`;
+  return html`<${Page} title="Deploy" tabs=${tabs}>${compose ? html`<${ComposeForm} stack="" />` : html`<${AppForm} />`}<//>`;
 }

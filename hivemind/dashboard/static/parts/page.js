@@ -1,6 +1,6 @@
 // The frame of a page: where it is, its title, actions, tabs, and the matching command.
 
-import { html, useEffect, useRef } from "../core/html.js";
+import { html } from "../core/html.js";
 import { may } from "../core/session.js";
 import { Command } from "./command.js";
 import { Loading, Problem } from "./state.js";
@@ -17,10 +17,6 @@ import { Loading, Problem } from "./state.js";
  * @param {any} [props.children]
  */
 export function Page({ title, up = [], state, about, actions, tabs, command, children }) {
-  const bar = useRef(/** @type {HTMLElement | null} */ (null));
-  const here = tabs?.find((tab) => tab.here)?.name;
-  // On phones, it may be outside of the screen.
-  useEffect(() => bar.current?.querySelector("[aria-current]")?.scrollIntoView({ block: "nearest", inline: "center" }), [here]);
   return html`<header class="page">
       ${up.length > 0 &&
       html`<nav class="up" aria-label="Above">${up.map(([name, href]) => html`<a key=${href} href=${href}>${name}</a>`)}</nav>`}
@@ -31,7 +27,7 @@ export function Page({ title, up = [], state, about, actions, tabs, command, chi
       </div>
       ${about && html`<p class="about">${about}</p>`}
       ${tabs &&
-      html`<nav ref=${bar} class="tabs" aria-label="Parts of this page">
+      html`<nav class="tabs" aria-label="Parts of this page">
         ${tabs.map(({ name, href, here }) => html`<a key=${name} href=${href} aria-current=${here ? "page" : null}>${name}</a>`)}
       </nav>`}
     </header>

@@ -1,6 +1,13 @@
 // Variables as the text of a .env file. Only the server parses that format.
 
 import { post } from "../core/api.js";
+import { isCredential } from "../core/differences.js";
+
+/** Bundlers publish these, and builds get no secrets. */
+const PUBLIC = /^(VITE|NEXT_PUBLIC|REACT_APP|PUBLIC|NUXT_PUBLIC|GATSBY|VUE_APP)_/;
+
+/** Whether a variable is hidden, and by default stored as a secret. @param {string} name @param {string | null} value */
+export const looksSecret = (name, value) => !PUBLIC.test(name) && isCredential({ field: `env.${name}`, after: value });
 
 /** @param {string} text @returns {Promise<{variables: Record<string, string>, warnings: string[]}>} */
 export const parseVariables = (text) => post("/variables/parse", { text });

@@ -1,11 +1,10 @@
 // What the forms of a new stack share: its name, its offered domain, and the settings that its first deploy gets.
 
 import { get, part, patch } from "../../core/api.js";
-import { isCredential } from "../../core/differences.js";
 import { html, useEffect, useRef, useState } from "../../core/html.js";
 import { greeting } from "../../core/session.js";
 import { Field } from "../../parts/form.js";
-import { parseVariables } from "../../parts/variables.js";
+import { looksSecret, parseVariables } from "../../parts/variables.js";
 import { route } from "../deploy/spec.js";
 
 const TYPING_MS = 200;
@@ -73,9 +72,6 @@ export async function readVariables(text) {
   return Object.fromEntries(Object.entries(variables).filter(([, value]) => value));
 }
 
-/** Bundlers publish these, and builds get no secrets. */
-const PUBLIC = /^(VITE|NEXT_PUBLIC|REACT_APP|PUBLIC|NUXT_PUBLIC|GATSBY|VUE_APP)_/;
-
 /**
  * Returns the function that stores the settings for a stack's first deploy. When that deploy is refused and the form is sent
  * again, it replaces what it has stored before.
@@ -85,8 +81,7 @@ export function useFirstSettings() {
   /** @param {string} stack @param {Record<string, string>} given @param {string} domain @param {{service: string, port?: number}} [target] */
   return async (stack, given, domain, target) => {
     const before = saved.current.stack === stack ? saved.current : { names: [], service: "", domain: "" };
-    const isSecret = (/** @type {string} */ name) => !PUBLIC.test(name) && isCredential({ field: `env.${name}`, after: given[name] });
-    const variables = Object.fromEntries([...before.names.map((name) => [name, null]), ...Object.keys(given).map((name) => [name, { value: given[name], secret: isSecret(name) }])]);
+    const variables = Object.fromEntries([...before.names.map((name) => [name, null]), ...Object.keys(given).map((name) => [name, { value: given[name], secret: looksSecret(name, given[name]) }])]);
     const text = domain.trim().replace(/^https:\/\//, "").replace(/\/$/, "");
     const added = text && target ? { ...route(text), ...(target.port && { port: target.port }) } : null;
     /** @type {Record<string, any>} */

@@ -108,7 +108,7 @@ function BuildMethod({ pipeline: { name, repository_url, repository_secret, bran
 export function Deploys({ stack: { name, source } }) {
   const [path, query] = [`/cicd/pipelines/${part(name)}`, `?namespace=${part(name)}`];
   const { data: pipeline, error } = useLive(path + query);
-  const changes = html`${pipeline && html`<${SourceAction} pipeline=${pipeline} namespace=${name} label="Settings" title=${`Settings of ${name}`} />`}
+  const changes = html`${pipeline && html`<${SourceAction} pipeline=${pipeline} namespace=${name} label="Edit" title=${`Repository of ${name}`} />`}
     <${Webhook} path=${path + query} name=${`${name}/${name}`} where=${[]} namespace=${name} />
     <${Action} needs="DELETE /cicd/pipelines/{id}" namespace=${name} label="Detach" title=${`Detach ${name} from its repository?`} command=${["stack", "detach", name]} done=${`${name} detached`}
       about="Its services keep running, and pushes no longer change them. The build logs and the webhook are deleted."

@@ -1,7 +1,7 @@
 // The variables of a stack and of its services, with their sources. Changes are saved as settings.
 
 import { patch } from "../../core/api.js";
-import { HIDDEN, isCredential } from "../../core/differences.js";
+import { HIDDEN } from "../../core/differences.js";
 import { html, useEffect, useState } from "../../core/html.js";
 import { useLive } from "../../core/live.js";
 import { Action } from "../../parts/dialog.js";
@@ -9,13 +9,10 @@ import { Check, Field, useFields } from "../../parts/form.js";
 import { Panel } from "../../parts/page.js";
 import { EDIT_SETTINGS, RemoveSetting, describeSource, forService, settingsPath } from "../../parts/stack-settings.js";
 import { Loading, Problem, Status, prose } from "../../parts/state.js";
-import { parseVariables } from "../../parts/variables.js";
+import { looksSecret, parseVariables } from "../../parts/variables.js";
 
 const TYPING_MS = 200;
 const SECRET_HINT = "Secret values are stored encrypted, and never shown again.";
-
-/** @param {string} name @param {string | null} value */
-const looksSecret = (name, value) => isCredential({ field: `env.${name}`, after: value });
 
 /** @param {string} stack @param {string | null} service */
 const scopeFlags = (stack, service) => ["-n", stack, ...(service ? ["--service", service] : [])];
