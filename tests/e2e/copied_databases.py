@@ -57,6 +57,7 @@ def open_site(
     disk_bytes: int | None = None,
     rate_limited: bool = False,
     archives: Sequence[bytes] = (),
+    hosts: int = 3,
 ) -> Iterator[Site]:
     """Start a lab with a cluster, whose hosts have the images in `archives`, by default those of both databases.
 
@@ -64,7 +65,7 @@ def open_site(
     """
     with ExitStack() as stack:
         stack.callback(remove_pools, folder)
-        lab = stack.enter_context(Lab(3))
+        lab = stack.enter_context(Lab(hosts))
         for archive in archives or (postgres_archive(), sqlite_archive()):
             for host in lab.hosts:
                 host.engine.load_image(archive)

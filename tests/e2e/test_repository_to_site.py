@@ -4,6 +4,7 @@ The repository has a Dockerfile and a package.json, and no compose file.
 """
 
 import json
+import time
 from contextlib import ExitStack
 
 import httpx2
@@ -207,11 +208,23 @@ def find_protected_database(site, stack):
     return site.cluster.number_of(wait_until(find, WAIT_S, f"a standby of {stack}", poll_s=2, errors=NOT_YET))
 
 
-def test_domain_variables_and_database_survive_a_push_a_rollback_a_restore_and_a_failover(tmp_path, monkeypatch):
+def survive_failovers(site, operators):
+    nodes = [find_protected_database(site, each.stack) for each in operators]
+    for number in dict.fromkeys(nodes):
+        site.power_on(*site.away)
+        for operator in operators:
+            find_protected_database(site, operator.stack)
+        site.cut_power(number)
+        for operator in operators:
+            operator.wait_for_page("one", "rows: first last")
+
+
+@pytest.mark.parametrize("hosts", [1, 3], ids=["one-host", "failover"])
+def test_domain_variables_and_database_survive_a_push_a_rollback_and_a_restore(hosts, tmp_path, monkeypatch):
     with ExitStack() as resources:
         # The daemons get this variable before Gitea, which needs the lab's address, has made the file's contents.
         monkeypatch.setenv("GIT_SSL_CAINFO", str(git_ca := tmp_path / "git-ca.pem"))
-        site = resources.enter_context(open_postgres_site(tmp_path / "cluster", 18))
+        site = resources.enter_context(open_postgres_site(tmp_path / "cluster", 18, hosts=hosts))
         gitea = resources.enter_context(run_gitea(site.cluster.lab.place.observer))
         git_ca.write_text(gitea.ca.read_text())
         kinds = {"shop": DashboardOperator, "blog": CliOperator}
@@ -230,7 +243,7 @@ def test_domain_variables_and_database_survive_a_push_a_rollback_a_restore_and_a
                 step(operator)
             for operator in operators:
                 operator.wait_for_page(release, rows)
-            print(f"served: {release}, {rows}", flush=True)
+            print(f"{time.strftime('%X')} served: {release}, {rows}", flush=True)
 
         do(lambda each: each.deploy(), "one", "")
         do(lambda each: each.add_database(), "one", "rows:")
@@ -245,12 +258,6 @@ def test_domain_variables_and_database_survive_a_push_a_rollback_a_restore_and_a
         do(lambda each: each.restore(), "one", "rows: first")
         assert not [error for error in errors if not error.startswith("Failed to load resource")]
 
-        nodes = [find_protected_database(site, stack) for stack in kinds]
         do(lambda each: each.add_row("last"), "one", "rows: first last")
-        for number in dict.fromkeys(nodes):
-            for lost in set(site.away):
-                site.power_on(lost)
-            for stack in kinds:
-                find_protected_database(site, stack)
-            site.cut_power(number)
-            do(lambda each: None, "one", "rows: first last")
+        if hosts > 1:
+            survive_failovers(site, operators)

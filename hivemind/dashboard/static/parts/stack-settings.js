@@ -15,7 +15,6 @@ const SOURCES = {
   template: "from the template",
   secret: "from a secret",
   database: "from a database",
-  database: "from a database",
   manual: "manual change, until the next deploy",
 };
 

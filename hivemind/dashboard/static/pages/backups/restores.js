@@ -62,6 +62,16 @@ export function Restore({ stack, point }) {
   <//>`;
 }
 
+/** @param {{stack: string, point: string, volumes: any[]}} props `volumes`: those of the recovery point */
+export function RestoreHostPath({ stack, point, volumes }) {
+  const paths = volumes.map((volume) => volume.host_path).filter(Boolean);
+  const { values: form, field, reset } = useFields({ all: false });
+  const [path, body] = [locate(stack, "restores"), { point, host_paths: paths, only_host_paths: !form.all }];
+  return paths.length > 0 && html`<${Action} needs="PUT /backups/policy" kind="danger" label="Restore host paths" title=${`Restore the host paths of ${stack}?`} opened=${() => reset()}
+    command=${["backup", "restore", stack, ...pointFlags(point), ...paths.flatMap((one) => ["--host-path", one]), ...(form.all ? [] : ["--only-host-paths"])]}
+    run=${() => goAfter(post(path, body), to("backups", stack))}>${field("all", "Also restore the code, secrets and volumes")}<${Plan} path=${path} body=${body} /><//>`;
+}
+
 /** @param {{stack: string}} props */
 export const RollBackData = ({ stack }) =>
   html`<${Replace} stack=${stack} operation="rollback-data" label="Undo deploy with data" title=${`Roll back ${stack} with its data?`} command=${["stack", "rollback", stack, "--with-data"]} />`;

@@ -38,6 +38,9 @@ const Verify = ({ stack, point }) =>
 /** What has no backup yet, and what the last recovery point lacks. @param {any} backup @returns {any[]} */
 export const listGaps = (backup) => [...new Map([...(backup.uncovered ?? []).filter((/** @type {any} */ data) => data.reason !== "excluded"), ...backup.unprotected].map((data) => [data.name, data])).values()];
 
+/** A stack that was restored after its deletion can test its old points before its next backup. @param {any} backup */
+const isTestable = (backup) => Boolean(backup.last_good_point) || backup.restore_test.status !== "untested";
+
 /** @param {{backup: any}} props */
 const Summary = ({ backup }) => html`<${Facts} rows=${[
     ["Status", html`<${RunStatus} of=${backup.status} />`],
@@ -45,8 +48,8 @@ const Summary = ({ backup }) => html`<${Facts} rows=${[
     ["Last good backup", html`<${LastTime} at=${backup.last_success_at} />`],
     ["Consistency", backup.consistency],
     ["Next backup", exactly(backup.next_backup_at)],
-    ["Restore test", backup.last_good_point && html`<${TestStatus} test=${backup.restore_test} />`],
-    ["Last passed test", backup.last_good_point && html`<${LastTime} at=${backup.restore_test.last_passed_at} />`],
+    ["Restore test", isTestable(backup) && html`<${TestStatus} test=${backup.restore_test} />`],
+    ["Last passed test", isTestable(backup) && html`<${LastTime} at=${backup.restore_test.last_passed_at} />`],
     ["Host paths", backup.settings.include?.join(", ")],
     ["Excluded", [...backup.settings.exclude, ...(backup.settings.images === false ? ["registry images"] : [])].join(", ")],
   ]} />

@@ -1,7 +1,7 @@
 // Adds a database to a stack, and removes one. Both are changes of its settings.
 
 import { patch } from "../../core/api.js";
-import { html } from "../../core/html.js";
+import { html, useState } from "../../core/html.js";
 import { Action } from "../../parts/dialog.js";
 import { Check, MoreFields, useFields } from "../../parts/form.js";
 import { settingsPath } from "../../parts/stack-settings.js";
@@ -12,11 +12,16 @@ export const ENGINES = { postgres: "PostgreSQL", mariadb: "MariaDB", redis: "Red
 
 /** @param {{stack: any, databases: string[]}} props `databases`: the names of those that it has */
 export function AddDatabase({ stack, databases }) {
-  const { values, field, reset } = useFields({ engine: "postgres", name: "", variable: "", image: "", all: true, chosen: /** @type {string[]} */ ([]) });
-  const { engine, all, chosen } = values;
+  const { values, field, reset } = useFields({ engine: "postgres", name: "", variable: "", image: "", all: true });
+  const [chosen, setChosen] = useState(/** @type {string[]} */ ([]));
+  const { engine, all } = values;
   const [name, variable, image] = [values.name.trim().toLowerCase() || engine, values.variable.trim(), values.image.trim()];
   const names = [...stack.services, ...(stack.jobs ?? [])].map((/** @type {any} */ one) => one.name);
-  const choose = (/** @type {string} */ one, /** @type {boolean} */ isOn) => reset({ ...values, chosen: isOn ? [...chosen, one] : chosen.filter((other) => other !== one) });
+  const choose = (/** @type {string} */ one, /** @type {boolean} */ isOn) => setChosen(isOn ? [...chosen, one] : chosen.filter((other) => other !== one));
+  const open = () => {
+    reset();
+    setChosen([]);
+  };
   const add = async () => {
     // The same request would change an existing database.
     if (names.includes(name)) throw new Error(`${stack.name} already has a service ${name}. Choose another name.`);
@@ -26,7 +31,7 @@ export function AddDatabase({ stack, databases }) {
   };
   const flags = [["--name", name !== engine && name], ["--variable", variable], ["--image", image], ...(all ? [] : chosen.map((one) => ["--service", one]))];
   const usual = engine === "redis" ? "REDIS_URL" : "DATABASE_URL";
-  return html`<${Action} needs=${NEEDS} namespace=${stack.name} label="Add a database" confirm="Add" kind="primary" opened=${() => reset()} done=${`Adding ${name}`} run=${add}
+  return html`<${Action} needs=${NEEDS} namespace=${stack.name} label="Add a database" confirm="Add" kind="primary" opened=${open} done=${`Adding ${name}`} run=${add}
     command=${["database", "add", engine, "-n", stack.name, ...flags.filter(([, value]) => value).flat()]}
     about=${`It gets a generated password and a volume. The connected services restart with its URL in ${variable || usual}, and their migrations run again.`}>
     ${field("engine", "Engine", { type: "choice", options: Object.entries(ENGINES), more: { autofocus: true } })}
