@@ -164,6 +164,16 @@ async def test_a_dry_run_changes_nothing(world: CopyWorld, admin: Client, replac
     assert (world.fsm.state.apps, world.fsm.state.live_copies) == (before.apps, before.live_copies)
 
 
+@pytest.mark.parametrize("dry_run", [False, True])
+async def test_a_node_in_maintenance_refuses_a_replacement_before_the_download(
+    world: CopyWorld, admin: Client, dry_run: bool
+) -> None:
+    await world.do(commands.SetMaintenance("node-1", enable=True))
+    status, message = await refusal(admin, RESTORE, {"to": EARLIER, "replace": True, "dry_run": dry_run})
+    assert (status, world.databases.restores) == (409, [])
+    assert "`hivemind node activate node-1`" in message
+
+
 @pytest.mark.parametrize(
     "to", ["", "soon", "2025-13-01", "0001-01-01T00:00:00+23:00", "1969-12-31", "nan", "1e999", format_utc(NOW_S + 2)]
 )
