@@ -106,12 +106,15 @@ def _build_guestbook() -> bytes:
     project = _HERE / "projects/guestbook"
     requirements = [each for each in (project / "requirements.txt").read_text().split() if "celery" not in each]
     with tempfile.TemporaryDirectory() as folder:
-        root = shutil.copytree(unpack_package("bookworm", "python3-pip"), Path(folder, "root"), symlinks=True)
+        root, without_pip = Path(folder, "root"), shutil.ignore_patterns("dist-packages")
+        shutil.copytree(unpack_package("bookworm", "python3-pip"), root, symlinks=True, ignore=without_pip)
         install = [sys.executable, "-m", "pip", "install", "--quiet", "--only-binary=:all:", "--python-version=3.11"]
         subprocess.run([*install, "--no-compile", "--target", root / "app", *requirements], check=True)
         shutil.copytree(project / "book", root / "app/book")
-        compile_all = ["python3", "-m", "compileall", "-q", "-x", "/(contrib|locale)/", "/app", "/usr/lib/python3.11"]
-        subprocess.run(["chroot", root, *compile_all], check=True)
+        # These have most of the files, which three hosts would have to unpack.
+        for unused in ("contrib", "conf/locale"):
+            shutil.rmtree(root / "app/django" / unused)
+        subprocess.run(["chroot", root, "python3", "-m", "compileall", "-q", "/app", "/usr/lib/python3.11"], check=True)
         environment = [_PATH, "PYTHONPATH=/app", "DJANGO_SETTINGS_MODULE=history.settings"]
         return assemble("guestbook", {".": root}, Env=environment, WorkingDir="/app")
 

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import Any
 
 from tests.applications import images
 from tests.applications.histories.clock import PACE
+from tests.applications.platforms import Platform
+from tests.lab.host import Host
 from tests.sim.cluster.histories.project import PROGRESS_DEADLINE_S, Project
 from tests.support.docker_registry import DockerRegistry
 
@@ -17,9 +20,17 @@ ROLE_LABEL = "testbed.role"
 _IMAGES = {"shop-db": "postgres:18", "shop-app": "guestbook:latest"}
 
 
-def push_images(registry: DockerRegistry) -> None:
+def distribute_images(platform: Platform) -> None:
+    """Each version is still pulled, but the hosts have its layers, whose download would count as an outage."""
     for image in _IMAGES.values():
-        images.push(registry, image)
+        images.push(platform.registry, image)
+
+    def pull_all(host: Host) -> None:
+        for image in _IMAGES.values():
+            host.docker("pull", "--quiet", f"{platform.registry.host}/library/{image}")
+
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(pull_all, platform.lab.hosts))
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -14,7 +14,7 @@ import trio
 
 from tests.applications.histories.clock import PACE, PacedClock
 from tests.applications.histories.faults import SUPPORTED, RealFaults
-from tests.applications.histories.project import RealProject, push_images
+from tests.applications.histories.project import RealProject, distribute_images
 from tests.applications.histories.site import RealSite
 from tests.applications.platforms import Hivemind
 from tests.sim.cluster.histories.commands import COMMANDS
@@ -56,7 +56,7 @@ def join_histories(histories: Iterator[History], until_s: float) -> Iterator[Ste
 
 def run_steps(platform: Hivemind, record: Record, steps: Iterator[Step]) -> None:
     """Run until the first violation. Each step is added to the record's history when it begins."""
-    push_images(platform.registry)
+    distribute_images(platform)
     for name in ("target", "archives"):
         (platform.folder / name).mkdir()
     clock = PacedClock()

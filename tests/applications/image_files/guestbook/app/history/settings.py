@@ -7,5 +7,6 @@ from book.settings import DATABASES
 
 INSTALLED_APPS = ["book", "history"]
 MIDDLEWARE = []
+USE_I18N = False
 ROOT_URLCONF = "history.views"
 DATABASES["default"] |= {"HOST": os.environ["DB_HOST"], "OPTIONS": {"connect_timeout": 5}}
