@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import enum
 import math
+from collections import defaultdict
 from collections.abc import Sequence
 
 from msgspec import Struct
@@ -15,6 +16,8 @@ from consensus.apply.stack_rollouts import find_step_blockers
 from consensus.commands import AdvanceStackDeploy
 from consensus.model.adoption import Adoption
 from consensus.model.deployment import DeploymentStatus, FailedReplica
+from consensus.model.namespace import short
+from consensus.model.node import NodeStatus
 from consensus.model.stack_deploy import DeployFailure, StackDeploy, StackDeployStatus
 from consensus.queries.copy_records import is_member
 from consensus.queries.deploy_points import advise_data_rollback
@@ -22,7 +25,9 @@ from consensus.queries.deploy_progress import ServiceProgress, observe_services
 from consensus.queries.endings import is_stopped
 from consensus.queries.restores import explain_restoring
 from consensus.queries.stack_deploys import find_checkpoint, find_row, is_migration, list_deploys, list_replicas
+from consensus.queries.volume_groups import find_group
 from consensus.store.state import State
+from consensus.store.tables import list_keys
 
 MOST_FAILURES, MOST_REPLICAS = 5, 3
 ADOPTION_PROOF_S = 1.0
@@ -173,7 +178,7 @@ def _explain_interference(state: State, row: StackDeploy) -> str:
 
 def _handle_failures(state: State, row: StackDeploy, failed: Sequence[ServiceProgress], wait: Wait | None) -> Decision:
     failures = record_failures(state, failed)
-    reason, checkpoint = _describe(failures), find_checkpoint(state, row)
+    reason, checkpoint = _describe(failures) + _describe_lost_nodes(state, row), find_checkpoint(state, row)
     if checkpoint is None or row.mode != "atomic" or checkpoint.before.has_broken([each.name for each in failed]):
         return abandon(state, row, reason, failures)
     if wait is not None:
@@ -183,6 +188,19 @@ def _handle_failures(state: State, row: StackDeploy, failed: Sequence[ServicePro
         return abandon(state, row, reason, failures)
     message = f"{reason}; nothing was rolled back, because the deploy has not changed a working service that fails"
     return _advance(row, StackDeployStatus.FAILED, message, failures)
+
+
+def _describe_lost_nodes(state: State, row: StackDeploy) -> str:
+    """Name the lost nodes that had the stack's volumes, since a failed deploy's code may then not be at fault."""
+    lost: dict[str, list[str]] = defaultdict(list)
+    for name in (name for name in list_keys(state, "volumes", row.stack) if not state.volumes[name].snapshot):
+        group, node = find_group(state, name), state.nodes.get(state.volumes[name].node_id or "")
+        if node is not None and node.status is NodeStatus.LOST:
+            lost[node.id].append(short(name))
+        elif group is not None and group.promotion is not None and group.promotion.at_s >= row.created_at_s:
+            lost[group.promotion.former].append(short(name))
+    nodes = " and ".join(f"node {node_id} (with volume {', '.join(names)})" for node_id, names in sorted(lost.items()))
+    return f"; the cause may be the loss of {nodes}" if lost else ""
 
 
 def _fail_rollback(state: State, row: StackDeploy, failed: Sequence[ServiceProgress]) -> AdvanceStackDeploy:

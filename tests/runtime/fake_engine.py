@@ -247,6 +247,7 @@ class FakeEngine:
             started_at_s=self.now_s(),
             finished_at_s=None,
             exit_code=None,
+            interrupted=False,
             address="127.0.0.1",
             port_map={port.container_port: port.container_port for port in self.specs[engine_id].ports},
         )

@@ -6,7 +6,6 @@ import json
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import httpx2
@@ -36,9 +35,8 @@ class RealProcess:
     is_fenced: bool = False
     is_frozen: bool = False
 
-    @property
-    def spec(self) -> SimpleNamespace:
-        return SimpleNamespace(env_file="TOKEN" in self.env)
+    def read_secrets(self) -> dict[str, str]:
+        return self.env
 
 
 class EngineWatcher:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
+from functools import partial
 
 import trio
 
@@ -37,11 +38,11 @@ class RealFaults:
         node.host.cut_power(node.data_dir)
         self._repairs.append(node.host.start_host)
         self._repairs.append(node.host.start_engine)
-        self._repairs.append(node.start)
+        self._repairs.append(partial(self._start_daemon, number))
 
     def kill_daemon(self, number: int) -> None:
         self._cluster.node(number).kill9()
-        self._add([number], self._cluster.node(number).start)
+        self._add([number], partial(self._start_daemon, number))
 
     def freeze(self, number: int, *, containers: bool = False) -> None:
         node = self._cluster.node(number)
@@ -69,6 +70,10 @@ class RealFaults:
     def heal_all(self) -> None:
         while self._repairs:
             self._repairs.pop(0)()
+
+    def _start_daemon(self, number: int) -> None:
+        self._cluster.node(number).start()
+        self._cluster.wait_ready([number])
 
     def _add(self, numbers: Collection[int], repair: Callable[[], object]) -> None:
         """The kernel's fence is not visible here. If it fails, the ledger finds that acknowledged rows are missing."""

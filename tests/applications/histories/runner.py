@@ -29,14 +29,16 @@ from tests.sim.cluster.histories.user import User
 START = History(3, "copies", True, ())
 _UNSUPPORTED = {*FAULTS, "reboot", "reboot-cancel"}.difference(SUPPORTED)
 """The lab's hosts have no command that reboots them."""
+_UNSUPPORTED_STEPS = {("set", "database"), ("set", "no-database")}
+"""The hosts do not reach the image of an added database."""
 _FINAL = {"leave", "node-rm", "volume-rm", "backup-disable"}
-"""After these commands, or one that stops the stack, most others would be refused."""
+"""These commands cannot be undone, and many others would be refused after them."""
 
 
 def draw_histories(first_seed: int) -> Iterator[History]:
     """Yield the histories that the lab can run. Few have a power cut, so every other one is chosen for that."""
     drawn = (draw_history(seed, nodes=3) for seed in itertools.count(first_seed))
-    possible = (each for each in drawn if not _list_names(each) & _UNSUPPORTED)
+    possible = (each for each in drawn if not (_list_names(each) & _UNSUPPORTED or {*each.steps} & _UNSUPPORTED_STEPS))
     while True:
         yield next(each for each in possible if "power-off" in _list_names(each))
         yield next(possible)
@@ -48,10 +50,12 @@ def join_histories(histories: Iterator[History], until_s: float) -> Iterator[Ste
         yield from (*history.steps, ("settle",))
         names = _list_names(history)
         effects = [COMMANDS[name].effect for name in names & COMMANDS.keys()]
-        if time.monotonic() > until_s or names & _FINAL or any(Effect.STOPS in each for each in effects):
+        if time.monotonic() > until_s or names & _FINAL:
             return
         if any(Effect.CORDONS in each for each in effects):
             yield from parse_steps("activate 1; activate 2; activate 3")
+        if any(Effect.STOPS in each for each in effects):
+            yield from parse_steps("deploy prune; settle")
 
 
 def run_steps(platform: Hivemind, record: Record, steps: Iterator[Step]) -> None:

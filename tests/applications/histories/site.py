@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+from contextlib import suppress
 
 import httpx2
 import trio
@@ -38,9 +39,8 @@ class RealSite(Site):
 
     async def _write(self, name: str) -> str:
         """Return why the write has failed; "" if it was acknowledged."""
-        url = f"http://{self._user.cluster.node(self._user.choose_node()).address}/entries/{name}"
         try:
-            response = await self._client.post(url, headers={"Host": DOMAIN, "Connection": "close"}, timeout=_TIMEOUT_S)
+            response = await self._post(f"/entries/{name}")
         except httpx2.TransportError as error:
             return type(error).__name__
         if response.status_code != 200:
@@ -50,3 +50,15 @@ class RealSite(Site):
         self.ledger.observe(db, tuple(self._rows[each] for each in data["earlier"] if each in self._rows))
         self._rows[name] = self.ledger.acknowledge(db)
         return ""
+
+    async def _post(self, path: str) -> httpx2.Response:
+        """Like a browser with several addresses, go on to the next node if one refuses the connection."""
+        cluster, options = (
+            self._user.cluster,
+            {"headers": {"Host": DOMAIN, "Connection": "close"}, "timeout": _TIMEOUT_S},
+        )
+        *others, last = (cluster.node(number).address for number in (self._user.choose_node(), *cluster.numbers))
+        for address in others:
+            with suppress(httpx2.ConnectError):
+                return await self._client.post(f"http://{address}{path}", **options)
+        return await self._client.post(f"http://{last}{path}", **options)

@@ -60,8 +60,10 @@ class SimulatedEngine(FakeEngine):
         self._pulled = {HOLDER_IMAGE}
 
     def kill_all(self) -> None:
+        """End the containers as a power cut does. Docker reports them as interrupted afterwards."""
         for engine_id, process in self.processes.items():
             if not process.ended.is_set():
+                self._set(engine_id, interrupted=True)
                 self.die(engine_id, 137)
 
     def now_s(self) -> float:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextvars
+import json
 import re
 import shlex
 import time
@@ -72,6 +73,10 @@ class Process:
     @property
     def is_frozen(self) -> bool:
         return bool(self._freezes)
+
+    def read_secrets(self) -> dict[str, str]:
+        """Return the secret variables, which `env` lacks."""
+        return json.loads(Path(self.spec.env_file).read_text()) if self.spec.env_file else {}
 
     def freeze(self) -> Callable[[], None]:
         """In the loop, run none of its tasks until the returned function is called, once."""

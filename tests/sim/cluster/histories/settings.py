@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import json
-from pathlib import Path
 from typing import Any
 
 from tests.sim.cluster.histories.project import STACK
@@ -13,10 +11,6 @@ from tests.sim.cluster.histories.user import User
 KINDS = ("variable", "domain", "stack-variable", "secret", "database", "no-database")
 DATABASE, DATABASE_PASSWORD = "redis", "HIVEMIND_SECRET_PASSWORD_OF_REDIS"
 _VARIABLES = {"variable": "MODE", "stack-variable": "FLAVOR", "secret": "TOKEN"}
-
-
-def read_secrets(process: Any) -> dict[str, str]:
-    return json.loads(Path(process.spec.env_file).read_text()) if process.spec.env_file else {}
 
 
 def make_value(record: Record, operation: Operation) -> str:
@@ -57,7 +51,7 @@ async def find_lost_setting(user: User, servers: list[Container]) -> tuple[str, 
     for web in (each for each in servers if each.role == "web"):
         wanted = [variables.get(key, {}).get("value") for key in ((web.service, "MODE"), (None, "FLAVOR"))]
         found = [web.process.env.get(name) or None for name in ("MODE", "FLAVOR")]
-        secrets = read_secrets(web.process)
+        secrets = web.process.read_secrets()
         if (DATABASE_PASSWORD in secrets and "REDIS_URL" in web.process.env) != bool(reported["databases"]):
             return "settings-hold", f"the databases are {reported['databases']}, but {web} has {sorted(secrets)}"
         if reported["databases"] and secrets[DATABASE_PASSWORD] != record.database_passwords.get(STACK):

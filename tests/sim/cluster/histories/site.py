@@ -14,7 +14,7 @@ from tests.sim.cluster.histories.availability import Availability
 from tests.sim.cluster.histories.data import Ledger, check_writers
 from tests.sim.cluster.histories.project import STACK
 from tests.sim.cluster.histories.record import Container, Record
-from tests.sim.cluster.histories.settings import DATABASE_PASSWORD, read_secrets
+from tests.sim.cluster.histories.settings import DATABASE_PASSWORD
 from tests.support.simulated.programs import Process, Program
 
 _SHUTDOWN_S = 1.0
@@ -22,6 +22,8 @@ _SHUTDOWN_S = 1.0
 _REQUEST_PAUSE_S = 0.5
 _NO_OP_S = 1.5
 """A migration with nothing left to do. Simulated time costs CPU."""
+_RESET_S = 10.0
+"""A migration whose database has ended fails when its connection is reset."""
 
 
 class Site:
@@ -73,7 +75,7 @@ class Site:
         """An added database. As PostgreSQL does, it keeps the password of its first start in its data."""
         (folder,) = process.volumes.values()
         if not (file := folder / "password").exists():
-            file.write_text(read_secrets(process)[DATABASE_PASSWORD])
+            file.write_text(process.read_secrets()[DATABASE_PASSWORD])
         self._record.database_passwords[process.spec.labels[labels.APP].partition("/")[0]] = file.read_text()
         return await process.serve()
 
@@ -93,8 +95,11 @@ class Site:
             runs = [each for each in self._record.containers if each.role == "migrate"]
             is_applied = any((each.version, each.exit_code) == (migration.version, 0) for each in runs)
             is_brief = is_applied or migration.version == 1 or trio.current_time() > self._record.closing_s
+            databases = self._record.list_running("db", migration.namespace)
             await trio.sleep(_NO_OP_S if is_brief else float(process.argv[2]))
-            migration.exit_code = int(process.argv[3])
+            is_cut_off = not all(each.is_running for each in databases)
+            await trio.sleep(_RESET_S * is_cut_off)
+            migration.exit_code = 1 if is_cut_off else int(process.argv[3])
         return migration.exit_code
 
     @asynccontextmanager

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from tests.sim.cluster.histories.generation import SITUATIONS, draw_history, list_overlaps
@@ -86,6 +88,23 @@ def test_a_restore_keeps_an_unmounted_volume_with_its_neighbours():
     text = "3 copies seed=27; power-off spare; wait 8; heal; deploy other-volume; until finishing; freeze web; wait 15"
     result = run_history(parse_history(f"{text}; heal; deploy bad-migration second-volume"))
     assert result.record.violation is None, describe(result)
+
+
+@pytest.mark.parametrize("volume", ["copies", pytest.param("plain", marks=pytest.mark.soak)])
+def test_a_migration_that_loses_its_database_reports_the_lost_node(volume):
+    """The second migration runs on another node than the database. Only the replicated volume fails over."""
+    text = f"3 {volume}+; deploy; settle; deploy; until migrating; power-off data; wait 20"
+    result = run_history(parse_history(text), closes=False)
+    assert (result.record.violation, result.missed) == (None, []), describe(result)
+    deploy, power_cut = result.record.operations[-2:]
+    assert deploy.status == "rolled_back", describe(result)
+    assert re.search(rf"loss of node node-{power_cut.node}\S* \(with volume data\)", deploy.message), describe(result)
+
+
+@pytest.mark.soak
+def test_a_migration_that_loses_power_with_its_database_runs_again():
+    result = run_history(parse_history("1 plain+; deploy; until migrating; power-off data; wait 8"), closes=False)
+    assert (result.record.violation, result.record.operations[-2].status) == (None, "succeeded"), describe(result)
 
 
 @pytest.mark.parametrize("seed", SEEDS)
