@@ -10,7 +10,7 @@ import click
 from hivemind.cli.lazy_commands import LazyCommands
 from hivemind.deferred_imports import clean_docstring
 
-EVERYDAY = "Everyday commands"
+APPS = "Single apps and containers"
 FILES = "Deploying from files and templates"
 NOUNS = "Resources, each with ls, info, create and others"
 CLUSTER = "Cluster"
@@ -18,7 +18,7 @@ ACCESS = "Access"
 MORE = "More"
 
 PLACES: Mapping[str, Mapping[str, str]] = {
-    EVERYDAY: {
+    APPS: {
         "run": "commands.apps.run:run",
         "ps": "container ls",
         "logs": "commands.monitoring.shortcuts:logs",
@@ -101,38 +101,84 @@ PLACES: Mapping[str, Mapping[str, str]] = {
         "version": "commands.monitoring.status:version",
     },
 }
-"""Heading of the help → command → its place as in `LazyCommands`, or the command that it is short for.
+"""Heading of `help --all` → command → its place as in `LazyCommands`, or the command that it is short for.
 
 Plain nouns are added to the resources.
 """
 
 
-SUMMARIES = {
-    "run": "Run IMAGE as an app.",
-    "ps": "List containers.",
-    "logs": "Show the logs of apps, containers and jobs.",
-    "exec": "Run a command in a container.",
-    "cp": "Copy files into and out of containers.",
-    "port-forward": "Forward local ports to a container, until Ctrl-C.",
-    "inspect": "Show an app, job, container, node, service, volume or stack.",
-    "stats": "Show the resource usage of containers.",
-    "usage": "Show recent CPU, memory and network usage.",
-    "scale": "Set the number of replicas of apps.",
-    "restart": "Replace the replicas of apps one by one.",
-    "stop": "Stop the containers of apps, until `app start`.",
-    "start": "Start stopped apps with their previous replica count.",
-    "rm": "Delete an app and its containers.",
-    "deploy": "Deploy an app.",
-    "stack": "Deploy and manage compose projects.",
-    "env": "Manage a stack's variables, which every deploy keeps.",
-    "catalog": "Install apps from templates.",
-    "apply": "Create or update resources from Kubernetes manifests.",
-    "delete": "Delete the resources in Kubernetes manifests.",
-    "helm": "Install Helm charts.",
+MAIN_COMMANDS: Mapping[str, Mapping[str, str]] = {
+    "Stacks": {
+        "stack deploy": "Deploy the project in this directory, or a git repository.",
+        "stack ls": "List stacks.",
+        "stack info": "Show a stack's services.",
+        "stack logs": "Show a stack's logs.",
+        "stack history": "List a stack's deploys.",
+        "stack rollback": "Roll a stack back to an earlier deploy.",
+        "stack run": "Run a one-off command in a service.",
+        "env set": "Set variables; `env import` reads a .env file.",
+        "domain add": "Serve a domain over HTTPS; --save keeps it across deploys.",
+        "database add": "Add PostgreSQL, MariaDB or Redis, and connect the services.",
+        "catalog install": "Install a stack from a template.",
+    },
+    "Backups": {
+        "backup init": "Set up automatic backups of all stacks.",
+        "backup restore": "Restore a stack with its data.",
+    },
+    CLUSTER: {
+        "login": "Log in to a cluster.",
+        "status": "Show the cluster's health, backups and alerts.",
+        "node ls": "List nodes.",
+    },
 }
-"""What the help says of the commands of its first topics, so that it needs none of their modules."""
+"""What `--help` describes. The texts are here, so that it needs none of the commands' modules."""
+
+RECOMMENDED: Mapping[str, tuple[str, ...]] = {
+    "`hivemind stack deploy` deploys a project, and keeps its variables, domains and databases.": (
+        "run", "app deploy", "deployment", "deployment create", "deployment execute",
+    ),
+    "`hivemind stack deploy --repository URL` builds and deploys a git repository after each push.": (
+        "pipeline", "pipeline create",
+    ),
+    "`hivemind env set` changes the variables of a stack so that later deploys keep them.": ("app update",),
+    "`hivemind backup init` backs up all stacks with their data and secrets, and the cluster's state.": (
+        "volume backup-schedule", "volume backup-schedule create", "volume backup-schedule update",
+    ),
+    "`hivemind backup run` backs up whole stacks with their data and secrets.": (
+        "volume backup", "volume backup-schedule run", "volume kept backup", "volume snapshot", "admin backup",
+        "app export", "stack export",
+    ),
+    "`hivemind backup restore` restores a stack's code, secrets and data together.": (
+        "volume restore", "volume backup-schedule restore", "volume kept restore", "database restore",
+    ),
+    "`hivemind stack rollback` rolls back all services of a stack together.": (
+        "app rollback", "deployment rollback", "helm rollback", "pipeline rerun",
+    ),
+    "`hivemind stack rollback --with-data` rolls back a stack's code and data together.": ("volume rollback",),
+    "`hivemind backup undo` reverts the restore of a whole stack.": ("volume undo", "database undo"),
+    "`hivemind stack clone` copies a whole stack with its data.": ("volume clone",),
+}  # fmt: skip
+"""The usual way to do a task → the older or narrower commands whose help ends with it."""
+_ADVICE = {path: advice for advice, paths in RECOMMENDED.items() for path in paths}
 _IGNORED = {"rm": (("--force", "-f"), ("--volumes", "-v"))}
 """Flags that are accepted for habit's sake: there is nothing to change."""
+
+
+def add_recommendations(path: str, command: click.Command) -> None:
+    """End the help of `command` and its subcommands with their entries of `RECOMMENDED`, without loading any."""
+    if path in _ADVICE:
+        command.epilog = f"Recommended: {_ADVICE[path]}"
+    commands = command.commands if isinstance(command, click.Group) else {}
+    if isinstance(commands, LazyCommands):
+        prepare = commands.prepare
+
+        def prepare_with_advice(name: str, loaded: click.Command) -> None:
+            prepare(name, loaded)
+            add_recommendations(f"{path} {name}", loaded)
+
+        commands.prepare = prepare_with_advice
+    for name, each in commands.list_loaded() if isinstance(commands, LazyCommands) else commands.items():
+        add_recommendations(f"{path} {name}", each)
 
 
 class CommandTable(LazyCommands):
@@ -147,7 +193,7 @@ class CommandTable(LazyCommands):
         self.prepare = prepare
 
     def list_sections(self) -> Iterator[tuple[str, list[str]]]:
-        """Heading → names of commands, in the order of the help."""
+        """Heading → names of commands, in the order of `help --all`."""
         for heading, commands in PLACES.items():
             yield heading, [*commands, *(self._plain if heading == NOUNS else ())]
 

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 
 import click
 
+from hivemind.cli.command_table import CommandTable
 from hivemind.cli.synonyms import canonicalise
 from hivemind.manual.pages import Page, pages, redirects
 from hivemind.manual.search import search_index, search_text
@@ -23,17 +24,24 @@ _GAP = 2
 @click.command("help")
 @click.argument("topic", nargs=-1, shell_complete=lambda context, parameter, text: _list_topics(text))
 @click.option("--manual", is_flag=True, help="Show the manual page if a command has the same name.")
+@click.option("--all", "-a", "lists_all", is_flag=True, help="List all commands.")
 @click.pass_context
-def help_command(context: click.Context, topic: Sequence[str], manual: bool) -> None:
+def help_command(context: click.Context, topic: Sequence[str], manual: bool, lists_all: bool) -> None:
     """Show the help for a command, or a manual page.
 
     \b
-    hivemind help                list commands and manual topics
+    hivemind help                list the main commands and manual topics
+    hivemind help --all          list all commands
     hivemind help app scale      a command
     hivemind help volumes        a topic
     """
     root = context.find_root().command
     assert isinstance(root, click.Group)
+    if lists_all:
+        if topic or manual:
+            raise click.UsageError("--all takes no topic; `hivemind COMMAND --help` lists its subcommands")
+        click.echo(_describe_all(context, root))
+        return
     found = {page.topic: page for page in pages()}
     found |= {old: found[new.partition("#")[0]] for old, new in redirects().items() if "#" not in old}
     name = "-".join(topic).lower().removesuffix(".md")
@@ -50,6 +58,16 @@ def help_command(context: click.Context, topic: Sequence[str], manual: bool) -> 
         if name in found:
             click.echo(f"The manual has a page, too: `hivemind help --manual {name}`\n")
         root.main([*topic, "--help"], prog_name="hivemind")
+
+
+def _describe_all(context: click.Context, root: click.Group) -> str:
+    assert isinstance(root.commands, CommandTable)
+    formatter = context.make_formatter()
+    width = max(map(len, root.commands))
+    for heading, names in root.commands.list_sections():
+        with formatter.section(heading):
+            formatter.write_dl([(name.ljust(width), root.commands[name].get_short_help_str(200)) for name in names])
+    return f"{formatter.getvalue()}\n`hivemind COMMAND --help` explains a command, and lists its subcommands."
 
 
 def _list_topics(start: str) -> list[str]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from hivemind.cli.command_table import CommandTable
+from hivemind.cli.command_table import CommandTable, add_recommendations
 from hivemind.cli.connection.completed_names import complete_names
 from hivemind.cli.connection.session import add_outer_options
 from hivemind.cli.synonyms import Words
@@ -13,6 +13,7 @@ from hivemind.terminal.terminal_text import protect_terminal
 
 def _prepare(name: str, command: click.Command) -> None:
     complete_names(cli, name, command)
+    add_recommendations(name, command)
 
 
 def _print_version(context: click.Context, parameter: click.Parameter, value: bool) -> None:
@@ -43,9 +44,9 @@ def cli() -> None:
 
     \b
     hivemind login --server http://127.0.0.1:4483
-    hivemind run --name web --replicas 3 --publish 8080:80 nginx:1.29
-    hivemind ps
-    hivemind logs web --follow
+    hivemind stack deploy shop --repository https://github.com/you/shop
+    hivemind database add postgres -n shop
+    hivemind domain add shop.example.com web -n shop --save
     """
 
 

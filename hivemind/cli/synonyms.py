@@ -9,7 +9,7 @@ from typing import Any
 
 import click
 
-from hivemind.cli.command_table import EVERYDAY, FILES, SUMMARIES, CommandTable
+from hivemind.cli.command_table import MAIN_COMMANDS
 from hivemind.cli.compat.commands import Meaning, translate_habit
 from hivemind.cli.compat.compose import translate_compose
 from hivemind.cli.connection.session import TYPED
@@ -114,7 +114,7 @@ class Words(ExitCodes):
 
     def _explain_missing_kind(self, args: Sequence[str]) -> str:
         """Return the message for a command of kubectl without a kind that exists here."""
-        kinds = "`hivemind --help` lists the kinds of resources"
+        kinds = "`hivemind help --all` lists the kinds of resources"
         if len(args) < 2 or args[1].startswith("-"):
             return f"expected a kind after {args[0]!r}, such as `hivemind {args[0]} pods`; {kinds}"
         return f"There is no kind {args[1]!r} here: {kinds}"
@@ -147,24 +147,17 @@ class Words(ExitCodes):
         click.Command.format_options(self, ctx, formatter)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """List the commands by topic. Those of the first topics have a line each, the others are only named."""
-        import textwrap
-
-        assert isinstance(self.commands, CommandTable)
-        for heading, names in self.commands.list_sections():
+        """Describe the main commands."""
+        width = max(len(name) for commands in MAIN_COMMANDS.values() for name in commands)
+        for heading, commands in MAIN_COMMANDS.items():
             with formatter.section(heading):
-                if heading in (EVERYDAY, FILES):
-                    width = formatter.width - 6 - max(map(len, names))
-                    summaries = ((name, click.Command(name, help=SUMMARIES[name])) for name in names)
-                    formatter.write_dl([(name, command.get_short_help_str(width)) for name, command in summaries])
-                else:
-                    text = textwrap.fill(", ".join(names), formatter.width - 2, break_on_hyphens=False)
-                    formatter.write(textwrap.indent(text, "  ") + "\n")
+                formatter.write_dl([(name.ljust(width), summary) for name, summary in commands.items()])
 
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         formatter.write_paragraph()
         formatter.write_text(
-            "`hivemind COMMAND --help` explains a command, and `hivemind help` lists the manual's topics."
+            "`hivemind help --all` lists all commands, `hivemind COMMAND --help` explains one, and `hivemind help`"
+            " lists the manual's topics."
         )
 
 

@@ -175,7 +175,7 @@ ANSWERS = {
     "builder|buildx|crictl|ctr|manifest ...": "`hivemind image --help` lists the commands for images",
     "context create ...": "`hivemind login --context NAME --server URL` adds a cluster",
     "events --filter={filter} ...": "`hivemind events --types TYPE --resources app/NAME` chooses events",
-    "container kill|pause|unpause|wait|rename|update|attach ...": "`hivemind --help` lists the commands for apps, which"
+    "container kill|pause|unpause|wait|rename|update|attach ...": "`hivemind app --help` lists the commands. Apps"
     " own the containers",
     "tag ...": "`hivemind image build -t NAME` and `hivemind image push NAME` name an image",
     "search ...": "search on the registry's own site; `hivemind image pull NAME` pulls any image",
@@ -242,7 +242,7 @@ ANSWERS = {
     " service of its name",
     "create -f={file}": "`hivemind apply -f {file}` for Kubernetes manifests, `hivemind deploy -f {file}` for apps",
     "create ...": "`hivemind run --name NAME IMAGE` creates an app",
-    "api-resources|explain ...": "`hivemind --help` lists the kinds of resources",
+    "api-resources|explain ...": "`hivemind help --all` lists the kinds of resources",
     "auth ...": "`hivemind user info NAME` shows a user's roles, and `hivemind role ls` what they allow",
     "debug {app} ...": "`hivemind exec -it {app} sh`, or `hivemind run -it --rm IMAGE sh` for a container of its own",
     "config set-context ...": "`export HIVEMIND_NAMESPACE=NAME` sets the namespace of all further commands",

@@ -331,7 +331,7 @@ async def test_lists_of_an_app_can_grow(world: Any, hivemind: Hivemind) -> None:
 
 
 def test_without_a_command_the_help_can_be_piped() -> None:
-    for typed, word in ((), "Everyday commands"), (("app",), "Manage apps"):
+    for typed, word in ((), "stack deploy"), (("app",), "Manage apps"):
         result = CliRunner().invoke(cli, typed)
         assert (result.exit_code, word in result.stdout) == (0, True), result.output
 

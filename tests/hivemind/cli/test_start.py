@@ -12,9 +12,6 @@ from pathlib import Path
 
 import pytest
 
-from hivemind.cli.command_table import SUMMARIES
-from hivemind.cli.main import cli
-
 SLOW = {
     "anyio",
     "asyncio",
@@ -100,8 +97,3 @@ def test_a_full_disk_is_an_error_of_one_line(server: str, tmp_path: Path) -> Non
         argv = [sys.executable, "-m", "hivemind", "ps"]
         ended = subprocess.run(argv, env=environment, stdout=full, stderr=subprocess.PIPE, text=True, timeout=60)
     assert (ended.returncode, ended.stderr) == (1, "hivemind: No space left on device\n")
-
-
-@pytest.mark.slow
-def test_the_summaries_are_those_of_the_commands() -> None:
-    assert {name: cli.commands[name].get_short_help_str(1000) for name in SUMMARIES} == SUMMARIES

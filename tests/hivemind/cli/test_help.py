@@ -1,0 +1,55 @@
+"""The help shows one way for each task, and leads to it from the others."""
+
+import re
+import shlex
+
+import click
+import pytest
+from click.testing import CliRunner
+
+from hivemind.cli.command_table import MAIN_COMMANDS, RECOMMENDED
+from hivemind.cli.main import cli
+
+pytestmark = pytest.mark.slow
+TASKS = re.compile(r"backup(-schedule)?|snapshot|export|restore|rollback|undo|revert|rerun|deploy(ment)?|clone")
+WITHOUT_ALTERNATIVE = {
+    "backup": "the group of the recommended commands",
+    "backup export": "the only way to read backups without a cluster",
+    "admin restore": "the only way to recreate a lost cluster",
+}
+
+
+def show_help(*words):
+    result = CliRunner().invoke(cli, words, prog_name="hivemind", terminal_width=1000)
+    assert result.exit_code == 0, result.output
+    return result.output
+
+
+def list_paths(group, path=()):
+    for name, command in group.commands.items():
+        yield (*path, name)
+        if isinstance(command, click.Group):
+            yield from list_paths(command, (*path, name))
+
+
+def test_the_help_describes_few_commands_and_all_lists_the_rest():
+    described = re.findall(r"^  ([a-z]+(?: [a-z]+)?)  +[A-Z]", show_help("--help"), re.MULTILINE)
+    assert described == [name for commands in MAIN_COMMANDS.values() for name in commands]
+    assert (described[0], len(described) <= 16) == ("stack deploy", True)
+    assert {tuple(name.split()) for name in described} <= set(list_paths(cli))
+    assert sorted(re.findall(r"^  (\S+)  +[A-Z]", show_help("help", "--all"), re.MULTILINE)) == sorted(cli.commands)
+
+
+def test_every_other_way_to_deploy_back_up_or_roll_back_names_the_recommended_one():
+    recommended = set()
+    for advice, paths in RECOMMENDED.items():
+        words = shlex.split(advice.split("`")[1])[1:]
+        recommended.add(" ".join(words[:2]))
+        text = show_help(*words[:2], "--help")
+        assert "Recommended" not in text
+        assert all(word in text for word in words[2:] if word.startswith("--")), advice
+        for path in paths:
+            assert advice in show_help(*path.split(), "--help"), path
+    ways = {" ".join(path) for path in list_paths(cli) if TASKS.fullmatch(path[-1])}
+    silent = {path for path in ways - recommended if "Recommended: `hivemind " not in show_help(*path.split(), "-h")}
+    assert silent == WITHOUT_ALTERNATIVE.keys()
