@@ -116,3 +116,33 @@ def test_the_forms_write_settings_that_survive_a_deploy(open_page: Any, cluster:
         wait_for_deploy(9)
         expect(page.get_by_role("list", name="domains")).to_contain_text("No domains.")
         client.delete("/api/stacks/kiosk?volumes=true&secrets=true").raise_for_status()
+
+
+def test_a_connected_database_takes_three_clicks(open_page: Any, cluster: Any) -> None:
+    """The process engine runs no database image, so the server never starts."""
+    with cluster.client(1) as client:
+        web = {"image": "busybox", "command": ["sleep", "600"]}
+        client.put("/api/stacks/notes", json={"compose": {"services": {"web": web}}}).raise_for_status()
+        assert cluster.cli(1, "stack", "wait", "notes").returncode == 0
+        page = open_page("stacks/notes")
+        dialog, databases = page.get_by_role("dialog"), page.get_by_role("list", name="databases")
+        open_tab(page, "Data")
+        page.get_by_role("button", name="Add a database").click()
+        dialog.get_by_role("button", name="Add", exact=True).click()
+        expect(databases).to_contain_text("DATABASE_URL in web")
+
+        page.get_by_role("button", name="Add a database").click()
+        dialog.get_by_role("button", name="Add", exact=True).click()
+        expect(dialog).to_contain_text("already has a service postgres")
+        dialog.get_by_label("Engine").select_option("redis")
+        dialog.get_by_label("Connect all services").uncheck()
+        dialog.get_by_label("web", exact=True).check()
+        expect(dialog).to_contain_text("database add redis -n notes --service web")
+        page.screenshot(path="/tmp/w/database-dialog.png")
+        assert not faults(page)
+        page.keyboard.press("Escape")
+        databases.get_by_role("button", name="Remove").click()
+        expect(dialog).to_contain_text("postgres-data keeps its data")
+        dialog.get_by_role("button", name="Remove").click()
+        expect(databases).to_contain_text("No databases.")
+        client.delete("/api/stacks/notes?volumes=true&secrets=true").raise_for_status()

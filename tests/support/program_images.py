@@ -62,7 +62,8 @@ if [ ! -d /var/lib/mysql/mysql ]; then
   "$@" --skip-networking &
   until mariadb -e '' 2>/dev/null; do sleep 0.2; done
   if [ -n "$MARIADB_ROOT_PASSWORD_FILE" ]; then root=$(cat "$MARIADB_ROOT_PASSWORD_FILE"); else root=random-$RANDOM; fi
-  [ -n "$MARIADB_ROOT_PASSWORD_FILE" ] || echo "GENERATED ROOT PASSWORD: $root"
+  root=${MYSQL_ROOT_PASSWORD:-$root}
+  [ -n "$MARIADB_ROOT_PASSWORD_FILE$MYSQL_ROOT_PASSWORD" ] || echo "GENERATED ROOT PASSWORD: $root"
   mariadb -e "DELETE FROM mysql.global_priv WHERE user = ''; FLUSH PRIVILEGES; CREATE DATABASE $MYSQL_DATABASE;
     CREATE USER '$MYSQL_USER' IDENTIFIED BY '$MYSQL_PASSWORD'; GRANT ALL ON $MYSQL_DATABASE.* TO '$MYSQL_USER';
     ALTER USER root@localhost IDENTIFIED BY '$root'; SHUTDOWN"
@@ -128,8 +129,8 @@ def redis_archive(name: str = REDIS_IMAGE, *, is_older: bool = False) -> bytes:
 
 @built_once
 def mariadb_archive(name: str = MARIADB_IMAGE) -> bytes:
-    """A new server gets MYSQL_DATABASE, MYSQL_USER and MYSQL_PASSWORD. The password of root is in the file
-    MARIADB_ROOT_PASSWORD_FILE, or else random. Needs the Debian package `mariadb-server`."""
+    """A new server gets MYSQL_DATABASE, MYSQL_USER and MYSQL_PASSWORD. The password of root is MYSQL_ROOT_PASSWORD, in
+    the file MARIADB_ROOT_PASSWORD_FILE, or else random. Needs the Debian package `mariadb-server`."""
     layer = program_layer(
         [MARIADB, *(f"/usr/bin/{name}" for name in ("mariadb", "mariadb-dump", "my_print_defaults"))],
         copied=[
