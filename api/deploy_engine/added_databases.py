@@ -21,7 +21,7 @@ from consensus.model.stack_settings import StackSettings
 from consensus.model.volume_group import PolicyRequest
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.namespaces import map_namespaces
-from consensus.queries.stack_deploys import find_row
+from consensus.queries.stack_deploys import find_row, is_down
 from consensus.queries.volume_groups import count_pool_hosts, make_database_policy
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
@@ -48,7 +48,7 @@ def complete_databases(
             raise Conflict(f"services.{name}.database.engine: {name} is {own.database.engine}; choose another name")
         else:
             spec = _keep_image(own.spec, app)
-            spec = _change_image(stack, spec, given.image or spec.image)
+            spec = _change_image(state, stack, spec, given.image or spec.image)
             variable, clients = own.database.variable, own.database.services
         clients = clients if given.services is UNSET else given.services
         database = replace(given, variable=given.variable or variable, services=clients)
@@ -67,9 +67,15 @@ def _check_new(state: State, stack: str, name: str, given: DatabaseChange, *, is
         )
 
 
-def _change_image(stack: str, spec: AppSpec, image: str) -> AppSpec:
-    majors = {guess_major(spec.image), guess_major(image)} - {None}
-    if spec.database is not None and len(majors) > 1:
+def _change_image(state: State, stack: str, spec: AppSpec, image: str) -> AppSpec:
+    """A server that has never run may have the wrong image for its data, which the user must be able to correct."""
+    app = find_row(state, "apps", stack, spec.name)
+    known = None if app is None else state.databases.get(app.name)
+    if known is not None and known.data is not None:
+        major: int | None = known.data.major
+    else:
+        major = None if app is None or is_down(state, app) else guess_major(spec.image)
+    if spec.database is not None and image != spec.image and len({major, guess_major(image)} - {None}) > 1:
         raise Conflict(
             f"services.{spec.name}.database.image: another major version cannot read the data; convert it with"
             f" `hivemind database upgrade {in_command(spec.name, stack)} --image {image}`"

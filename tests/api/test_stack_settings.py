@@ -67,6 +67,36 @@ async def test_a_preview_gets_added_services_but_no_variable_or_domain_of_produc
     assert (status, "is a preview" in error["message"]) == (409, True)
 
 
+async def test_a_preview_gets_an_empty_database_with_a_password_of_its_own(world: Any, admin: Any) -> None:
+    shop = await Shop(world, admin).open()
+    await shop.must("PUT", "/stacks/shop", {"compose": PROJECT})
+    await shop.must(
+        "PATCH", SETTINGS, {"services": {"store": {"database": {"engine": "mariadb", "services": ["web"]}}}}
+    )
+    await shop.send(github())
+    for _ in range(2):
+        await shop.must("PUT", "/stacks/shop-pr-7", {"compose": PROJECT})
+    web, store = (shop.state.apps[f"shop-pr-7/{name}"].spec for name in ("web", "store"))
+    assert web.env["DATABASE_URL"].endswith("@store:3306/app")
+    assert [each.name for each in (web.secrets[-1], *store.secrets)] == ["shop-pr-7/store.password"] * 2
+    assert (store.volumes[0].name, shop.state.secrets["shop-pr-7/store.password"].version) == (
+        "shop-pr-7/store-data",
+        1,
+    )
+
+
+async def test_a_deploy_keeps_the_image_that_an_added_database_runs(world: Any, admin: Any) -> None:
+    """Its data may have been converted for it."""
+    project = {"compose": {"services": {"web": {"image": "web:1"}}}}
+    assert (await admin.send("PATCH", SETTINGS, {"services": {"db": {"database": {"engine": "postgres"}}}}))[0] == 200
+    changed = replace(world.fsm.state.apps["shop/db"].spec, image="postgres:18")
+    await world.propose(commands.DeleteApp("shop/db"))
+    await world.propose(commands.DeployApp(changed))
+    assert (await admin.send("PUT", "/stacks/shop", project))[0] == 200
+    assert (await admin.get(SETTINGS))["services"][0]["spec"]["image"] == "postgres:18"
+    assert not world.fsm.state.deployments
+
+
 async def test_a_change_waits_for_a_deploy_that_has_yet_to_delete_services(world: Any, admin: Any) -> None:
     for name in ("web", "front"):
         body = {"compose": {"services": {name: {"image": "web:1"}}}, "prune": True, "atomic": True}

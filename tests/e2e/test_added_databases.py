@@ -1,8 +1,9 @@
-"""Added PostgreSQL, MariaDB and Redis servers on three hosts, which clients reach with nothing but their URLs."""
+"""Added PostgreSQL, MariaDB and Redis servers on real hosts, which clients reach with nothing but their URLs."""
 
 from __future__ import annotations
 
 import json
+import time
 
 import pytest
 
@@ -51,17 +52,18 @@ def make_client_archive():
 
 
 @pytest.mark.timeout(1500)
-def test_the_data_survives_a_failover_a_clone_a_restore_and_the_removal_of_its_database(tmp_path):
+@pytest.mark.parametrize("hosts", [1, 3])
+def test_the_data_survives_a_failover_a_clone_a_restore_and_the_removal_of_its_database(tmp_path, hosts):
     if missing := missing_programs() or (not MARIADB.exists() and "mariadb-server"):
         pytest.skip(f"not installed: {missing}")
     major = int(find_postgres().name)
     archives = [make_archive(major), mariadb_archive(), redis_archive(), make_client_archive()]
-    with open_site(tmp_path, archives=archives) as site:
+    with open_site(tmp_path, archives=archives, hosts=hosts) as site:
 
         def run(*words):
             done = site.cluster.cli(site.door, *map(str, words), timeout_s=2 * WAIT_S)
             assert done.returncode == 0, done.stdout + done.stderr
-            print(words, done.stdout, done.stderr)
+            print(time.strftime("%X"), words, done.stdout, done.stderr)
             return done.stdout
 
         def use(verb, stack="shop"):
@@ -110,7 +112,7 @@ def test_the_data_survives_a_failover_a_clone_a_restore_and_the_removal_of_its_d
         run("backup", "restore", "shop", "--yes")
         expect_rows(1)
 
-        remaining = set(ENGINES)
+        remaining = set(ENGINES) if hosts > 1 else set()
         while remaining:
             homes = {
                 each: wait_until(lambda each=each: find_protected_writer(each), WAIT_S, f"the copy of {each}", poll_s=1)
