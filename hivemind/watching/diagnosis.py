@@ -57,7 +57,7 @@ _ALERT_STEPS = {
     "image-check-failed": "check the registry, and update its credentials with `hivemind registry login HOST`",
     "machine-failed": "`hivemind cloud ls` shows the machines",
     "no-isolation": _DOCTOR,
-    "node-pool": "`hivemind node-pool info {argument}` shows its limits and machines",
+    "node-pool": "`hivemind pool info {argument}` shows its limits and machines",
     "pipeline-failed": "`hivemind pipeline logs {argument}` shows the log",
     "poll-failed": "check the URL, branch and credentials that `hivemind pipeline info {argument}` shows",
     "port-closed": "free the port on that node, or publish another one",

@@ -195,13 +195,15 @@ ANSWERS = {
     "volume prune ...": "`hivemind volume ls` shows what uses each volume, and `hivemind volume rm NAME` deletes one",
     "network ls|create|rm|inspect|prune|connect ...": "a network exists while apps name it, as in `hivemind run"
     " --network NAME IMAGE`; other containers all reach each other. `hivemind overlay ls` shows the nodes' network",
-    "swarm init ...": "`hivemind daemon` founds a cluster; on other machines, `hivemind daemon --join ADDRESS --token"
-    " TOKEN` joins it",
+    "swarm init ...": (
+        "`hivemind daemon` bootstraps a cluster; on other machines, `hivemind daemon --join ADDRESS --token TOKEN`"
+        " joins it"
+    ),
     "swarm join ...": "`hivemind daemon --join ADDRESS --token TOKEN` joins a cluster; `hivemind cluster token` prints"
     " the token",
     "swarm ...": "`hivemind cluster --help` lists the commands for the cluster",
     "join|server ...": "`hivemind daemon --join ADDRESS --token TOKEN` joins a cluster",
-    "init ...": "`hivemind daemon` founds a cluster",
+    "init ...": "`hivemind daemon` bootstraps a cluster",
     "agent ...": "`hivemind daemon` runs a node",
     "node promote|demote ...": "all nodes can manage the cluster, and it chooses the voters automatically",
     "node update ...": "`hivemind node label`, `taint`, `drain`, `maintenance` and `activate` change a node",
@@ -234,10 +236,10 @@ ANSWERS = {
     "annotate ...": "`hivemind app update {app} --label KEY=VALUE` sets labels",
     "label ...": "`hivemind app update {app} --label KEY=VALUE`, and for nodes `hivemind node label`",
     "create ns|namespace ...": "a namespace exists as soon as something is in it: `hivemind run -n {app} IMAGE`",
-    "create secret docker-registry --docker-server={host} ...": "`hivemind registry login {host}` stores a login",
+    "create secret docker-registry --docker-server={host} ...": "`hivemind registry login {host}` stores credentials",
     "create secret ...": "`hivemind secret create NAME FILE`, also with --from-literal KEY=VALUE",
     "create cm|configmap ...": "`hivemind config-file create NAME FILE`",
-    "create ing|ingress ...": "`hivemind app update APP --domain shop.example.com` has every node answer the domain",
+    "create ing|ingress ...": "`hivemind app update APP --domain shop.example.com` has every node serve the domain",
     "create svc|service ...": "`hivemind app update APP --publish HOST_PORT:PORT` publishes a port; each app has a"
     " service of its name",
     "create -f={file}": "`hivemind apply -f {file}` for Kubernetes manifests, `hivemind deploy -f {file}` for apps",

@@ -21,7 +21,8 @@ NAMESPACED = re.compile(
 )
 CARRIERS = re.compile(r"in_command\(|\.qualify\(|\b(app|argument|full|option|rest|scope|where)\b|busy\[2]")
 """Expressions whose value has `-n NAMESPACE` or ``NAMESPACE/`` where that is needed."""
-NO_COMMANDS = set()
+NOT_COMMANDS = re.compile(r"cluster ca$|(program|progress|vouch) 1|helm repo index")
+"""The name of the CA, the prefixes of signed messages, and a command of Helm itself."""
 
 
 def render(node):
@@ -35,11 +36,11 @@ def render(node):
 
 @cache
 def list_texts():
-    """Return the file and the text of each string. Rules for other tools repeat what the user typed."""
+    """Return the file and the text of each string that may have a command."""
     return [
-        (name.rpartition("/")[2], render(node))
+        (name, render(node))
         for name, source in read_texts(*PACKAGES)
-        if re.search(r"hivemind [a-z{]|[^`]`[a-z-]+ [a-z]", source) and "/compat/" not in name
+        if re.search(r"hivemind [a-z{]|[^`]`[a-z-]+ [a-z]", source)
         for node in ast.walk(ast.parse(source))
         if isinstance(node, ast.JoinedStr) or (isinstance(node, ast.Constant) and isinstance(node.value, str))
     ]
@@ -50,7 +51,9 @@ def list_hints():
     """Return the file and the words of each suggested command."""
     hints = []
     for name, text in list_texts():
-        hints += [(name, " ".join(each.split())) for each in re.findall(r"(?<!`)`hivemind ([^`]+)`", text)]
+        for found in re.findall(r"(?<!`)`hivemind ([^`]+)`", text):
+            # A command substitution is a second command.
+            hints += [(name, " ".join(each.split())) for each in re.split(r"\$\(hivemind (.*)\)", found) if each]
     return hints
 
 
@@ -60,7 +63,7 @@ def list_other_hints():
     for name, text in list_texts():
         found = re.findall(r"(?:^|:  +)hivemind ([a-z][^`#,\n]*)", text)
         found += re.findall(rf"(?<!`)`((?:{groups}) [a-z][^`]*)`", text)
-        yield from ((name, each) for each in found if (name, each) not in NO_COMMANDS)
+        yield from ((name, each) for each in found if not NOT_COMMANDS.match(each))
     for path in (*(ROOT / "hivemind/dashboard/static").rglob("*.js"), *(ROOT / "hivemind").rglob("*.sh")):
         if "vendor" not in path.parts:
             text = re.sub(r"\$\{[^}]*}", "X", path.read_text())
@@ -86,7 +89,9 @@ def test_each_suggested_command_and_flag_exists():
 
 @pytest.mark.slow
 def test_each_command_about_a_named_row_has_its_namespace():
-    named = [(file, hint) for file, hint in list_hints() if NAMESPACED.match(hint) and "<" in hint]
+    # Rules for other tools repeat what the user typed.
+    own = [(file, hint) for file, hint in list_hints() if "/compat/" not in file]
+    named = [(file, hint) for file, hint in own if NAMESPACED.match(hint) and "<" in hint]
     assert len(named) > 20
     wrong = [
         f"{file}: {hint}"
