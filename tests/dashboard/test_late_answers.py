@@ -156,8 +156,7 @@ def test_a_form_does_not_undo_newer_changes(open_page: Any, cluster: Any) -> Non
         expect(page.get_by_role("alert")).to_contain_text("Someone changed replicas")
         expect(colour).to_have_value("COLOUR=blue")
 
-        page.get_by_text("More", exact=True).click()
-        page.get_by_role("link", name="Jobs").click()
+        open_from_menu(page, "Jobs")
         page.get_by_role("link", name="report").click()
         page.get_by_role("button", name="Edit").click()
         dialog = page.get_by_role("dialog")
@@ -168,8 +167,7 @@ def test_a_form_does_not_undo_newer_changes(open_page: Any, cluster: Any) -> Non
         page.keyboard.press("Escape")
 
         client.post("/api/groups", json={"name": "ops", "roles": ["viewer"], "members": []}).raise_for_status()
-        page.get_by_text("Administration", exact=True).click()
-        page.get_by_role("link", name="Users").click()
+        open_from_menu(page, "Users")
         page.get_by_role("link", name="Groups").click()
         edit = page.get_by_role("row", name="ops").get_by_role("button", name="Edit")
         edit.click()
@@ -298,8 +296,7 @@ def test_an_open_page_keeps_up(open_page: Any, cluster: Any) -> None:
     page.clock.fast_forward(60_000)
     expect(rows).to_have_text([re.compile("^crash"), re.compile("^web")])
 
-    page.get_by_text("More", exact=True).click()
-    page.get_by_role("link", name="Jobs").click()
+    open_from_menu(page, "Jobs")
     page.get_by_role("link", name="pause").click()
     page.get_by_role("link", name="#1").click()
     expect(page.get_by_role("table", name="containers").get_by_text("running")).to_be_visible()

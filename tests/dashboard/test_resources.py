@@ -14,7 +14,7 @@ from playwright.sync_api import Page, WebSocketRoute, expect
 from api.routes.pipelines import PipelineLogAnswer
 from api.views.pipeline_run import PipelineRunItem, RunStepItem
 from tests.dashboard.conftest import MARKUP
-from tests.support.browser import load
+from tests.support.browser import load, open_from_menu
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.browser
@@ -189,8 +189,7 @@ def test_a_domain_and_a_role_are_chosen_from_lists(open_page: Any, cluster: Any)
         now = client.get("/api/apps/cart?namespace=market").json()["data"]
         assert (now["routes"][0]["port"], now["env"], now["replicas"]) == (8080, {"A": "b"}, 0)
 
-        page.get_by_text("Administration", exact=True).click()
-        page.get_by_role("link", name="Users").click()
+        open_from_menu(page, "Users")
         page.get_by_role("link", name="Roles").click()
         page.get_by_role("button", name="New role").click()
         dialog.get_by_label("Name", exact=True).fill("seller")
