@@ -132,11 +132,12 @@ class DashboardOperator(Operator):
         first.get_by_role("button", name="Roll back to this deploy").click()
         self.confirm("Roll back")
 
-    def restore(self):
+    def restore(self, point):
         load(self.page, f"{self.site.cluster.node(self.site.door).url}/stacks/{self.stack}/data")
         self.page.get_by_role("link", name="Back up or restore").click()
-        self.click("Restore latest")
-        self.confirm("Restore latest")
+        row = self.page.get_by_role("row").filter(has=self.page.get_by_title(point, exact=True))
+        row.get_by_role("button", name="Restore", exact=True).click()
+        self.confirm("Restore")
 
     def assert_settings(self):
         open_tab(self.page, "Variables")
@@ -167,8 +168,8 @@ class CliOperator(Operator):
     def roll_back(self):
         self.run("stack", "rollback", self.stack, "--to", "1", "--exact")
 
-    def restore(self):
-        self.run("backup", "restore", self.stack, "--yes")
+    def restore(self, point):
+        self.run("backup", "restore", self.stack, "--point", point, "--yes")
 
     def assert_settings(self):
         listed = self.run("env", "ls", "-n", self.stack, "--output", "json")
@@ -254,8 +255,10 @@ def test_domain_variables_and_database_survive_a_push_a_rollback_and_a_restore(h
             operator.assert_settings()
 
         administer(site, "backup", "run", *kinds)
+        # Without a point, a restore would also replay the later commits.
+        points = {stack: site.call("GET", f"/backups/stacks/{stack}")["last_good_point"] for stack in kinds}
         do(lambda each: each.add_row("unwanted"), "one", "rows: first unwanted")
-        do(lambda each: each.restore(), "one", "rows: first")
+        do(lambda each: each.restore(points[each.stack]), "one", "rows: first")
         assert not [error for error in errors if not error.startswith("Failed to load resource")]
 
         do(lambda each: each.add_row("last"), "one", "rows: first last")
