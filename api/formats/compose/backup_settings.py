@@ -11,6 +11,8 @@ from msgspec.structs import replace
 
 from api.dispatch.batch import Operation
 from api.dispatch.call import refuse_problems
+from api.formats.compose.loader.errors import ComposeError
+from api.formats.compose.loader.scalars import parse_flag
 from api.formats.compose.routes import EXTENSION
 from api.http.errors import InvalidRequest
 from consensus.model.backup_policy import StackBackupSettings
@@ -34,8 +36,10 @@ def plan_backup_settings(
         wanted = StackBackupSettings() if present.from_file else present
     else:
         try:
+            if isinstance(given, Mapping) and "images" in given:
+                given = {**given, "images": parse_flag(given["images"], "images")}
             wanted = msgspec.convert(given, StackBackupSettings)
-        except msgspec.ValidationError as error:
+        except (msgspec.ValidationError, ComposeError) as error:
             raise InvalidRequest(f"{_PLACE}: {error}") from None
         exclude = tuple(each if each.startswith("/") else _lower_volume(each) for each in wanted.exclude)
         wanted = replace(wanted, exclude=exclude, include=wanted.include or UNSET, from_file=True)
