@@ -15,6 +15,7 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
+from consensus.model.architecture import architecture
 from consensus.model.image import digest_in, repository
 from consensus.model.node import NodeFacts
 from consensus.model.recovery_point import RecoveryPoint, SavedImage
@@ -112,6 +113,8 @@ class ImageSaver:
 
     async def _upload(self, request: ImageRequest, found: ImageRef) -> SavedImage:
         deps = self._deps
+        # The containerd store names no architecture for an image that it cannot export.
+        found = replace(found, architecture=found.architecture or architecture(deps.facts.architecture))
         # Stacks share layers, and each upload takes memory.
         async with self._one_at_a_time:
             folder = await BlobFolder.open(deps.repositories.open())

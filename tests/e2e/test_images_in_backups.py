@@ -73,7 +73,8 @@ def test_a_private_image_returns_only_for_its_stack_also_after_a_failover(tmp_pa
         lab.host(1).docker("load", "-i", str(archive))
         web = {"image": f"{registry.host}/web:1"}
         deploy("shop", web=web)
-        deploy("shop", web=web, worker={"image": f"{registry.host}/worker:1"}, local={"image": "local:1"})
+        local = {"image": "local:1", "pull_policy": "never"}
+        deploy("shop", web=web, worker={"image": f"{registry.host}/worker:1"}, local=local)
         registry.drop(digest)
         assert "no backup of" not in run("backup", "run")
 
