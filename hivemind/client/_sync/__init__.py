@@ -41,6 +41,7 @@ services.py          services
 stacks.py            stacks; git_stacks.py: their repositories
 stack_history.py     the history of a stack
 stack_settings.py    the settings of a stack
+variables.py         the parser of .env files
 stack_deploys.py     the deploys of a stack; stack_runs.py: its one-off containers
 restores.py          the restores of a stack
 tenants.py           tenants
