@@ -138,7 +138,6 @@ def test_a_connected_database_takes_three_clicks(open_page: Any, cluster: Any) -
         dialog.get_by_label("Connect all services").uncheck()
         dialog.get_by_label("web", exact=True).check()
         expect(dialog).to_contain_text("database add redis -n notes --service web")
-        page.screenshot(path="/tmp/w/database-dialog.png")
         assert not faults(page)
         page.keyboard.press("Escape")
         databases.get_by_role("button", name="Remove").click()
