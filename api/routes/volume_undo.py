@@ -97,7 +97,7 @@ async def preview_replacement(call: Call) -> Response:
     if absent := describe_absent(state, volume):
         sentences.append(absent)
     elif has_data and order != "reset":
-        lost = "all of its files" if source is None else "all that was written since"
+        lost = "all of its files" if source is None else "everything written since"
         if source is not None and source.is_partial:
             lost = "later changes to these files, and the files that were added with them; all others stay"
         kept = f"cannot be kept: {lack}" if lack else f"is kept {describe_keeping(state, volume)}"

@@ -71,7 +71,7 @@ class StackCapture:
             problem = "a database was too busy for the freeze limit in an earlier backup"
         elif not (problem := await self._try_instant(self._homes)):
             return
-        self.warning = f"not captured at one instant: {problem}"
+        self.warning = f"not captured as one consistent snapshot: {problem}"
         databases = [name for name in self._homes if name in self._dumps or self._facts[name].database]
         for name in databases:
             await self._capture_database(name, problem)
@@ -91,7 +91,7 @@ class StackCapture:
         if entry.dump != "mysql":
             return ""
         return (
-            f"the dump of volume {entry.name} lacks manually created accounts and grants, and databases that its login"
+            f"the dump of volume {entry.name} lacks manually created accounts and grants, and databases that its user"
             f" cannot read. To back up all of it, run `hivemind volume update {in_command(entry.name, self._stack)}"
             " --pooled`"
         )

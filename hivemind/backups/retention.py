@@ -68,8 +68,8 @@ def warn_of_drop(newest_first: Sequence[RecoveryPoint]) -> str:
     if older is None or not newest_first[0].complete or not (drops := list(_describe_drops(newest_first[0], older))):
         return ""
     return (
-        f"{', '.join(drops)}. The recovery point from before is kept for {REPLACED_KEPT_DAYS} days:"
-        f" `hivemind backup restore {older.name} --point {older.id}` restores it"
+        f"{', '.join(drops)}. The previous recovery point is kept for {REPLACED_KEPT_DAYS} days: `hivemind backup"
+        f" restore {older.name} --point {older.id}` restores it"
     )
 
 

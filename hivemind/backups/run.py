@@ -155,7 +155,7 @@ class StackRun:
         """Return the capture, and the volumes to dump at once."""
         stack = self._stack
         if delay := stack_backups.explain_delay(state, stack):
-            raise VolumeError(f"it cannot begin, because it is still {delay}")
+            raise VolumeError(f"it cannot start, because it is still {delay}")
         homes, dumps, row = dict(paths), dict[str, Dump](), stack_backups.get_stack_backup(state, stack)
         for volume in stack_backups.list_captured_volumes(state, stack):
             if problem := stack_backups.explain_unreadable(state, volume):

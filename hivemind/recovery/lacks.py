@@ -156,7 +156,7 @@ def list_unreadable(state: State, member_keys: Sequence[bytes]) -> Iterator[Lack
             yield Lack(f"the key of certificate {name}", command)
     for user_id, factor in sorted(state.second_factors.items()):
         if factor.is_confirmed and not _opens(factor.secret_sealed, member_keys):
-            what = f"the second factor of user {user_id}, whose recovery codes still work"
+            what = f"the 2FA secret of user {user_id}, whose recovery codes still work"
             yield Lack(what, _command("totp reset", user_id))
     for name, share in sorted(state.volumes.items()):
         if not all(_opens(value, member_keys) for value in sealed.list_values(share)):

@@ -116,7 +116,9 @@ def drop_row(data_dir: Path, table: str, key: str, at: Position | None) -> Repai
         term = log.find_term(index)
         if term is None or (at is not None and at.term != term):
             if index <= log.committed_index:
-                raise ValueError(f"--at: entry {index} is of term {term} here: expected the words of the first node")
+                raise ValueError(
+                    f"--at: entry {index} is of term {term} here: expected the value that the first node printed"
+                )
             return Repair(message=f"Nothing to do: the log does not have entry {at}, and {_FROM_THE_OTHERS}.")
         replayed = replay_entries(log.snapshot, (entry for entry in log.entries if entry.index <= index))
         if replayed.failed:

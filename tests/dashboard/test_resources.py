@@ -67,7 +67,7 @@ def test_a_volume_is_backed_up_and_restored(open_page: Any, cluster: Any, tmp_pa
     expect(page.get_by_text("no container")).to_be_visible()
     page.get_by_role("row", name="files").get_by_role("button", name="Restore").click()
     expect(page.get_by_role("dialog").get_by_label("Backup")).to_contain_text("latest")
-    expect(page.get_by_role("dialog")).to_contain_text("loses all that was written since")
+    expect(page.get_by_role("dialog")).to_contain_text("loses everything written since")
     page.get_by_role("dialog").get_by_role("button", name="Restore").click()
     expect(page.get_by_text("files restored")).to_be_visible()
     act(page, "Undo")

@@ -135,7 +135,7 @@ def test_after_a_restore_and_an_undo_every_row_is_back(db: Database, load: Any, 
 
     store.stop_for_files()
     said = db.do("restore")
-    assert "loses all that was written since" in said
+    assert "loses everything written since" in said
     assert f"hivemind volume undo {db.name}" in said
     store.start_after_files()
     assert store.read() == dumped

@@ -108,16 +108,16 @@ def describe_copies(volumes: Mapping[str, PlannedVolume], *, may_get_copies: boo
     for fails_over, how in ((True, "if the first one dies"), (False, "only after `hivemind volume promote`")):
         if names := [name for name, each in copied.items() if each.fails_over == fails_over]:
             yield (
-                f"A second node keeps a copy of {_list_volumes(names)}, and takes over {how}. That takes the space"
+                f"A second node keeps a replica of {_list_volumes(names)}, and takes over {how}. That takes the space"
                 " twice, and writes are slower in the storage pool."
             )
     for database in filter(None, (each.database for each in copied.values())):
         yield f"{database} confirms each commit on a second node, so none is lost. Each waits for that node's disk."
     if alone := [name for name in volumes if name not in copied]:
-        advice = f" With {LEAST_NODES_TO_FENCE} nodes, installing again adds copies." if may_get_copies else ""
+        advice = f" With {LEAST_NODES_TO_FENCE} nodes, installing again adds replicas." if may_get_copies else ""
         if all(volumes[name].is_pooled and volumes[name].policy.awaits_replica for name in alone):
             advice = f" With {LEAST_NODES_TO_FENCE} nodes, replicas are added automatically if there is room."
-        yield f"This install makes no copy of {_list_volumes(alone)} on another node.{advice}"
+        yield f"This install creates no replica of {_list_volumes(alone)} on another node.{advice}"
 
 
 def describe_losses(wanted: Wanted, volumes: Mapping[str, PlannedVolume]) -> Iterator[str]:

@@ -185,7 +185,7 @@ class Fetcher:
             task = await self._dumps.find_replica(key, volume.app)
             live = find_live_copy(self._provider.state(), key, self._provider.node_id)
             if live is None or live.engine_name != volume.engine_name:
-                raise VolumeNotHere("the volume got other data during the restore")
+                raise VolumeNotHere("the volume's data was replaced during the restore")
             try:
                 await self._dumps.call_preset(entry.dump, "prepare", task, stderr, variables)
                 async with (

@@ -65,7 +65,8 @@ def test_a_silent_node_may_be_the_holder(leader):
     assert leader.see(n1=FIT) == {}
     message = leader.see(n1=UNFIT)["address-unheld"]
     why = f"n1: {UNFIT.problem}; no response from n2"
-    assert message == f"no node that responds holds floating address {ADDRESS}: {why}"
+    advice = f"`hivemind address info {ADDRESS}` shows each node"
+    assert message == f"no node that responds holds floating address {ADDRESS}: {why}; {advice}"
 
 
 def test_an_address_without_candidates_has_an_alert_until_it_is_deleted(leader):

@@ -182,7 +182,7 @@ def _restore_repository(
     _show_state(done)
     _show_stacks(plan)
     if unset:
-        warn(f"give the daemon these settings of the lost one: {'; '.join(map(': '.join, unset.items()))}")
+        warn(f"give the daemon these settings of the lost node: {'; '.join(map(': '.join, unset.items()))}")
     return done
 
 

@@ -305,7 +305,7 @@ def encode_dump(items: Iterable[Item]) -> Iterator[bytes]:
         if isinstance(item, Chunk):
             yield from _fill_in(item, data)
         elif item.node.type != "file":
-            raise RepositoryDamaged("the snapshot of a dump is no file")
+            raise RepositoryDamaged("the snapshot of a dump is not a file")
 
 
 def encode_tar(items: Iterable[Item]) -> Iterator[bytes]:

@@ -50,7 +50,7 @@ def _begin(marker: Path) -> bool:
     for other in marker.parent.glob(f"{_MARKER}*"):
         # The next attempt then begins in a new directory.
         other.unlink(missing_ok=True)
-        raise StoreError("the interrupted restore has used another recovery point")
+        raise StoreError("the interrupted restore used another recovery point")
     marker.touch(0o600)
     return False
 
@@ -101,7 +101,7 @@ class _Writer:
         path, node = self._root + entry.path[1:], entry.node
         if entry.path == ".":
             if node.type != "dir":
-                raise RepositoryDamaged("the snapshot of a volume is no directory")
+                raise RepositoryDamaged("the snapshot of a volume is not a directory")
             return None
         is_file = node.type == "file" and not entry.first
         if self._is_resumed and os.path.lexists(path):
