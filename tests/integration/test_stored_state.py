@@ -29,7 +29,7 @@ NOT_RESTORED = (
     r"|/stacks/diary/restores"
 )
 """Paths that a restore changes: join tokens, images (no backup has them), the CA's certificates, and stack restores."""
-REWORDED = {"app 'paused' has its data at": "paused has its data at"}
+REWORDED = {"app 'paused' has its data at": "paused has its data at", "has no copy yet": "has no replica yet"}
 """Parts of the releases' messages → their present wording."""
 
 
