@@ -86,4 +86,5 @@ alert.py             alerts; alert_receiver.py: their receivers
 alert_titles.py      the short title of each kind of alert
 event.py             events
 domain_health.py     the observed health of domains; domain_page.py: maintenance and error pages
+build_settings.py    the base images of generated Dockerfiles
 """

@@ -72,6 +72,8 @@ def make_node_project(work: Path, framework: str, manager: str) -> Project:
     # The caches know packages by their URLs.
     registry = _run(work, "npm", "config", "get", "registry")
     settings = {"npm_config_registry": registry, "YARN_REGISTRY": registry}
+    # Without its URLs in the lock file, `npm ci` asks the registry in a way that the cache does not cover.
+    settings["npm_config_omit_lockfile_registry_resolved"] = "false"
     if tool := _NODE_TOOLS.get(manager):
         _run(work, "npm", "install", "--global", "--prefix", work / "tools", tool, env=locate(cache))
     _run(folder, work / "tools/bin" / manager if tool else "npm", "install", env=locate(cache) | settings)

@@ -52,4 +52,5 @@ unselected.py        what a deploy of some services needs to know of the others
 url_patterns.py      applies the regular expressions in labels of Traefik to URLs
 volume_names.py      finds the volume that `name:` means, whatever its key is today
 volume_settings.py   `x-hivemind` of volumes, and at the top of a compose file for all of them
+web_ports.py         the ports to which a domain could lead
 """

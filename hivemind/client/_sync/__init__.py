@@ -39,6 +39,8 @@ history.py           the usage of CPU, memory and network in the last hours
 secrets.py           secrets
 services.py          services
 stacks.py            stacks; git_stacks.py: their repositories
+new_stacks.py        free names, and reading a repository
+variables.py         parses a ``.env`` file
 stack_history.py     the history of a stack
 stack_settings.py    the settings of a stack
 variables.py         the parser of .env files

@@ -11,4 +11,5 @@ run.py       ``hivemind stack run`` and ``compose run``: a command in a new cont
 run_flags.py  the flags of these two, and the app that they make of a service
 settings.py  sends a change of a stack's settings, and waits for its deploy
 stack.py     ``hivemind stack …``
+dockerfile.py prints or saves a generated Dockerfile
 """
