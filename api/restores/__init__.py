@@ -4,6 +4,7 @@ objects.py     collects the objects of a namespace; contents.py: adds its secret
 deploys.py     adds the current deploy, and the state of its migrations
 submission.py  reads a recovery point, admits its restore, and records it
 images.py      gives a restore other images than those of its recovery point
+host_paths.py  the host paths that a restore replaces, and the excluded files that it keeps
 forecast.py    warns that the restored stack could not start
 selection.py   guards the choice of the newest recovery point
 swap.py        turns saved contents into operations, and commits them; values.py: those for secrets and config files

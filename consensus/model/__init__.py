@@ -61,6 +61,7 @@ tls_settings.py      the CAs that the cluster trusts for outgoing connections
 secret_references.py  placeholders for secret values in a spec
 volume.py            volumes; backup.py: their scheduled backups; copy_record.py: their live, kept and discarded copies
 recovery_point.py    the recovery points in a backup repository, and their retention
+backup_selection.py  the host paths and the patterns in the backup settings of a stack
 backup_policy.py     the cluster's backup policy, and the backups of each stack
 volume_group.py      volumes with copies on other nodes; volume_settings.py: the cluster's defaults for them
 database.py          database apps, whose commits are replicated synchronously

@@ -77,5 +77,6 @@ volume_sharing.py   whether two apps were declared to share a volume, or one has
 domain_health.py    which domains fail, and since which deployment
 protection.py       whether copies or backups protect the data of apps
 backup_images.py    the images that a recovery point needs or lacks, and how a restore does without one
+host_path_backups.py  which node holds an included host path, and whether backups may read it
 stack_backups.py    what the backup policy covers, when each stack is due, and which data has no backup
 """

@@ -130,6 +130,7 @@ def make_restore_scope(state: State, row: Restore) -> Scope:
     volumes.update(each.origin for each in row.volumes if each.source == "snapshot")
     # The swap also needs the nodes of the present data, which an undo returns to.
     nodes = frozenset(each.node_id for each in row.volumes if each.node_id) | _list_homes(state, volumes)
+    nodes |= {each.node_id for each in row.paths}
     return Scope(volumes=frozenset(volumes), nodes=nodes)
 
 

@@ -7,5 +7,6 @@ repository/   the encrypted repository of recovery points
 opening.py   opens repositories with the cluster's keys
 presence.py  whether a repository still has the points that the cluster remembers
 capture/     captures this node's volumes for a recovery point
+host_paths/  opens and restores the host paths that stacks include
 restore/     restores volumes to this node
 """

@@ -16,6 +16,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 from consensus.model.backup_selection import FileFilter, is_within
+from consensus.model.namespace import name_from
 from runtime.backups.host_paths.access import WORK_PREFIX, Place, hide_work, open_directory
 from runtime.backups.restore.excluded_files import keep_excluded
 from runtime.trees import remove_tree
@@ -117,7 +118,7 @@ def open_work(place: Place, *, is_file: bool) -> Iterator[WorkDirectory]:
     if inner := [each for each in mounts if is_file or each != place.real]:
         raise VolumeError(f"{inner[0]} is a mount point: unmount it, or copy the files from `hivemind backup export`")
     with ExitStack() as stack:
-        outer, real = place.parent / f"{WORK_PREFIX}-{place.name[:50]}", posixpath.dirname(place.real)
+        outer, real = place.parent / f"{WORK_PREFIX}-{name_from(place.name)}", posixpath.dirname(place.real)
         if not is_file and os.path.lexists(place.parent / place.name):
             directory = stack.enter_context(place.enter())
             if mounts or directory.stat().st_dev != place.parent.stat().st_dev:

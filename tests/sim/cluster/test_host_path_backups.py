@@ -8,10 +8,13 @@ import shutil
 import time
 
 import pytest
+import trio
 import yaml
 
 from hivemind.recovery import state_backups
 from runtime.backups.host_paths.exchange import WorkDirectory
+from runtime.backups.host_paths.restores import PathRestorer
+from runtime.backups.restore.fetch import Fetcher
 from tests.sim.cluster.test_backup_policy import Owner
 from tests.sim.cluster.test_disaster_recovery import Site
 from tests.support.leaders import wait_all_voting
@@ -170,6 +173,36 @@ def test_a_rollback_with_data_from_a_backup_keeps_excluded_files_and_host_paths(
     assert f"{shop.path} keeps its current data" in shop.run("stack", "rollback", "shop", "--with-data")
     (process,) = (each for each in shop.cluster.list_running() if each.volumes)
     assert (read(process.volumes["/data"]), read(shop.path)) == ({"logo": "one", "raw/film": "two"}, {"a/photo": "two"})
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize(
+    ("owner", "step"), [(PathRestorer, "fetch"), (Fetcher, "keep_excluded"), (PathRestorer, "apply")]
+)
+def test_a_restore_outlasts_a_restart_before_each_report(simulate, tmp_path, monkeypatch, owner, step):
+    shop = Media(cluster := simulate(nodes=1), tmp_path)
+    shop.release({"include": [str(shop.path)], "exclude": ["uploads:raw"]})
+    shop.run("backup", "run")
+    write(shop.locate("uploads"), {"logo": "two", "raw/film": "two"})
+    write(shop.path, {"a/photo": "two"})
+    work, done = getattr(owner, step), []
+
+    async def hang(*arguments):
+        done.append(await work(*arguments))
+        await trio.sleep_forever()
+
+    with monkeypatch.context() as patch:
+        patch.setattr(owner, step, hang)
+        shop.restore("--host-path", shop.path, "--detach")
+        wait_until(lambda: done, 60, step)
+        cluster.node(1).kill9()
+    cluster.node(1).start()
+    cluster.wait_ready([1])
+    wait_until(lambda: shop.read("backup", "restores", "shop")[0]["status"] == "succeeded", 120, "the end", poll_s=2)
+    (process,) = (each for each in cluster.list_running() if each.volumes)
+    assert (read(process.volumes["/data"]), read(shop.path)) == ({"raw/film": "two"}, {"a/photo": "one"})
+    shop.run("backup", "undo", "shop")
+    assert read(shop.path) == {"a/photo": "two"}
 
 
 def test_a_restore_test_finds_damage_in_a_host_path(simulate, tmp_path):
