@@ -15,6 +15,7 @@ from base64 import b64encode
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Sequence
 from contextlib import aclosing, asynccontextmanager, closing, contextmanager
 from functools import cache
+from http import HTTPStatus
 from typing import IO, Any, TypeVar
 
 import httpx2
@@ -528,7 +529,9 @@ class S3Store:
         except exceptions.ClientError as error:
             answer, status = error.response.get("Error", {}), error.response["ResponseMetadata"]["HTTPStatusCode"]
             code = answer.get("Code", "?")
-            kind = StoreUnavailable if _is_transient(status, code) else StoreError
+            # A response to HEAD has no body, so a RequestTimeout shows only as its status.
+            may_be_timeout = (error.operation_name, status) == ("HeadObject", HTTPStatus.BAD_REQUEST)
+            kind = StoreUnavailable if may_be_timeout or _is_transient(status, code) else StoreError
             if error.operation_name == "DeleteObject" and (status == _FORBIDDEN or code in _CANNOT_DELETE):
                 kind = DeletionRefused
             raise (ObjectMissing if code == "NoSuchKey" else kind)(

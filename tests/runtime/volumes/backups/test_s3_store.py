@@ -54,6 +54,14 @@ async def test_every_request_outlasts_minutes_of_a_transient_error(server, pause
         assert sum(pauses) >= 180 or fault == "cut"
 
 
+@pytest.mark.parametrize("fault", FAULTS)
+async def test_the_check_of_an_upload_is_retried_without_an_error_code(server, pauses, fault):
+    faults = iter([fault])
+    server.choose_fault = lambda method: next(faults, "") if method == "HEAD" else ""
+    await S3Store(server.target, "secret", "nightly", has_worked=True).put("a", b"0123456789")
+    assert (server.received_bytes, len(pauses)) == (10, 1)
+
+
 async def test_what_is_not_retried_for_long(server, pauses):
     store = S3Store(server.target, "secret", "nightly")
     for fault in ("reset", "403 AccessDenied", "507 InsufficientStorage"):
