@@ -111,9 +111,8 @@ def _build_guestbook() -> bytes:
         install = [sys.executable, "-m", "pip", "install", "--quiet", "--only-binary=:all:", "--python-version=3.11"]
         subprocess.run([*install, "--no-compile", "--target", root / "app", *requirements], check=True)
         shutil.copytree(project / "book", root / "app/book")
-        # These have most of the files, which three hosts would have to unpack.
-        for unused in ("contrib", "conf/locale"):
-            shutil.rmtree(root / "app/django" / unused)
+        # It has most of the files, which three hosts would have to unpack.
+        shutil.rmtree(root / "app/django/contrib")
         subprocess.run(["chroot", root, "python3", "-m", "compileall", "-q", "/app", "/usr/lib/python3.11"], check=True)
         environment = [_PATH, "PYTHONPATH=/app", "DJANGO_SETTINGS_MODULE=history.settings"]
         return assemble("guestbook", {".": root}, Env=environment, WorkingDir="/app")
