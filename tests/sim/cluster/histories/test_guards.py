@@ -38,7 +38,7 @@ GUARDS = {
         "one-migration",
         "3 plain+; deploy; until migrating; drain migration",
     ),
-    "api.deploy_engine.restoring:_has_completed": (
+    "consensus.apply.task:restore_completion": (
         nothing,
         "migration-runs-once",
         "1 plain+; deploy; settle; rollback",
@@ -52,10 +52,10 @@ GUARDS = {
         "backup-awaits-migration",
         "1 plain+; deploy; until migrating; backup",
     ),
-    "consensus.queries.endings:_is_restored": (
+    "consensus.queries.endings:_is_migrated": (
         nothing,
         "site-recovers",
-        "3 plain+; deploy bad-migration; settle; power-off web",
+        "3 plain+; deploy slow-migration; until migrating; power-off web",
     ),
     "consensus.queries.restores:list_running_tasks": (empty, "one-writer", "1 plain; restore"),
 }
