@@ -239,7 +239,10 @@ RULES: Mapping[type[Struct], Mapping[str, Rule]] = {
     PipelineCache: {"paths": CONFINED, "size": FREE},
     PipelineDeployment: {**_all(CONFINED, "strategy app"), **_all(FREE, "environment replicas")},
     # The deploy itself is a request of the pipeline's owner, which is checked like any other.
-    PipelineStack: _all(CONFINED, "path files profiles format variables variables_secret secret_variables previews"),
+    PipelineStack: {
+        **_all(CONFINED, "path files profiles format variables variables_secret secret_variables previews"),
+        "poll_until_webhook": FREE,
+    },
     PreviewSettings: {
         **_all(CONFINED, "domain app forks isolated files profiles variables variables_secret"),
         **_all(FREE, "limit lifetime quotas"),

@@ -39,7 +39,7 @@ export function StepLog({ path, step, command }) {
         last.offset = answer.next_offset;
         if (answer.lines.length) pause = 0;
         else if (answer.ended) return setState("Ended");
-        setState(answer.message && !answer.ended ? `Waiting${/^waiting /.test(answer.message) ? answer.message.slice("waiting".length) : `: ${answer.message}`}` : "Live");
+        setState(answer.message && !answer.ended ? `In progress: ${answer.message}` : "Live");
       } catch (error) {
         if (gone) return;
         setState(/** @type {Error} */ (error).message);
