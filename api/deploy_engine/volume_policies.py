@@ -120,7 +120,8 @@ def _note_protection(state: State, namespace: str, wanted: Wanted, of_databases:
                 yield Note(
                     place, f"has no replica on another node, so {app} does not survive the loss of its node: {advice}"
                 )
-        else:
+        elif existing is not None or wanted.settings is None or app not in wanted.settings.databases:
+            # For a new added database, the pool is no surprise.
             before = find_policy(state, key)
             copies = make_database_policy(state, key, hosts).copies
             message = f"gets the storage pool{f' and {copies} copies' if copies > 1 else ''}, as {app} is a database"
