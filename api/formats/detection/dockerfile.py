@@ -12,7 +12,7 @@ from runtime.builds.base_images import expand_variables, list_instructions
 
 NAMES = ("Dockerfile", "dockerfile", "Containerfile")
 _DEFAULT_PORT = 8080
-_SERVER_ON_80 = re.compile(r"(?:^|/)(?:nginx|httpd|caddy|wordpress)(?:[:@]|$)|(?:^|/)php:\S*apache")
+_SERVER_ON_80 = re.compile(r"(?:^|/)(?:nginx|httpd|caddy|wordpress)(?:[:@]|\Z)|(?:^|/)php:\S*apache")
 
 
 def describe_dockerfile(folder: Folder, name: str, inputs: Inputs) -> Recipe:

@@ -21,7 +21,7 @@ from api.formats.detection.recipe import (
 
 _PORT = 3000
 _DEVELOPMENT_SERVER = re.compile(
-    r"(?:^|[\s;&/])(?:vite(?:\s+(?:dev|serve|preview|--\S+)|\s*$)|(?:react-scripts|craco|react-app-rewired|docusaurus)"
+    r"(?:^|[\s;&/])(?:vite(?:\s+(?:dev|serve|preview|--\S+)|\s*\Z)|(?:react-scripts|craco|react-app-rewired|docusaurus)"
     r" start|(?:ng|vue-cli-service|webpack) serve|(?:astro|next|nuxt|nuxi|vitepress) dev|gatsby develop"
     r"|webpack-dev-server|parcel(?! build)|eleventy\s.*--serve|live-server)"
 )
@@ -51,7 +51,7 @@ _ENTRY_FILES = tuple(
     for ending in ("js", "mjs", "cjs")
 )
 _LISTENS = re.compile(r"\.listen\(|createServer\(|\bserve\(")
-_FIXED_PORT = re.compile(r"(?:\.listen\(\s*|\bport\s*[=:]\s*)(\d{2,5})\b", re.IGNORECASE)
+_FIXED_PORT = re.compile(r"(?:\.listen\(\s*|\bport\s*[=:]\s*)([0-9]{2,5})\b", re.IGNORECASE)
 
 
 def describe_node(folder: Folder, inputs: Inputs) -> Recipe:

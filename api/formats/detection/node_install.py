@@ -112,16 +112,16 @@ def plan_installation(folder: Folder, package: Package, template: str) -> Instal
 
 def _choose_manager(folder: Folder, package: Package) -> tuple[str, str, str]:
     """Return the package manager, its lock file or "", and the npm package that installs it or ""."""
-    named = re.fullmatch(r"(npm|pnpm|yarn|bun)@(\d+(?:\.\d+){0,2}(?:-[\w.]+)?)(?:\+.*)?", package.package_manager)
+    named = re.fullmatch(r"(npm|pnpm|yarn|bun)@([0-9]+(?:\.[0-9]+){0,2}(?:-[\w.]+)?)(?:\+.*)?", package.package_manager)
     if package.package_manager and named is None:
         raise DetectionError("package.json: packageManager: expected npm, pnpm, yarn or bun, such as pnpm@10.4.1")
     lock = folder.find(*(name for name, owner in _LOCK_FILES.items() if named is None or owner == named[1]))
     manager, version = (named[1], named[2]) if named else (_LOCK_FILES.get(lock, "npm"), "")
     if manager == "pnpm" and not version:
-        found = re.search(r"^lockfileVersion:\W*(\d+)", folder.read_source(lock), re.MULTILINE)
+        found = re.search(r"^lockfileVersion:\W*([0-9]+)", folder.read_source(lock), re.MULTILINE)
         version = {"5": "7", "6": "8"}.get(found[1] if found else "", "10")
     elif manager == "yarn" and not version:
-        found = re.search(r"^__metadata:\s+version: (\d+)", folder.read_source(lock), re.MULTILINE)
+        found = re.search(r"^__metadata:\s+version: ([0-9]+)", folder.read_source(lock), re.MULTILINE)
         version = "1" if found is None else "3" if len(found[1]) == 1 and int(found[1]) < 8 else "4"
     name = "@yarnpkg/cli-dist" if manager == "yarn" and version.partition(".")[0] != "1" else manager
     # Node comes with npm.
@@ -146,7 +146,7 @@ def _choose_version(folder: Folder, package: Package) -> str:
     """Return the tag of the Node image."""
     place, given = next(((place, text) for place, text in _list_version_sources(folder, package) if text), ("", "*"))
     text = str(given).strip().lower()[:200]
-    if exact := re.fullmatch(r"=?v?(\d{1,3}(?:\.\d+){0,2})(?:\.[x*])*", text):
+    if exact := re.fullmatch(r"=?v?([0-9]{1,3}(?:\.[0-9]+){0,2})(?:\.[x*])*", text):
         return exact[1]
     if text in ("lts/*", "lts", "node", "stable", "latest", "current", "system"):
         return str(_MAJORS[0])
@@ -157,7 +157,7 @@ def _choose_version(folder: Folder, package: Package) -> str:
     except (ValueError, AttributeError):
         raise DetectionError(f"{place}: expected a Node version such as 24 or >=22, got {text!r}") from None
     # The tag of a major or minor version means its newest release.
-    minors = re.findall(r"(?<![\d.])\d{1,3}\.\d+", text)
+    minors = re.findall(r"(?<![0-9.])[0-9]{1,3}\.[0-9]+", text)
     for tag in (*map(str, _MAJORS), *minors):
         if semantic_version.Version.coerce(".".join([*tag.split("."), "999", "999"][:3])) in wanted:
             return str(tag)

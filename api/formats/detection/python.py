@@ -124,7 +124,7 @@ def _find_django(folder: Folder, inputs: Inputs) -> _Server | None:
             command = pattern.format(f"{_name_module(found[0].removeprefix(root))}:application")
             command += f" {flag} {place}" if place else ""
     # `startproject` lists no requirements, but names its version.
-    made_by = re.search(r"using Django (\d+\.\d+)", settings)
+    made_by = re.search(r"using Django ([0-9]+\.[0-9]+)", settings)
     has_list = folder.find(*MANIFESTS)
     warnings = []
     if re.search(r"^ALLOWED_HOSTS *= *\[\]", settings, re.MULTILINE):

@@ -25,7 +25,7 @@ _MANAGERS = {
     "pipenv": (("Pipfile", "Pipfile.lock"), "pipenv install --deploy"),
 }
 """The manifest and the lock file of each package manager, and its command."""
-_CLAUSE = re.compile(r"(\^|~=|~|[<>=!]=|[<>]|)\s*(\d{1,3})(?:\.(\d{1,3}))?(?:\.(\d{1,3}))?(\.\*)?")
+_CLAUSE = re.compile(r"(\^|~=|~|[<>=!]=|[<>]|)\s*([0-9]{1,3})(?:\.([0-9]{1,3}))?(?:\.([0-9]{1,3}))?(\.\*)?")
 _ORDER = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
 _MAX_INCLUDES = 50
 
@@ -169,7 +169,7 @@ def choose_version(folder: Folder) -> str:
     """Return the tag of the Python image. Raises DetectionError."""
     place, text = next(((place, text) for place, text in _list_version_sources(folder) if text), ("", "*"))
     text = text.strip()[:200]
-    if exact := re.fullmatch(r"(?:c?python[-@]?|==\s*)?(3\.\d+(?:\.\d+)?)", text):
+    if exact := re.fullmatch(r"(?:c?python[-@]?|==\s*)?(3\.[0-9]+(?:\.[0-9]+)?)", text):
         return exact[1]
     if text in ("*", "system"):
         return f"3.{_MINORS[0]}"

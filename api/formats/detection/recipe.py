@@ -31,7 +31,7 @@ OWNER = "1000:1000"
 """Numeric, so that the base image needs no such account."""
 COPY_ALL = f"COPY --chown={OWNER} . ."
 _PLAIN_PATH = re.compile(r"[\w@.][\w@.+ /-]*")
-_PORT_FLAG = re.compile(r"(?:(?:--port|\s-p|\bPORT)[= ]|(?:0\.0\.0\.0|\[::\]|\s|=):)(\d{2,5})\b")
+_PORT_FLAG = re.compile(r"(?:(?:--port|\s-p|\bPORT)[= ]|(?:0\.0\.0\.0|\[::\]|\s|=):)([0-9]{2,5})\b")
 
 Method = Literal["dockerfile", "static", "node", "python"]
 
