@@ -1,4 +1,4 @@
-"""Reads back what an empty server needs for a recovery point: its data, its images, the WAL and the cluster state.
+"""Reads back what an empty server needs for a recovery point: its data, its images and the WAL.
 
 Nothing comes from a node's disk or cache. The objects are ordered by the hash of their names, so successive tests
 under a budget go round all of them, however the newest point changes meanwhile.
@@ -23,7 +23,6 @@ from consensus.model.stack_contents import StackContents
 from consensus.queries.backup_images import list_outside_images
 from consensus.queries.stack_backups import archives_wal
 from consensus.store.state import State
-from hivemind.recovery import saved_states
 from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.image_blobs import ImageBlobs
 from runtime.backups.repository.repository import Repository
@@ -35,6 +34,8 @@ from runtime.volumes.results import VolumeError
 
 IsInRegistry = Callable[[str, str], Awaitable[bool]]
 """Takes an image and the namespace whose credentials to use. Raises EngineError."""
+CheckState = Callable[[Repository], Awaitable[None]]
+"""Reads the newest cluster state. Raises RepositoryDamaged and StoreError."""
 _POLL_S = 5.0
 _REGISTRY_TIMEOUT_S = 60.0
 
@@ -185,10 +186,3 @@ async def ask_registries(point: RecoveryPoint, contents: StackContents, is_in_re
             if not is_found:
                 raise RepositoryDamaged(f"image {image} is neither in the recovery point nor in its registry")
     return doubts
-
-
-async def read_cluster_state(repository: Repository) -> None:
-    """Read the state that a disaster recovery would choose. Raises RepositoryDamaged and StoreError."""
-    if (found := await saved_states.read_incarnation(repository, repository.incarnation)) is None:
-        raise RepositoryDamaged(f"{repository.location} has no cluster state")
-    await saved_states.read_state(repository, repository.incarnation, found.times_s[0])

@@ -20,7 +20,7 @@ from consensus.queries.verify_budget import compute_limit_bytes
 from consensus.replica.attempts import insist, try_command
 from consensus.replica.proposer import Proposer
 from consensus.store import lookups
-from hivemind.backups.read_back import IsInRegistry
+from hivemind.backups.read_back import CheckState, IsInRegistry
 from hivemind.backups.verify_run import VerifyRun
 from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
@@ -37,9 +37,15 @@ class VerifyDriver:
     """`proposer` submits to this node's Raft only. `is_in_registry` is None for an engine without images."""
 
     def __init__(
-        self, services: Services, proposer: Proposer, raft: RaftView, is_in_registry: IsInRegistry | None
+        self,
+        services: Services,
+        proposer: Proposer,
+        raft: RaftView,
+        is_in_registry: IsInRegistry | None,
+        check_state: CheckState,
     ) -> None:
         self._is_in_registry = is_in_registry
+        self._check_state = check_state
         self._services = services
         self._fsm = services.deps.replica
         self._proposer = proposer
@@ -83,7 +89,11 @@ class VerifyDriver:
             return
         try:
             run = VerifyRun(
-                self._services, self._proposer, self._is_in_registry, Clone(namespace=name, source=stack, is_test=True)
+                self._services,
+                self._proposer,
+                self._is_in_registry,
+                self._check_state,
+                Clone(namespace=name, source=stack, is_test=True),
             )
             result = await run.run(wanted, None if is_requested else compute_limit_bytes(self._fsm.state, row, now_s))
         except Exception as error:

@@ -28,7 +28,7 @@ from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from consensus.store.tables import list_keys
 from hivemind.backups.presets import find_dump, is_database
-from hivemind.backups.read_back import IsInRegistry, ReadBack, ask_registries, read_cluster_state, select_objects
+from hivemind.backups.read_back import CheckState, IsInRegistry, ReadBack, ask_registries, select_objects
 from hivemind.backups.verify_plan import MEMORY_RESERVE_BYTES, Needs, NoRoom, plan_test
 from runtime.backups.opening import Repositories
 from runtime.backups.repository.errors import RepositoryDamaged
@@ -51,9 +51,15 @@ class VerifyRun:
     """The caller deletes the clone afterwards."""
 
     def __init__(
-        self, services: Services, proposer: Proposer, is_in_registry: IsInRegistry | None, clone: Clone
+        self,
+        services: Services,
+        proposer: Proposer,
+        is_in_registry: IsInRegistry | None,
+        check_state: CheckState,
+        clone: Clone,
     ) -> None:
         self._is_in_registry = is_in_registry
+        self._read_state = check_state
         self._proposer = proposer
         self._services = services
         self._deps = services.deps
@@ -116,7 +122,7 @@ class VerifyRun:
         with trio.move_on_after(_FIRST_UPLOAD_S):
             await self._fsm.watch.wait_until(self._has_tried_upload)
         try:
-            await read_cluster_state(repository)
+            await self._read_state(repository)
         except RepositoryDamaged as error:
             await try_command(self._proposer, RequestStackBackups((), with_state=True))
             raise RepositoryDamaged(f"the cluster state cannot be restored, and is uploaded again: {error}") from error

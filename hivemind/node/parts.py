@@ -52,6 +52,7 @@ from hivemind.orchestrator.volumes.growth import ReplicaGrowth
 from hivemind.orchestrator.volumes.keeper import VolumeKeeper
 from hivemind.reboots.keeper import RebootKeeper
 from hivemind.reboots.machine import Machine
+from hivemind.recovery.saved_states import check_newest
 from hivemind.stack_drivers.deploys import DeployDriver
 from hivemind.stack_drivers.restores import RestoreDriver
 from hivemind.upgrade.upgrader import Upgrader
@@ -209,6 +210,7 @@ class Parts:
             core.leader_proposer,
             LeaderRaft(core.raft),
             self.images.pulls.is_in_registry if isinstance(core.engine, DockerEngine) else None,
+            check_newest,
         )
         self._deploy_driver = DeployDriver(
             self.api.services, core.leader_proposer, LeaderRaft(core.raft), LastLines(self.containers.gateway)

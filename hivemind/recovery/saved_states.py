@@ -176,6 +176,13 @@ async def read_incarnation(repository: Repository, incarnation: str, *, exact: b
         return Incarnation(Lineage.of(image.state.cluster), times_s)
 
 
+async def check_newest(repository: Repository) -> None:
+    """Read the state that a disaster recovery would choose. Raises RepositoryDamaged and StoreError."""
+    if (found := await read_incarnation(repository, repository.incarnation)) is None:
+        raise RepositoryDamaged(f"{repository.location} has no cluster state")
+    await read_state(repository, repository.incarnation, found.times_s[0])
+
+
 def select_expired(times_s: Sequence[float], points_s: Collection[float]) -> list[float]:
     """Return the states to delete. `times_s` has the last written first. The current time plays no part.
 

@@ -61,8 +61,10 @@ async def test_a_tenant_lists_tests_and_restores_only_its_own_points():
         assert len((await member.get("/backups/points"))["points"]) == 1
         for action in ("pin", "unpin"):
             assert (await local.send("POST", f"/backups/stacks/shop/points/{world.values['point']}/{action}"))[0] == 404
-        test = VerifyRun(world.app.dispatcher.services, Clone(namespace="test", source="shop", is_test=True))
-        result = await test.run(world.values["point"])
+        test = VerifyRun(
+            world.app.dispatcher.services, None, None, None, Clone(namespace="test", source="shop", is_test=True)
+        )
+        result = await test.run(world.values["point"], None)
         assert (result.status, result.point, "another owner" in result.message) == ("skipped", "", True)
         location = {"target": {"type": "directory", "path": world.values["repository"]}, "passphrase": "any"}
         status, error = await member.send("POST", path, {"repository": location})

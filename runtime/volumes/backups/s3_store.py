@@ -224,7 +224,7 @@ class S3Store:
             return bool(client.get_bucket_versioning(Bucket=bucket).get("Status") == "Enabled")
         except ClientError:
             # Keys for objects often may not read the bucket's settings.
-            return client.head_object(Bucket=bucket, Key=key).get("VersionId", "null") != "null"
+            return bool(client.head_object(Bucket=bucket, Key=key).get("VersionId", "null") != "null")
 
     async def create_folder(self) -> None:
         """A folder in S3 is only a prefix of keys."""
