@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import time
 
 import pytest
 
@@ -63,7 +62,6 @@ def test_the_data_survives_a_failover_a_clone_a_restore_and_the_removal_of_its_d
         def run(*words):
             done = site.cluster.cli(site.door, *map(str, words), timeout_s=2 * WAIT_S)
             assert done.returncode == 0, done.stdout + done.stderr
-            print(time.strftime("%X"), words, done.stdout, done.stderr)
             return done.stdout
 
         def use(verb, stack="shop"):
