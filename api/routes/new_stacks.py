@@ -146,8 +146,8 @@ async def inspect_repository(call: Call) -> Response:
             finally:
                 with trio.CancelScope(shield=True):
                     await trio.to_thread.run_sync(shutil.rmtree, folder, True)
-        of_git = {"branch": branch, "commit_hash": commit_hash, "commit_message": message}
-        return Response(RepositoryInspection(**found, **of_git, branches=branches[:_MAX_BRANCHES]))
+        found |= {"branch": branch, "commit_hash": commit_hash, "commit_message": message}
+        return Response(RepositoryInspection(**found, branches=branches[:_MAX_BRANCHES]))
     raise InvalidRequest(f"repository_url: reading it took longer than {_TIMEOUT_S:g} s; {_TOO_LARGE}")
 
 

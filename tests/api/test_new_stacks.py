@@ -56,6 +56,8 @@ async def test_a_tenants_operator_reads_a_private_repository_only_for_own_stacks
         ({"repository_url": "file:///repository"}, "repository_url: expected a URL that begins with https://"),
     ):
         assert expected in (await inspect(**more))["message"]
+    config = {"path": "web", "format": "dockerfile", "poll_until_webhook": True}
+    assert (await tom.send("PUT", "/stacks/shop/source", body | {"stack_config": config}))[0] == 200
 
 
 @pytest.mark.slow
