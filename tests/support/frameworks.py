@@ -118,6 +118,8 @@ def make_python_project(work: Path, framework: str, manager: str) -> Project:
         (folder / "main.py").write_text(_FASTAPI)
     (work / "python").symlink_to("/usr/bin/python3")
     sources = {".": unpack_package("bookworm", "python3-venv"), "usr/local/bin/python": work / "python", "cache": cache}
+    # Django needs it, and the official images have it.
+    sources["usr/share/zoneinfo/UTC"] = Path("/usr/share/zoneinfo/UTC").resolve()
     offline = ["PIP_NO_INDEX=1", "PIP_FIND_LINKS=/cache/wheels", "UV_OFFLINE=1", "UV_CACHE_DIR=/cache/uv"]
     name = f"python:{framework}-{manager}"
     return Project(

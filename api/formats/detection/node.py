@@ -158,7 +158,7 @@ def _describe_built_site(folder: Folder, package: Package, inputs: Inputs) -> Re
     collect = (
         f'RUN for site in {outputs} ""; do [ -f "$site/index.html" ] && break; done; \\\n'
         f'  [ -n "$site" ] || {{ echo "{problem}" >&2; exit 1; }}; \\\n'
-        '  mkdir ~/site && tar -C "$site" --exclude=./node_modules -cf - . | tar -C ~/site -xf -'
+        '  rm -rf "$site/node_modules" && cp -RL "$site/." ~/site'
     )
     summary = f"static site, built by Node {installation.version} with {installation.manager}"
     server = static.make_server_stage(inputs, "--from=build /home/app/site /srv/site", is_single_page=is_single_page)
