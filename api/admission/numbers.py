@@ -39,6 +39,7 @@ _VOLUME = Rule("size", _MIB, "the volume is full at once", zero_lifts=True)
 _QUOTA = "the tenant can start nothing new; null lifts a quota"
 _MAX_LOSS = Rule("duration", 5, "a failover never happens, or loses that much without confirmation", most=_DAY_S)
 _LIFETIME = Rule("duration", 10 * _MINUTE_S, "it stops working almost at once")
+_TEST_BUDGET = Rule("size", _MIB, "scheduled restore tests read almost nothing, and start no stack", zero_lifts=True)
 _RUNS = Rule("count", 1, "each such run is deleted with its logs as soon as it ends")
 _CONTAINERS = ("AppSpec", "JobSpec", "SideContainer")
 _POLICIES = ("PolicyRequest", "CreateBody", "VolumeChangeBody")
@@ -67,6 +68,7 @@ RULES: Mapping[tuple[str, str], Rule] = {
     **{(name, "max_services"): Rule("count", 1, _QUOTA) for name in ("Quotas", "QuotasBody")},
     **{("KeptRuns", field): _RUNS for field in ("succeeded", "failed")},
     ("PipelineRuns", "history"): Rule("count", 2, "each run deletes the one before, so nothing can be rolled back to"),
+    **{(name, "verify_budget_bytes"): _TEST_BUDGET for name in ("BackupPolicyChange", "BackupPolicyBody")},
     ("PipelineCache", "size"): Rule("size", _MIB, "the cache is emptied after each run"),
     ("PreviewSettings", "lifetime"): Rule(
         "duration", 10 * _MINUTE_S, "previews are deleted with their volumes almost at once"
