@@ -139,7 +139,7 @@ async def test_a_dump_comes_back_and_the_last_one_before_that_stays(node: Node, 
     ("command", "error"),
     [
         ("cat rows; seq 5000 >&2; printf 'no\\033space' >&2; exit 3", r"status 3: \d+ \| .* 5000 \| no space$"),
-        ("echo nothing to do >&2", "printed nothing: nothing to do$"),
+        ("echo nothing to do >&2", "produced no output: nothing to do$"),
         ("cat missing | gzip", "status 1: cat: .*missing"),
         ("false; cat rows", "status 1$"),
         ("cat rows; kill -9 $$", "status 137"),
