@@ -75,7 +75,7 @@ class Operator:
         expected = [", ".join([release, *VARIABLES.values()]), rows]
 
         def is_served():
-            return self.fetch() == expected and self.read_stack()["last_deploy"]["is_final"]
+            return self.fetch() == expected and self.read_stack()["last_deploy"]["status"] == "succeeded"
 
         def describe():
             return f"{expected}, not {self.fetch()}: {self.read_stack()['summary']}"
