@@ -95,7 +95,7 @@ def test_a_node_is_lost(tmp_path: Path) -> None:
                 select_restores(shop.type("hivemind status", fails=None)),
                 select_restores(shop.type("hivemind volume info data -n shop")),
                 select_restores(shop.type("hivemind app info db -n shop")),
-                read_guide("emergencies", "**With a WAL archive,**", "**Without a WAL archive,**"),
+                read_guide("emergencies", "**A managed PostgreSQL**", "**For other data,**"),
                 read_guide("postgres-recovery", "## Recovering from a lost node", "## Disaster recovery"),
             ]
             # They are one path, so one run proves all.
@@ -106,7 +106,8 @@ def test_a_node_is_lost(tmp_path: Path) -> None:
         # Who takes the path for databases without an archive is told of it, and gets the rest.
         count = take_orders(shop)
         with without_its_node(shop):
-            *steps, start = read_guide("emergencies", "**Without a WAL archive,**", "### If the node returns")
+            steps = read_guide("volume-backups", "The running database loads the dump", "Check the data before")
+            start = "hivemind start web -n shop"
             printed = follow(shop, steps)
             assert shop.count_orders() == 20
             shop.wait_archived()

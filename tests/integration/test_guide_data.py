@@ -31,7 +31,6 @@ UNTYPED = {
     "hivemind stack clone": "tests/applications/test_clones_and_rollbacks.py has the overlay that isolates a clone",
     "hivemind node rm": "tests/e2e/test_bare_machines.py has a lost machine",
     "hivemind volume promote": "tests/e2e/test_volume_copies.py types the same on lost-data.md, after a power cut",
-    "hivemind volume reset": "tests/e2e/test_worked_examples.py types the same on volume-backups.md, after a power cut",
 }
 PSQL = "hivemind exec db -n shop -- psql -U postgres -At -c"
 ORDERS = f"{PSQL} 'CREATE TABLE orders AS SELECT generate_series(1, 1042) AS n'"
@@ -106,10 +105,6 @@ def test_a_shop_is_kept_backed_up_and_restored(walk: Walk) -> None:
     walk.follow(backing, "## Point-in-time", given=f"{PSQL} 'DROP TABLE orders'")
     walk.type(HAS_ORDERS)
 
-    walk.type(
-        "hivemind volume backup-schedule create dumps -n shop --volume data --dump postgres --schedule @yearly"
-        ' --directory "$PWD"; hivemind volume backup-schedule run dumps -n shop --wait'
-    )
     walk.follow(emergencies, given=f"{PSQL} 'DELETE FROM orders WHERE n > 7'")
     walk.wait_database()
     walk.type(f"[ $({PSQL} 'SELECT count(*) FROM orders') = 7 ]")
