@@ -83,8 +83,17 @@ class Availability:
         is_starting = is_starting or any(not each.is_atomic for each in deploys)
         if is_starting and record.list_running("migrate"):
             return True
+        if record.list_running("migrate") and self._is_database_renamed():
+            return True
         is_lost = record.list_operations(Effect.LOSES_NODE, recent_s)
         return bool(is_lost) and self._is_cordoned(recent_s)
+
+    def _is_database_renamed(self) -> bool:
+        """A renamed writer is stopped first, so the old `web` has no database until its update after the migration."""
+        record = self._record
+        wanted = {record.projects[web.version].db for web in record.list_running("web")}
+        names = {db.service for db in record.list_running("db")}
+        return bool(wanted and names) and wanted.isdisjoint(names)
 
     def _is_doomed(self, deploy: Operation) -> bool:
         return deploy.version is not None and not self._record.projects[deploy.version].can_succeed
