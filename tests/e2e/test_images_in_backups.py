@@ -109,7 +109,7 @@ def test_a_private_image_returns_only_for_its_stack_also_after_a_failover(tmp_pa
 
         first.sigterm()
         first.start()
-        cluster.wait_ready(cluster.numbers)
+        cluster.wait_ready([first.number])
         run("stack", "restart", "shop")
         wait_running(first.name)
 
