@@ -206,7 +206,7 @@ class Draft:
             known = changes.get(index, getattr(state, index))
             if task.node_id is not None:
                 changes[index] = _add_member(known, task.node_id, task.id)
-            elif not task.has_completed:
+            elif not task.status.final:
                 changes[index] = known.set(task.id, None)
         self._put("tasks", task.id, task, **changes)
         database = state.databases.get(task.app)
@@ -222,7 +222,7 @@ class Draft:
         index = _choose_index(task)
         known = getattr(self.state, index)
         if task.node_id is None:
-            return {} if task.has_completed else {index: known.delete(task.id)}
+            return {} if task.status.final else {index: known.delete(task.id)}
         return {index: _remove_member(known, task.node_id, task.id)}
 
     def delete_task(self, task: Task) -> None:

@@ -71,7 +71,7 @@ def place(draft: Draft, command: PlaceTasks) -> AnyOutcome:
     """Tasks that are gone or have a node are skipped: the decision was made for an older state."""
     for placement in command.placements:
         task = draft.state.tasks.get(placement.task_id)
-        if task is None or task.node_id is not None or not task.wanted or task.has_completed:
+        if task is None or task.node_id is not None or not task.wanted or task.status.final:
             continue
         if placement.node_id is None:
             draft.put_task(replace(task, placement_message=placement.message, waits_for=placement.waits_for))
@@ -177,7 +177,7 @@ def reschedule(draft: Draft, command: RescheduleTasks) -> AnyOutcome:
 
 
 def release(draft: Draft, task: Task) -> None:
-    """Take a task from a node that is gone. A completed replica stays without a node; others get a successor."""
+    """Take a task from a node that is gone. One that has done its work stays without one; others get a successor."""
     if not draft.state.has_done_its_work(task):
         forget(draft, task, recreate=task.wanted)
         return

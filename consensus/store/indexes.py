@@ -29,7 +29,7 @@ def rebuild_indexes(state: State) -> State:
         by_app.setdefault(task.app, {})[task.id] = None
         if task.node_id is not None:
             (ended_by_node if task.is_ended_attempt else by_node).setdefault(task.node_id, {})[task.id] = None
-        elif not task.has_completed:
+        elif not task.status.final:
             unplaced[task.id] = None
     runs: dict[str, dict[str, None]] = {}
     for run in state.runs.values():

@@ -19,7 +19,7 @@ from consensus.model.alert import Alert, AlertKind
 from consensus.model.alert_receiver import AlertReceiver, SentAlert, Silence
 from consensus.model.anonymous_volume import AppVolumes, TaskVolumes, VolumeAdoption, with_mounts
 from consensus.model.app import App, ObservedPorts, StoppedApp
-from consensus.model.app_spec import AppSpec
+from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.audit import AuditRecord, ExportMark
 from consensus.model.backup import BackupSchedule
 from consensus.model.backup_policy import POLICY_ID, BackupPolicy, StackBackup
@@ -64,7 +64,7 @@ from consensus.model.security_policy import SecurityPolicy
 from consensus.model.service import Service
 from consensus.model.setting import Setting
 from consensus.model.stack_checkpoint import StackCheckpoint
-from consensus.model.stack_deploy import StackDeploy
+from consensus.model.stack_deploy import MigrationStatus, StackDeploy
 from consensus.model.stack_state import StackState
 from consensus.model.task import Task, TaskState
 from consensus.model.tenant import Tenant, Use
@@ -88,8 +88,9 @@ _WithNamespace = (
 _NONE: Keys = Map()
 _NO_OWNERS: Map[str, str] = Map()
 _COMPLETED_STAY = 4
-_SAFE_RESTARTS = 7
 """From this feature level on, completed replicas outlive their node. `features` imports this module."""
+_SAFE_RESTARTS = 7
+_STACK_STATES = 7
 
 
 def _get_own_namespace(_state: State, row: _WithNamespace) -> str:
@@ -504,13 +505,26 @@ class State(Struct, frozen=True, kw_only=True):
         return spec.database is not None and not is_configured and not (observed is not None and observed.ports)
 
     def has_done_its_work(self, task: Task) -> bool:
-        """Return whether the task is a completed replica that only keeps its slot, so that no successor runs again.
+        """Return whether the task only keeps its slot, so that no successor runs again.
 
-        It does not hold up a drain, and outlives its node. Replicas of global apps go with their node.
+        That is a completed replica, or a stack's failed migration. It does not hold up a drain, and outlives its node.
+        Replicas of global apps go with their node.
         """
-        if not (task.has_completed and task.wanted) or task.run or task.bound_to:
+        if not (task.status.final and task.wanted) or task.run or task.bound_to:
+            return False
+        if not (task.has_completed or self._is_failed_migration(task)):
             return False
         return self.feature_level >= _COMPLETED_STAY and all(each.state.terminal for each in task.containers.values())
+
+    def _is_failed_migration(self, task: Task) -> bool:
+        spec = self.specs[task.app, task.revision]
+        if self.feature_level < _STACK_STATES or STACK_LABEL not in spec.labels or task.status.started_at_s is None:
+            return False
+        # Once the services that waited for a new migration are rolled back, only its deploy knows what it was.
+        deploys = (self.stack_deploys[key] for key in self.get_members(lookups.DEPLOYS_BY_STACK, spec.namespace))
+        results = (each.migrations.get(short(task.app)) for each in deploys)
+        has_failed = any(each is not None and each.status is MigrationStatus.FAILED for each in results)
+        return has_failed or task.app in self.specs_by_awaited_app
 
     def list_unfinished_tasks(self, node_id: str) -> list[Task]:
         """Return the tasks that must leave a node before it is empty, in no particular order."""

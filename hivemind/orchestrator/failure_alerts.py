@@ -165,7 +165,7 @@ def _site_problem(state: State, app: App) -> Problem | None:
 def _fails(task: Task) -> bool:
     """Whether the replica is unhealthy, unready or in a crash loop, finds no node, could not start, or was given up."""
     status = task.status
-    if task.node_id is None:
+    if task.node_id is None and not status.final:
         # A replica that waits for another app has not failed. That app has its own alert.
         return task.lacks_place
     if task.health in (Health.UNHEALTHY, Health.UNREADY) or status.has_wrong_port or status.keeps_crashing:

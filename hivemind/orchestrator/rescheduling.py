@@ -87,7 +87,7 @@ def _choose_step(state: State, task: Task, successors: Sequence[Task], wall_s: f
         # No successor can start before the lease has ended. If only the daemon was killed, it is back by then.
         return _Step.WAIT
     # The successor of a one-shot that has completed, or of a migration that has started, would do its work again.
-    if task.has_completed or migrations.must_stay(state, app, task):
+    if task.has_completed or state.has_done_its_work(task) or migrations.must_stay(state, app, task):
         return _Step.WAIT
     if wall_s - node.status_since_s < _find_patience_s(state, app, node, task):
         return _Step.WAIT
