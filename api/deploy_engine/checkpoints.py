@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -95,8 +95,23 @@ def note_objects(state: State, stack: str, names: Names) -> ReplacedObjects:
         down=[name for name, app in apps.items() if app is not None and is_down(state, app)],
         files_version=0 if files is None else files.version,
         settings_version=find_settings_version(state, stack),
-        completed=list_succeeded(state, stack),
+        completed=sorted({*list_succeeded(state, stack), *_list_current_one_shots(state, stack)}),
     )
+
+
+def _list_current_one_shots(state: State, stack: str) -> Iterator[str]:
+    """Yield the one-shots that have the specs with which the current deploy has succeeded.
+
+    A restore runs them again, and may not get to the end. A rollback must still replace a newer version with them.
+    """
+    if (current := find_current_deploy(state, stack)) is None:
+        return
+    for name in current.objects.completed:
+        app, proven = find_row(state, "apps", stack, name), current.objects.apps.get(name)
+        if app is None or proven is None:
+            continue
+        if replace(as_written(state, app.spec, pins=True), replicas=proven.replicas) == proven:
+            yield name
 
 
 def _is_restarting(state: State, stack: str, name: str) -> bool:
