@@ -1,7 +1,7 @@
 """Follows the orders to remove this node's snapshots, and deals with those that the cluster has no record of.
 
 A received round may be all that is left of a volume. Without a record and an order it becomes a volume of the engine,
-which the cleaner of volumes reports as a kept copy.
+and is reported as a kept copy.
 """
 
 from __future__ import annotations
@@ -10,14 +10,16 @@ from collections.abc import Callable
 
 import structlog
 
-from consensus.commands import ForgetMirrors
+from consensus.commands import ForgetMirrors, ReportCopies
+from consensus.model.copy_record import FoundCopy
+from consensus.model.namespace import DEFAULT, split
 from consensus.model.volume_group import mirror_id
-from consensus.replica.attempts import try_commands
+from consensus.replica.attempts import try_command, try_commands
 from consensus.replica.proposer import Proposer
 from consensus.store.state import State
 from runtime.supervision.containment import contained
 from runtime.volumes.mirrors.promotion import Promoter
-from runtime.volumes.mirrors.store import MirrorStore
+from runtime.volumes.mirrors.store import HeldRound, MirrorStore
 
 log = structlog.get_logger()
 
@@ -69,11 +71,20 @@ class MirrorCleaner:
     async def _remove(self, key: str) -> bool:
         if key in list_used_keys(self._state(), self._node_id):
             return True
-        held = self._store.get_round(key)
+        held, kept = self._store.get_round(key), None
         if held is not None and mirror_id(key, self._node_id) not in self._state().mirror_discards:
-            engine_name = await self._promoter.create_volume(key, held, "without a record")
-            log.warning("copy_kept", volume=held.volume, engine_name=engine_name)
+            kept = await self._keep(key, held)
         is_gone = await self._store.remove(key)
         if is_gone:
             log.info("copy_removed", key=key, volume="" if held is None else held.volume)
+        if kept is not None:
+            # The cleaner of volumes reports it too, but first waits a minute for a record that never comes.
+            await try_command(self._proposer, ReportCopies(self._node_id, found=(kept,)))
         return is_gone
+
+    async def _keep(self, key: str, held: HeldRound) -> FoundCopy:
+        engine_name = await self._promoter.create_volume(key, held, "without a record")
+        log.warning("copy_kept", volume=held.volume, engine_name=engine_name)
+        volume = self._state().volumes.get(held.volume)
+        namespace = split(held.volume)[0] or (DEFAULT if volume is None else volume.namespace)
+        return FoundCopy(volume=held.volume, namespace=namespace, engine_name=engine_name, reason="unknown")
