@@ -41,6 +41,12 @@ REGRESSIONS = [
     "1 plain; volume-rm force; deploy db",
     "1 plain; restore; settle; volume-undo",
     "3 plain; isolate data; wait 15; restore; wait 10",
+    "1 plain+; deploy bad-migration now; settle; drain data; wait 1; activate data; wait 1",
+]
+SLOW_REGRESSIONS = [
+    "3 plain; deploy bad-migration now; settle; leave migration; wait 5",
+    "3 plain+; restore; until migrating; power-off migration; deploy rename broken prune; until migrating",
+    "3 plain+; restore; until migrating; power-off migration; deploy; until migrating; settle; rollback",
 ]
 SEEDS = [pytest.param(9, marks=pytest.mark.soak), 12]
 
@@ -76,7 +82,9 @@ def test_known_fault(fault, example):
         raise KnownViolation(result.record.violation)
 
 
-@pytest.mark.parametrize("text", REGRESSIONS)
+@pytest.mark.parametrize(
+    "text", [*REGRESSIONS, *(pytest.param(each, marks=pytest.mark.soak) for each in SLOW_REGRESSIONS)]
+)
 def test_regression(text):
     result = run_history(parse_history(text), closes=False)
     assert (result.record.violation, result.missed) == (None, []), describe(result)
@@ -88,6 +96,14 @@ def test_a_restore_keeps_an_unmounted_volume_with_its_neighbours():
     text = "3 copies seed=27; power-off spare; wait 8; heal; deploy other-volume; until finishing; freeze web; wait 15"
     result = run_history(parse_history(f"{text}; heal; deploy bad-migration second-volume"))
     assert result.record.violation is None, describe(result)
+
+
+@pytest.mark.soak
+def test_a_replica_that_a_restore_leaves_behind_is_listed_at_once():
+    """The closing sequence deletes the kept copies that are listed, and then expects that nothing is left."""
+    result = run_history(parse_history("3 copies; power-off data; drain data; until moving; restore; until starting"))
+    assert (result.record.violation, result.missed) == (None, []), describe(result)
+    assert any("copy_kept" in line for line in result.trace), describe(result)
 
 
 @pytest.mark.parametrize("volume", ["copies", pytest.param("plain", marks=pytest.mark.soak)])
