@@ -14,7 +14,7 @@ from api.views.address import NewAddressBody
 from api.views.namespace import NamespaceItem
 from api.views.reboot import RebootBody
 from api.views.replication import ReplicationView, VolumeCopyView
-from api.views.stack_source import StackSourceBody
+from api.views.stack_source import RepositoryInspectionBody, StackSourceBody
 from consensus.model.alert_receiver import AlertReceiver, Silence
 from consensus.model.app_spec import AppSpec
 from consensus.model.cloud_provider import CloudProvider
@@ -223,6 +223,7 @@ _BY_TYPE: Mapping[type[msgspec.Struct], dict[str, Any]] = {
     JobSpec: _JOB,
     PipelineSpec: _PIPELINE,
     StackSourceBody: {"repository_url": "https://github.com/user/repo", "stack_config": {"path": "deploy"}},
+    RepositoryInspectionBody: {"repository_url": "https://github.com/user/repo", "branch": "main"},
     StackSettingsChange: {
         "variables": {"GREETING": "hello"},
         "services": {"web": {"routes": [{"domain": "shop.example.com", "port": 80}], "replicas": 2}},

@@ -74,10 +74,13 @@ def _read_name(call: Call, name: str) -> str:
     return name
 
 
+def _is_visible(call: Call, stack: str) -> bool:
+    return call.reach.holds(stack) or call.identity.reach(get_read_need("stack_backups")).holds(stack)
+
+
 def _require_stack(call: Call) -> str:
     stack = call.path["stack_name"]
-    is_visible = call.reach.holds(stack) or call.identity.reach(get_read_need("stack_backups")).holds(stack)
-    if not (is_visible and stack_backups.is_covered(call.state, stack)):
+    if not (_is_visible(call, stack) and stack_backups.is_covered(call.state, stack)):
         raise NotFound(f"there is no stack {stack[:80]!r} that can be backed up")
     call.require(stack)
     return stack
@@ -236,7 +239,10 @@ async def unpin_recovery_point(call: Call) -> Response:
 
 
 async def _set_pinned(call: Call, *, is_pinned: bool, message: str) -> Response:
-    stack, wanted = _read_name(call, call.path["stack_name"]), call.path["point_id"]
+    stack, wanted = call.path["stack_name"], call.path["point_id"]
+    if not _is_visible(call, stack):
+        raise NotFound(f"there is no stack {stack[:80]!r}")
+    stack = _read_name(call, stack)
     if reason := stack_backups.explain_suspension(call.state):
         raise Conflict(reason)
     # A leader of an earlier version would prune the point.

@@ -5,33 +5,29 @@ from __future__ import annotations
 import os
 import shutil
 import tempfile
-from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
 from itertools import count
 from pathlib import Path
-from typing import Annotated
 
 import trio
-from msgspec import Meta, Struct
+from msgspec import Struct
 from msgspec.structs import asdict
 
 from api.deploy_engine.secret_rows import find_secret
 from api.deploy_engine.settings_store import load_settings
 from api.dispatch.call import Call, refuse_problems
 from api.formats.detection.inspection import ProjectDescription, describe_checkout
-from api.http.errors import InvalidRequest, Unavailable
+from api.http.errors import InvalidRequest, NotFound, Unavailable
 from api.http.responses import Response
 from api.resources.names import get_read_need
 from api.resources.route import Route
 from api.routes.stacks import parse_stack_name
 from api.views.stack import apps_by_stack
+from api.views.stack_source import RepositoryInspectionBody
 from consensus.log.features import STACK_SETTINGS
 from consensus.model.build_settings import BuildSettings
 from consensus.model.domain_settings import DomainSettings
-from consensus.model.namespace import Name
-from consensus.model.pipeline import PipelineBuild, PipelineSpec
-from consensus.model.pipeline_stack import PipelineStack, StackFormat
 from consensus.model.preview import make_label
 from consensus.model.secret import SecretUnavailable
 from consensus.model.setting import section_of
@@ -65,32 +61,6 @@ class StackNameAnswer(Struct, frozen=True, kw_only=True):
     has_settings: bool
 
 
-class RepositoryInspectionBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The repository to read. The fields mean the same as for a stack's source.
-
-    Attributes:
-        branch: by default, the repository's default branch.
-    """
-
-    repository_url: Annotated[str, Meta(min_length=1, max_length=2048)]
-    repository_secret: Name | None = None
-    host_key: Annotated[str, Meta(max_length=8192)] = ""
-    branch: Annotated[str, Meta(max_length=255)] = ""
-    path: Annotated[str, Meta(max_length=1024)] = ""
-    format: StackFormat = "auto"
-
-    def problems(self) -> Iterator[tuple[str, str]]:
-        """Yield the errors that the types cannot catch, as pairs of field path and message."""
-        spec = PipelineSpec(
-            repository_url=self.repository_url,
-            repository_secret=self.repository_secret,
-            branch=self.branch or "main",
-            build_config=PipelineBuild(host_key=self.host_key),
-            stack_config=PipelineStack(path=self.path),
-        )
-        return ((field.rpartition(".")[2], text) for field, text in spec.problems())
-
-
 class RepositoryInspection(ProjectDescription, frozen=True, kw_only=True):
     """What a deploy from a repository would do. `branches` are the first 200."""
 
@@ -103,7 +73,9 @@ class RepositoryInspection(ProjectDescription, frozen=True, kw_only=True):
 async def check_stack_name(call: Call) -> Response:
     """Check whether a name is free for a new stack, and get the domain that the cluster offers it."""
     name, state = parse_stack_name(call.path["stack_name"]), call.state
-    call.identity.authorise_in(_DEPLOY, name)
+    if not (call.reach.holds(name) or call.identity.reach(get_read_need("apps")).holds(name)):
+        raise NotFound(f"there is no namespace {name!r} that you can deploy to; a stack has the name of its namespace")
+    call.require(name)
     has_settings, domain = state.feature_level >= STACK_SETTINGS, None
     if base := section_of(state.settings, DomainSettings).base:
         names = (f"{make_label(name if number == 1 else f'{name}-{number}')}.{base}" for number in count(1))
@@ -207,9 +179,11 @@ ROUTES = (
     Route(
         method="GET",
         path="/stacks/{stack_name}/availability",
-        access=Access.SELF,
+        access=_DEPLOY.access,
+        permission=_DEPLOY.permission,
         handler=check_stack_name,
         answer=StackNameAnswer,
+        sifted=True,
     ),
     Route(
         method="POST",

@@ -2,19 +2,49 @@
 
 from __future__ import annotations
 
-from msgspec import Struct
+from collections.abc import Iterator
+from typing import Annotated
+
+from msgspec import Meta, Struct
 
 from api.views.owner import name_owner
 from api.views.pipeline_run import message_of
 from consensus.apply.pipeline_run import runs_of
 from consensus.encoding.timestamp import format_utc
-from consensus.model.pipeline import FIRST_POLL_INTERVAL, PipelineSpec
+from consensus.model.namespace import Name
+from consensus.model.pipeline import FIRST_POLL_INTERVAL, PipelineBuild, PipelineSpec
 from consensus.model.pipeline_run import PipelineRun, PipelineRunStatus
-from consensus.model.pipeline_stack import PipelineStack
+from consensus.model.pipeline_stack import PipelineStack, StackFormat
 from consensus.model.quantity import Duration
 from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.queries.stack_drift import Drift, find_drift, take_fingerprints
 from consensus.store.state import State
+
+
+class RepositoryInspectionBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The repository to read. The fields mean the same as for a stack's source.
+
+    Attributes:
+        branch: by default, the repository's default branch.
+    """
+
+    repository_url: Annotated[str, Meta(min_length=1, max_length=2048)]
+    repository_secret: Name | None = None
+    host_key: Annotated[str, Meta(max_length=8192)] = ""
+    branch: Annotated[str, Meta(max_length=255)] = ""
+    path: Annotated[str, Meta(max_length=1024)] = ""
+    format: StackFormat = "auto"
+
+    def problems(self) -> Iterator[tuple[str, str]]:
+        """Yield the errors that the types cannot catch, as pairs of field path and message."""
+        spec = PipelineSpec(
+            repository_url=self.repository_url,
+            repository_secret=self.repository_secret,
+            branch=self.branch or "main",
+            build_config=PipelineBuild(host_key=self.host_key),
+            stack_config=PipelineStack(path=self.path),
+        )
+        return ((field.rpartition(".")[2], text) for field, text in spec.problems())
 
 
 class StackSourceBody(PipelineSpec, frozen=True, kw_only=True):

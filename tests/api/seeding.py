@@ -162,6 +162,7 @@ class Seeded:
             "certificate_name": self.certificate,
             "name": self.schedule if route.path.startswith("/backup-schedules") else self.job,
             "id": {"alerts": self.alert, "cicd": self.pipeline}.get(route.path.split("/")[1], self.deployment),
+            "stack_name": self.namespace,
             "node_id": "node-1",
             "copy_id": self.kept_copy,
         }

@@ -44,6 +44,7 @@ OURS = ("*", "*", "namespace/ours")
 ROW_IN_BODY = {"/scale": 404, "/restart": 404, "/deployments": 404, "/volumes/delete": 404, "/backup-schedules": 404}
 ROW_IN_BODY["/domains/{domain}"] = 404
 """The statuses of routes whose body names a row, if there is none."""
+NAMESPACE_IN_PATH = ("/stacks/{stack_name}/availability",)
 
 
 async def status_of(client: Client, route: Route, seeded: Seeded) -> tuple[int, str]:
@@ -72,9 +73,10 @@ async def test_every_route_keeps_a_scoped_permission_within_its_scope(world: Any
     client = await scoped(world, OURS)
     before = world.fsm.state
     status, text = await status_of(client, route, theirs)
-    if route.place is not None or not route.reads:
+    names_row = route.place is not None or route.path in NAMESPACE_IN_PATH
+    if names_row or not route.reads:
         # A row elsewhere is answered as a missing one. What would be created elsewhere is refused.
-        expected = 404 if route.place is not None else ROW_IN_BODY.get(route.path, 403)
+        expected = 404 if names_row else ROW_IN_BODY.get(route.path, 403)
         if route.name == "POST /backup-schedules" and level < NAMES_PER_NAMESPACE:
             # The request names no namespace, so its volume is missing in the client's own.
             expected = 400
