@@ -6,8 +6,10 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
+from consensus.model.container import make_image_pattern
+
 _IMAGE = Meta(
-    pattern=r"^[A-Za-z0-9](?:[A-Za-z0-9._:/@-]|\{version\})*\Z",
+    pattern=make_image_pattern(r"[A-Za-z0-9._-]|\{version\}"),
     max_length=300,
     extra_json_schema={"expected": "an image such as registry.example.com/node:{version}-slim"},
 )

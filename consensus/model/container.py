@@ -5,6 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 
+def make_image_pattern(character: str = "[A-Za-z0-9._-]") -> str:
+    """Return a pattern for ``[HOST[:PORT]/]PATH[:TAG][@DIGEST]``, whose words consist of `character`."""
+    word = f"(?:{character})+"
+    host = rf"(?:{word}|\[[0-9A-Fa-f:]+\]):[0-9]+/"
+    return rf"^(?![._-])(?:{host})?{word}(?:/{word})*(?::{word})?(?:@[a-z0-9]+:[0-9a-f]+)?\Z"
+
+
 def image_problems(field: str, image: str) -> Iterator[tuple[str, str]]:
     """Errors in the name of an image. Whether the image exists is not checked."""
     if not image.isprintable() or any(character.isspace() for character in image):

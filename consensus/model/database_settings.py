@@ -6,8 +6,11 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
+from consensus.model.container import make_image_pattern
+
 _Image = Annotated[
-    str, Meta(pattern=r"\A[^\s]+\Z", max_length=512, extra_json_schema={"expected": "an image such as postgres:17"})
+    str,
+    Meta(pattern=make_image_pattern(), max_length=512, extra_json_schema={"expected": "an image such as postgres:17"}),
 ]
 
 
