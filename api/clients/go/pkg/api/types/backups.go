@@ -182,16 +182,16 @@ type StackBackupSettings struct {
 // StackBackupResult is a backup that has ended. Point is null if nothing was stored. Message is its error or its
 // warning. Uncovered is what the stack needs and the recovery point lacks.
 type StackBackupResult struct {
-	Number      int               `json:"number"`
-	Status      string            `json:"status"`
-	Point       string            `json:"point"`
-	StartedAt   time.Time         `json:"started_at"`
-	FinishedAt  time.Time         `json:"finished_at"`
-	Consistency string            `json:"consistency"`
-	Bytes       int               `json:"bytes"`
-	AddedBytes  int               `json:"added_bytes"`
-	Message     string            `json:"message"`
-	Uncovered   []UnprotectedData `json:"uncovered"`
+	Number      int                `json:"number"`
+	Status      string             `json:"status"`
+	Point       string             `json:"point"`
+	StartedAt   time.Time          `json:"started_at"`
+	FinishedAt  time.Time          `json:"finished_at"`
+	Consistency string             `json:"consistency"`
+	Bytes       int                `json:"bytes"`
+	AddedBytes  int                `json:"added_bytes"`
+	Message     string             `json:"message"`
+	Uncovered   *[]UnprotectedData `json:"uncovered"`
 }
 
 // RestoreTest is the current or last restore test of a stack.

@@ -72,12 +72,12 @@ type StackRestore struct {
 	// Salvage: whether to restore a damaged point, with zeros in place of the lost data. The warnings name the files.
 	Salvage bool `json:"salvage,omitempty"`
 	// HostPaths: the host paths to restore too, as /PATH or NODE:/PATH. Needs permission nodes:update.
-	HostPaths []string `json:"host_paths,omitempty"`
+	HostPaths *[]string `json:"host_paths,omitempty"`
 	// OnlyHostPaths: whether to leave the volumes, specs and secrets as they are. By default, it then uses the newest
 	// point that has these paths.
 	OnlyHostPaths bool `json:"only_host_paths,omitempty"`
 	// Images: other images than those of the point, by service, or by SERVICE/CONTAINER for a side container.
-	Images map[string]string `json:"images,omitempty"`
+	Images *map[string]string `json:"images,omitempty"`
 	// Pull: whether to use the current image of a tag if neither the point nor the registry has the saved digest.
 	Pull bool `json:"pull,omitempty"`
 }
