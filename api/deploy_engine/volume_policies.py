@@ -105,7 +105,9 @@ def _note_protection(state: State, namespace: str, wanted: Wanted, of_databases:
             continue
         if not hosts:
             yield Note(
-                place, f"no node can have a storage pool, which database {app} needs for replication and WAL archiving"
+                place,
+                f"no node can have a storage pool, which database {app} needs for replication and point-in-time"
+                " recovery",
             )
         elif request is not None or key in state.volume_policies:
             asked = request or PolicyRequest()

@@ -7,6 +7,7 @@ docker_api/   the client of Docker's HTTP API
 process/      the embedded engine: tasks as supervised processes, for machines without a container engine
 registry_login  logins to image registries, and which of them an image needs
 registry_client  reads manifests, blobs and tags from registries; `registry_challenge`, pure: their auth challenges
+registry_access  connects to a registry with the trust that the engine has for it
 access        sets who may write to a volume; `sub_directories` creates directories in it
 select        chooses and opens the node's engine
 reserve       limits all containers together, to keep memory and process ids for the node; `cgroups`: control groups

@@ -97,7 +97,7 @@ async def test_the_volumes_of_an_unknown_image_are_known_once_it_runs(world: Any
     body = {"name": "db", "image": "postgres:18", "update_strategy": {"type": "blue-green"}}
     assert "/rows" in shown
     (replaced,) = await warnings(admin, "PUT", "/apps/db", body)
-    assert replaced.startswith("update_strategy.type: blue-green does not hold")
+    assert replaced.startswith("update_strategy.type: blue-green does not apply")
 
 
 @pytest.mark.parametrize(

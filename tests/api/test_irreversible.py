@@ -219,7 +219,7 @@ async def test_an_undo_returns_to_the_replaced_data_and_a_second_one_back(volume
     assert second != first
     (kept,) = (await volume.admin.get("/kept-copies"))["kept_copies"]
     assert (kept["is_undo"], kept["expires_at"] is None) == (True, replace_data is reset)
-    assert "The previous data" in (await volume.admin.get("/volumes/v/replacement?by=undo"))["message"]
+    assert "The data from before" in (await volume.admin.get("/volumes/v/replacement?by=undo"))["message"]
     for expected in (first, second):
         await volume.report_kept()
         await volume.post("/volumes/v/undo")

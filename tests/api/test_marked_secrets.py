@@ -197,6 +197,8 @@ CARELESS: list[tuple[str, Any]] = [
         "POST /cicd/pipelines",
         {**PIPELINE, "name": "new", "status_config": {"type": "github", "secret": NAMED, "api_url": URL}},
     ),
+    ("POST /stacks/git/inspect", {"repository_url": URL, "repository_secret": NAMED}),
+    ("POST /variables/parse", {"text": f'KEY="{SECRET}'}),
     ("PUT /catalog/sources/new", {"url": URL, "repository_secret": NAMED}),
     ("POST /helm/repositories", {"name": "new", "url": URL}),
     ("POST /helm/releases", {"name": "by-repo", "chart": "nginx", "repo": URL, "namespace": "by-repo"}),

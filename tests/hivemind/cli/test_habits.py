@@ -760,7 +760,7 @@ async def test_variables_and_cores(world: Any, hivemind: Hivemind, tmp_path: Pat
         ("compose res", ["restart"]),
         ("ps -n de", ["default"]),
         ("ps --node n", ["node-1"]),
-        ("help vol", ["volumes", "volume-snapshots", "volume-copies", "volume-backups"]),
+        ("help vol", ["volumes", "volume-copies", "volume-backups", "volume-snapshots"]),
     ],
 )
 async def test_names_are_completed(world: Any, hivemind: Hivemind, typed: str, expected: list[str]) -> None:

@@ -29,7 +29,7 @@ async def test_a_refused_login_is_tried_again_after_a_while_or_when_it_has_chang
 
     async def asked(*, by_user: bool = False) -> int:
         """Try to pull. Returns how often the engine has been asked so far."""
-        with pytest.raises(RegistryRefused, match=r"ghcr\.io refuses the login of secret 'ghcr': unauthorized"):
+        with pytest.raises(RegistryRefused, match=r"ghcr\.io rejects the credentials of secret 'ghcr': unauthorized"):
             await pulls.ensure(ImageRequest("ghcr.io/web:1", "shop", by_user=by_user), lambda _: None)
         return engine.count("ensure_image")
 
