@@ -46,7 +46,7 @@ async def warn_of_obstacles(call: Call, row: Restore, *, asks_registries: bool, 
 
 
 def warn_of_lost_nodes(state: State, row: Restore) -> Iterator[str]:
-    for key in sorted(make_restore_scope(state, row).volumes & state.volumes.keys()):
+    for key in filter(state.volumes.__contains__, sorted(make_restore_scope(state, row).volumes)):
         node = state.nodes.get(state.volumes[key].node_id or "")
         if node is not None and node.status is NodeStatus.LOST:
             yield (
