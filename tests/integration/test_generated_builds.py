@@ -147,6 +147,6 @@ def test_a_generated_project_deploys_and_an_edit_reinstalls_nothing(site, docker
 
 def is_cached(log: str, instruction: str) -> bool:
     """Return whether the builder has reused all steps with this text."""
-    steps = re.findall(rf"^(#\d+) \[.*\] RUN .*{re.escape(instruction)}", log, re.MULTILINE)
+    steps = re.findall(rf"^#\d+ \[.*\] RUN .*{re.escape(instruction)}.*", log, re.MULTILINE)
     assert steps, log
-    return all(f"{step} CACHED" in log for step in steps)
+    return all(step.endswith(" CACHED") for step in steps)
