@@ -60,11 +60,13 @@ async def test_an_operator_succeeds_with_every_write_in_a_namespace(route: Route
             await request.world.send("POST", "/security/secrets/create", {"name": "own", "value": "text"})
             request = replace(request, variables=["own"])
         login = await become_member(request)
-        if "point" in request.world.values and route.path.startswith("/stacks/"):
+        if "point" in request.world.values and (route.path.startswith("/stacks/") or "{point_id}" in route.path):
             # Members cannot read the recovery points from before their tenant had the namespace.
             await request.world.add_backups()
             if "point" in (request.body or {}):
                 request = replace(request, body={**request.body, "point": request.world.values["point"]})
+            if "{point_id}" in route.path:
+                request = replace(request, variables=["shop", request.world.values["point"]])
         response = await request.send(**login)
         assert response.status_code < 300, await response.get_data()
 
