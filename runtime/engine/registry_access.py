@@ -53,7 +53,9 @@ def _make_context(host: str, is_insecure: bool) -> ssl.SSLContext:
         # The daemon may lack the permission to read them. The request then fails, and names `tls.trusted_ca`.
         with suppress(OSError):
             for file in (folder / host).glob("*.crt"):
-                context.load_verify_locations(file)
+                # One bad or vanished file must not hide the others.
+                with suppress(OSError):
+                    context.load_verify_locations(file)
     return context
 
 

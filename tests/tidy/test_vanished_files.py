@@ -25,6 +25,9 @@ HARMLESS = PASSING | {
 """Functions that look only at names, or accept a path that does not exist."""
 TOLERANT = frozenset({"missing_ok", "ignore_errors"})
 EXCEPTIONS = {
+    "api/formats/detection/generation.py:list_project_folders": "it looks only at names",
+    "api/formats/detection/node_install.py:plan_installation": "`Folder` reads a missing file as an empty one",
+    "runtime/backups/host_paths/exchange.py:_move_in": "it lists a private folder, which nothing else changes",
     "api/formats/helm/charts/folder.py:_walk": "a chart that lacked a file would delete its objects",
     "consensus/raft/offline.py:copy_to": "no daemon runs, and a copy that lacks a file must fail",
     "hivemind/certificates/lego/program.py:_hand_over": "the folder is new, and lego has not started yet",

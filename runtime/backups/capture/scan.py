@@ -60,9 +60,9 @@ def scan_directory(root: Path, checkpoint: Callable[[], None], is_excluded: File
         with entries:
             for entry in entries:
                 checkpoint()
-                if is_excluded is not None and is_excluded(entry.path.removeprefix(f"{root}/")):
-                    continue
                 try:
+                    if is_excluded is not None and is_excluded(entry.path.removeprefix(f"{root}/")):
+                        continue
                     if _add_entry(scan, root, entry):
                         waiting.append(entry.path)
                 except OSError as error:

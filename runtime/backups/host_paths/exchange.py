@@ -88,7 +88,9 @@ class WorkDirectory:
         try:
             for name in os.listdir(live):
                 if name == self._place.name if self._is_file else not name.startswith(WORK_PREFIX):
-                    self._rename(live / name, partial / name)
+                    # Other stacks and the host's programs keep running, and may have deleted it.
+                    with suppress(FileNotFoundError):
+                        self._rename(live / name, partial / name)
             describe(str(partial), live.stat() if is_resumed else status, given)
         except OSError:
             self._move_back(partial, live)

@@ -28,28 +28,40 @@ def keep_excluded(live: Path, restored: Path, is_excluded: FileFilter, skips: Fi
     waiting, folders, lost = [(".", False)], {"."}, list[str]()
     with closing(OpenFolder(str(live))) as source, closing(OpenFolder(str(restored))) as target:
 
-        def provide_folder(path: str) -> bool:
-            parts = path.split("/")
-            for each in ("/".join(parts[:end]) for end in range(2, len(parts) + 1) if path not in folders):
-                if each not in folders:
-                    _add(source.locate(each), target.locate(each))
-                    if not stat.S_ISDIR(os.lstat(target.locate(each)).st_mode):
+        def provide_folder(wanted: str) -> bool:
+            parts = wanted.split("/")
+            for parent in ("/".join(parts[:end]) for end in range(2, len(parts) + 1) if wanted not in folders):
+                if parent not in folders:
+                    _add(source.locate(parent), target.locate(parent))
+                    if not stat.S_ISDIR(os.lstat(target.locate(parent)).st_mode):
                         return False
-                    folders.add(each)
+                    folders.add(parent)
             return True
 
         while waiting:
             folder, is_inside = waiting.pop()
-            with os.scandir(source.enter(folder)) as entries:
-                found = [(f"{folder}/{each.name}", each.is_dir(follow_symlinks=False)) for each in entries]
-            for path, is_folder in (each for each in found if not (skips and skips(each[0][2:]))):
-                is_kept = is_inside or is_excluded(path[2:])
-                if is_kept and not provide_folder(path if is_folder else folder):
-                    lost.append(path[2:])
-                elif is_folder:
-                    waiting.append((path, is_kept))
-                elif is_kept:
-                    _add(source.locate(path), target.locate(path))
+            # Other stacks and the host's programs may delete files of a host path meanwhile.
+            try:
+                with os.scandir(source.enter(folder)) as entries:
+                    found = [(f"{folder}/{each.name}", each.is_dir(follow_symlinks=False)) for each in entries]
+            except FileNotFoundError:
+                if folder == ".":
+                    raise
+                continue
+            for path, is_folder in found:
+                try:
+                    if skips and skips(path[2:]):
+                        continue
+                    is_kept = is_inside or is_excluded(path[2:])
+                    if is_kept and not provide_folder(path if is_folder else folder):
+                        lost.append(path[2:])
+                    elif is_folder:
+                        waiting.append((path, is_kept))
+                    elif is_kept:
+                        _add(source.locate(path), target.locate(path))
+                except FileNotFoundError:
+                    if (live / path).is_symlink() or (live / path).exists():
+                        raise
     return sorted(lost)
 
 

@@ -161,3 +161,18 @@ def test_excluded_files_are_kept_without_following_a_link(tmp_path, monkeypatch,
     )
     assert {(restored / name).stat().st_mode & 0o777 for name in ("a.log", "x")} == {0o751}
     assert (restored / "link.log").readlink() == Path("nowhere")
+
+
+def test_excluded_files_are_kept_while_others_vanish(tmp_path):
+    live = write(tmp_path / "live", dict.fromkeys(["a.log", "gone.log", "gone/b.log", "x/c.log"], "live"))
+    restored = write(tmp_path / "restored", {"saved": "saved"})
+
+    def delete_and_match(path):
+        if path == "gone":
+            (live / "gone").rename(tmp_path / "moved")
+        elif path == "gone.log":
+            (live / path).unlink()
+        return path.endswith(".log")
+
+    assert keep_excluded(live, restored, delete_and_match) == []
+    assert read(restored) == {"a.log": "live", "saved": "saved", "x/c.log": "live"}
