@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.tidy.deleting import is_known, places
-from tests.tidy.sources import PACKAGES, ROOT, sources
+from tests.tidy.sources import PACKAGES, ROOT, read_texts
 
 ENTRIES = Path(__file__).with_name("deletions.toml")
 REASON = re.compile(r"(order|copy|limit|own|caller|none): \S.*")
@@ -39,11 +39,11 @@ def found() -> dict[tuple[str, str], set[str]]:
         if reason.startswith("caller") and not ("." in function and is_known(function.rpartition(".")[2]))
     }
     return {
-        (source.name, function): calls
-        for source in sources(*PACKAGES)
+        (name, function): calls
+        for name, text in read_texts(*PACKAGES)
         # The Python client sends what its caller asks for.
-        if not source.name.startswith("hivemind/client/")
-        for function, calls in places(source.name, source.text, helpers).items()
+        if not name.startswith("hivemind/client/")
+        for function, calls in places(name, text, helpers).items()
     }
 
 
