@@ -59,7 +59,7 @@ FAULTS = {"stopped_daemon": stopped_daemon, "frozen_host": frozen_host, "cut_off
     ("fault", "victim"),
     [
         ("stopped_daemon", "leader"),
-        ("frozen_host", "follower"),
+        pytest.param("frozen_host", "follower", marks=pytest.mark.soak),
         ("cut_off", "follower"),
         pytest.param("cut_off", "leader", marks=pytest.mark.soak),
     ],

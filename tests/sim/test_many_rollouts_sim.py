@@ -225,8 +225,8 @@ async def _end_all(world: World) -> None:
 @pytest.mark.parametrize(
     ("apps", "seed"),
     [
-        *(pytest.param(APPS, seed, id=f"{seed}") for seed in range(3)),
-        *(pytest.param(APPS, seed, id=f"{seed}", marks=pytest.mark.soak) for seed in range(3, 60)),
+        *(pytest.param(APPS, seed, id=f"{seed}") for seed in range(1)),
+        *(pytest.param(APPS, seed, id=f"{seed}", marks=pytest.mark.soak) for seed in range(1, 60)),
         pytest.param(CROWDED, 0, id="crowded-0"),
         *(pytest.param(CROWDED, seed, id=f"crowded-{seed}", marks=pytest.mark.soak) for seed in range(1, 60)),
     ],

@@ -94,7 +94,7 @@ async def _change(world: World, number: int) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [*range(2), *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(2, 40))])
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(1, 40))])
 async def test_the_actual_state_converges_to_the_wanted_one_after_random_faults(
     seed: int, autojump_clock: trio.testing.MockClock
 ) -> None:
@@ -104,7 +104,7 @@ async def test_the_actual_state_converges_to_the_wanted_one_after_random_faults(
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "level",
-    [pytest.param(level, marks=() if level in (1, LEVEL - 1) else pytest.mark.soak) for level in range(1, LEVEL)],
+    [pytest.param(level, marks=() if level == LEVEL - 1 else pytest.mark.soak) for level in range(1, LEVEL)],
 )
 async def test_the_state_converges_at_older_feature_levels(level: int, autojump_clock: trio.testing.MockClock) -> None:
     await _converge_after_faults(seed=level, level=level)

@@ -85,7 +85,7 @@ async def _ended(world: World, deployment_id: str, timeout_s: float = 1500.0) ->
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [*range(40), *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(40, 80))])
+@pytest.mark.parametrize("seed", [*range(12), *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(12, 80))])
 async def test_every_deployment_ends_despite_random_faults(seed: int, autojump_clock: trio.testing.MockClock) -> None:
     await _deploy_under_faults(seed, LEVEL)
 

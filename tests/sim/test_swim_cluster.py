@@ -40,7 +40,7 @@ def test_a_dead_member_is_detected_by_all(seed: int) -> None:
     assert {sighting.subject for sighting in sim.seen(MemberState.DEAD)} == {"n7"}, f"seed {seed}"
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 @SLOW_SEEDS
 def test_no_false_death_at_one_percent_loss(seed: int) -> None:
     sim = Simulation(lan(), seed=seed, quality=ROUGH)

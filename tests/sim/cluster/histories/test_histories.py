@@ -14,7 +14,6 @@ from tests.sim.cluster.histories.runner import Result, run_history
 pytestmark = pytest.mark.slow
 
 REGRESSIONS = [
-    "1 plain+; set database; settle; redeploy first; settle; restore; settle; set database",
     "1 pooled+; set variable; settle; deploy; settle; set domain; settle; rollback-data; settle; restore",
     "1 plain+; deploy bad-migration; settle; backup; restore",
     "1 plain+; deploy; until migrating; rollback",
@@ -33,17 +32,18 @@ REGRESSIONS = [
     "1 plain; cordon data; restore",
     "1 plain+; drain web; deploy",
     "1 plain; drain data; deploy rename-db prune",
-    "3 plain+; deploy db; until migrating; drain data",
     "3 copies+; deploy; until migrating; drain data",
     "3 copies; restore; wait 1; leave data",
     "1 pooled+; deploy secret; until migrating; restart",
     "1 plain+; restart",
     "1 plain; volume-rm force; deploy db",
     "1 plain; restore; settle; volume-undo",
-    "3 plain; isolate data; wait 15; restore; wait 10",
     "1 plain+; deploy bad-migration now; settle; drain data; wait 1; activate data; wait 1",
 ]
 SLOW_REGRESSIONS = [
+    "3 plain+; deploy db; until migrating; drain data",
+    "3 plain; isolate data; wait 15; restore; wait 10",
+    "1 plain+; set database; settle; redeploy first; settle; restore; settle; set database",
     "3 plain; deploy bad-migration now; settle; leave migration; wait 5",
     "3 plain+; restore; until migrating; power-off migration; deploy rename broken prune; until migrating",
     "3 plain+; restore; until migrating; power-off migration; deploy; until migrating; settle; rollback",
