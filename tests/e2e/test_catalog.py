@@ -97,7 +97,7 @@ def test_apps_are_installed_and_updated_and_outlive_their_machine(visitor: Visit
     with chromium() as browser:
         page = logged_in(browser, site.cluster).new_page()
         load(page, f"{site.cluster.node(1).url}/catalog")
-        page.get_by_role("link", name="two").click()
+        page.get_by_role("main").get_by_role("link", name="two").click()
         page.get_by_label("Domain").fill("two.example.com")
         page.get_by_role("button", name="Show the plan").click()
         page.get_by_role("button", name="Install").click()
