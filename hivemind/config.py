@@ -262,7 +262,7 @@ def _parse_yaml(setting: Setting, value: Any, origin: str) -> Any:
         entries = [item.partition("=") for item in items if item]
     else:
         entries = [(str(key), "=", item or "") for key, item in value.items()]
-    parsed = {}
+    parsed: dict[str, Any] = {}
     for key, equals, text in entries:
         try:
             if not (equals and isinstance(text, str)):
