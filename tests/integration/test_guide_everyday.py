@@ -157,7 +157,7 @@ def test_updating(guide: Guide) -> None:
 
 
 def test_looking_inside(guide: Guide) -> None:
-    offline = "hivemind domain ls -n shop | grep -q ' offline .* no replica'"
+    offline = "hivemind domain ls -n shop | grep -q ' offline .* no serving replica'"
     services = "{web: {image: nginx, x-hivemind: {routes: [shop.example.com=80]}}, db: {image: postgres}}"
     steps = {
         "": f"echo '{{name: shop, services: {services}}}' > compose.yaml; hivemind stack deploy; {_until(ONLINE)}",
