@@ -117,6 +117,7 @@ NOT_TYPED = {
     "./scripts/sim": "tests/sim runs the same simulations and histories",
     "hivemind address create 203.0.113.7": "tests/sim/cluster/test_cloud_addresses.py has an account with it",
     "hivemind address rm 203.0.113.7": "as its creation",
+    "hivemind database add": "tests/e2e/test_added_databases.py has images of the real servers",
     "hivemind login --sso": "tests/dashboard/test_single_sign_on.py does so with a browser",
     "hivemind node add": "tests/e2e/test_cloud_machines.py does so with a machine of its own",
     "hivemind node reboot": "tests/e2e/test_worked_examples.py types it where it reboots a host of the lab",
