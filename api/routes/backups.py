@@ -230,15 +230,15 @@ async def list_recovery_points(call: Call) -> Response:
 
 async def pin_recovery_point(call: Call) -> Response:
     """Keep a recovery point until it is unpinned, whatever the retention says."""
-    return await _set_pinned(call, is_pinned=True, message="Recovery point pinned")
+    return await _set_pinned(call, is_pinned=True)
 
 
 async def unpin_recovery_point(call: Call) -> Response:
     """Let a recovery point expire like any other."""
-    return await _set_pinned(call, is_pinned=False, message="Recovery point unpinned")
+    return await _set_pinned(call, is_pinned=False)
 
 
-async def _set_pinned(call: Call, *, is_pinned: bool, message: str) -> Response:
+async def _set_pinned(call: Call, *, is_pinned: bool) -> Response:
     stack, wanted = call.path["stack_name"], call.path["point_id"]
     if not _is_visible(call, stack):
         raise NotFound(f"there is no stack {stack[:80]!r}")
@@ -257,6 +257,7 @@ async def _set_pinned(call: Call, *, is_pinned: bool, message: str) -> Response:
         except NoSuchPoint as error:
             raise NotFound(str(error)) from error
     call.note()
+    message = f"Recovery point of stack {stack} {'pinned' if is_pinned else 'unpinned'}"
     return Response(Message(name=point.id, message=message))
 
 
