@@ -5,6 +5,7 @@ from __future__ import annotations
 import threading
 import time
 
+import anyio.to_thread
 import httpx2
 import pytest
 import trio
@@ -35,6 +36,7 @@ def test_a_timer_ends_after_its_deadline():
 def test_no_timeout_passes_while_a_thread_works():
     async def work():
         with trio.fail_after(0.001):
+            await anyio.to_thread.run_sync(threading.Event().wait, 0.05)
             await trio.to_thread.run_sync(threading.Event().wait, 0.05)
             await trio.to_thread.run_sync(trio.from_thread.run, trio.sleep, 0.0005)
 

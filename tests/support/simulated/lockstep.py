@@ -129,7 +129,6 @@ class LockstepLoop(SimulatedLoop):
             return choose
 
         patch.setattr(trio.to_thread, "run_sync", in_loop(_run_worker, threads[0]))
-        patch.setattr(trio._path, "run_sync", trio.to_thread.run_sync)
         patch.setattr(trio.from_thread, "run", in_loop(self.run, threads[1]))
         patch.setattr(trio.from_thread, "run_sync", in_loop(self.call, threads[2]))
         cancel_point = partial(self.run, trio.lowlevel.checkpoint_if_cancelled)

@@ -24,6 +24,7 @@ from typing import Any, TypeVar
 
 import pytest
 import trio
+from anyio._backends import _trio as anyio_backend
 from trio.testing import wait_all_tasks_blocked
 
 from tests.support.simulated import wall_clock
@@ -315,6 +316,9 @@ def open_loop(
         threading.Thread(target=serve, name="simulated-loop", daemon=True).start()
         started.result()
         loop._replace_threads(patch)
+        # These import the function by name. The clock would race ahead of their threads.
+        for module in (trio._path, anyio_backend):
+            patch.setattr(module, "run_sync", trio.to_thread.run_sync)
         loop._replace_sleep(patch)
         patch.setattr(trio, "run_process", partial(loop._work, trio.run_process))
         loop._simulate_waits(patch, addresses)
