@@ -149,8 +149,8 @@ class Seeded:
         assert not hasattr(outcome, "code"), outcome
         return outcome
 
-    def path(self, route: Any) -> str:
-        """The route's path, filled with the objects of this namespace."""
+    def path(self, route: Any, **variables: str) -> str:
+        """The route's path, filled with `variables`, or else with the objects of this namespace."""
         keys = {
             "app_name": self.app,
             "container_id": self.container,
@@ -166,7 +166,7 @@ class Seeded:
             "node_id": "node-1",
             "copy_id": self.kept_copy,
         }
-        return str(route.path.format_map(_Keys(keys)))
+        return str(route.path.format_map(_Keys(keys | variables)))
 
     def body(self, route: Any) -> dict[str, Any]:
         """A request body that would change this namespace.

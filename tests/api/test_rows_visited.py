@@ -7,7 +7,6 @@ lookup in consensus/store/lookups.py usually replaces the scan.
 from __future__ import annotations
 
 import random
-import re
 from pprint import pformat
 
 import pytest
@@ -159,9 +158,8 @@ async def compare(clients, method, path, body=None, *, undo=False):
 
 
 def make_request(route, objects):
-    path = objects.path(route)
-    for variable, value in (("stack_name", "stack-0"), ("domain", "app-1.test"), ("tenant_id", "crowd")):
-        path = re.sub(rf"/{variable}(?=/|$)", f"/{value}", path)
+    # The user's namespace grows, and a request about a stack may read all of that stack.
+    path = objects.path(route, stack_name="stack-0", domain="app-1.test", tenant_id="crowd")
     if route.reads:
         return ("GET", f"{path}?limit=2") if route.listing else ("HEAD", path)
     try:
