@@ -297,7 +297,8 @@ check_version() {
 check_disk() {
   place=$1
   while [ ! -d "$place" ]; do place=$(dirname "$place"); done
-  free=$(df -Pm "$place" | awk 'NR == 2 { print $4 }')
+  # Rust's coreutils have no -m.
+  free=$(df -Pk "$place" | awk 'NR == 2 { printf "%d", $4 / 1024 }')
   [ "$free" -ge "$2" ] || problem "expected $2 MiB of free space in $place, got $free MiB"
 }
 

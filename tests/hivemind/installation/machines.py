@@ -55,7 +55,7 @@ SYSTEMS = {
 _PROGRAMS = {
     "id": "echo 0",
     "uname": 'if [ "$1" = -s ]; then echo Linux; else cat "$ROOT/kernel"; fi',
-    "df": 'echo Filesystem 1048576-blocks Used Available; echo /dev/vda 20000 0 "$(cat "$ROOT/free")" 1% /',
+    "df": 'echo Filesystem 1024-blocks Used Available; echo /dev/vda 20480000 0 $(($(cat "$ROOT/free") * 1024)) 1% /',
     "ss": 'cat "$ROOT/ports/${2#--}${3##*:}" 2>/dev/null; true',
     "systemctl": """
         case $1 in
