@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from typing import Any
 
 from msgspec.structs import replace
@@ -19,6 +19,7 @@ from consensus.model.adoption import Adoption, AdoptionStage
 from consensus.model.app import App
 from consensus.model.namespace import short
 from consensus.model.operation import Step
+from consensus.model.restore import make_restore_id
 from consensus.model.stack_checkpoint import StackCheckpoint
 from consensus.model.stack_deploy import (
     KEPT_DEPLOYS,
@@ -280,10 +281,17 @@ def track(draft: Draft) -> None:
             stack_state.forget(draft, stack)
             continue
         open_row = None if draft.origin is None or table == "pipelines" else find_open_deploy(draft.state, stack)
-        # The deploy's own steps write its row in the same entry.
-        if open_row is not None and ("stack_deploys", open_row.id) not in written:
+        if open_row is not None and not _is_step(open_row, written):
             _note_manual_change(draft, open_row, table, key)
     track_migrations(draft)
+
+
+def _is_step(row: StackDeploy, written: Container[tuple[str, str]]) -> bool:
+    """Return whether an entry is a step of the deploy, or of the restore that it waits for. Both write their rows."""
+    return ("stack_deploys", row.id) in written or (
+        "restores",
+        make_restore_id(row.stack, row.follows_restore),
+    ) in written
 
 
 def _exists(state: State, stack: str) -> bool:

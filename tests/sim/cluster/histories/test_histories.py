@@ -41,6 +41,7 @@ REGRESSIONS = [
     "1 plain+; deploy bad-migration now; settle; drain data; wait 1; activate data; wait 1",
 ]
 SLOW_REGRESSIONS = [
+    "1 plain+; deploy rename; until migrating; restore; until fetching; deploy",
     "3 plain+; deploy db; until migrating; drain data",
     "3 plain; isolate data; wait 15; restore; wait 10",
     "1 plain+; set database; settle; redeploy first; settle; restore; settle; set database",
