@@ -96,6 +96,8 @@ class Site:
             is_applied = any((each.version, each.exit_code) == (migration.version, 0) for each in runs)
             is_brief = is_applied or migration.version == 1 or trio.current_time() > self._record.closing_s
             databases = self._record.list_running("db", migration.namespace)
+            # A database that is shutting down takes no connections, so its successor gets them.
+            databases = [each for each in databases if each.is_serving] or databases
             await trio.sleep(_NO_OP_S if is_brief else float(process.argv[2]))
             is_cut_off = not all(each.is_running for each in databases)
             await trio.sleep(_RESET_S * is_cut_off)
