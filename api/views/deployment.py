@@ -18,7 +18,7 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import Deployment, DeploymentStatus, FailedReplica, HookRun, steps_of
 from consensus.model.image import known_digest
 from consensus.model.namespace import short
-from consensus.model.strategy import ABTesting, BlueGreen, Simple
+from consensus.model.strategy import ABTesting, BlueGreen
 from consensus.model.wait import AwaitsApps, sentence
 from consensus.queries.data_uses import list_data_mounts
 from consensus.queries.domain_health import describe_trouble, list_blaming_troubles
@@ -273,7 +273,7 @@ def _describe_step(state: State, app: App, deployment: Deployment, seen: Progres
     if deployment.step == 0 or (deployment.promoted and deployment.run_of_hook("post") is not None):
         return deployment.message, None
     counts = f"{seen.counted} of {seen.wanted} new replicas ready"
-    if isinstance(strategy, Simple) and deployment.step == 1 and not deployment.promoted:
+    if deployment.is_stopping_all:
         return "Stopping the old replicas", None
     if seen.counted < seen.wanted:
         hindered = describe_hindrance(state, app, deployment, seen) or _describe_unready(state, app, deployment, seen)

@@ -153,6 +153,12 @@ class Deployment(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return "post" if self.promoted else "pre"
 
     @property
+    def is_stopping_all(self) -> bool:
+        """Whether it is in the first step of the strategy `simple`, in which the app has no replicas."""
+        is_forward = not self.promoted and self.status is not DeploymentStatus.ROLLING_BACK
+        return isinstance(self.strategy, Simple) and self.step == 1 and is_forward
+
+    @property
     def total_steps(self) -> int:
         return self.steps or steps_of(self.strategy, self.previous_replicas)
 

@@ -347,7 +347,8 @@ class Plans:
         return Job(IMAGE_ALERTS, len(apps), lambda: image_alerts.plan(state, apps, wall_s))
 
     def _replicas(self, state: State, now_s: float, wall_s: float) -> Job | None:
-        apps = self._held_replicas.release(state, self._take_changed(REPLICAS, state), wall_s)
+        changed = self._take_changed(REPLICAS, state).union(replicas.list_stopping_all(state))
+        apps = self._held_replicas.release(state, changed, wall_s)
         return _plan_each(REPLICAS, _size(state, apps), "app", apps, partial(replicas.plan, state))
 
     def _rolling(self, state: State, now_s: float, wall_s: float) -> Job | None:

@@ -13,6 +13,7 @@ from consensus.store.state import State
 from hivemind.orchestrator.batches import batched
 from hivemind.orchestrator.limits import limits_of
 from hivemind.orchestrator.replica_sets import fits, sets_of
+from hivemind.orchestrator.successors import explain_no_successors
 
 
 def plan(state: State, apps: Iterable[str]) -> list[CreateTasks | RemoveTasks]:
@@ -22,6 +23,8 @@ def plan(state: State, apps: Iterable[str]) -> list[CreateTasks | RemoveTasks]:
         app = state.apps.get(name)
         if app is None:
             commands += (RemoveTasks(batch) for batch in batched(_left_behind(state, name)))
+            continue
+        if explain_no_successors(state, app):
             continue
         waiting = _still_stopping(state, app)
         for replica_set in sets_of(state, app):
@@ -36,6 +39,12 @@ def plan(state: State, apps: Iterable[str]) -> list[CreateTasks | RemoveTasks]:
                 free = [slot for slot in slots if slot not in waiting]
                 commands += (CreateTasks(name, batch, own) for batch in batched(free))
     return commands
+
+
+def list_stopping_all(state: State) -> list[str]:
+    """List the apps whose deployment may stop their replicas once a node, and not the app, has changed."""
+    deployments = (state.find_deployment(state.apps[name]) for name in state.changing_apps)
+    return [each.app for each in deployments if each is not None and each.is_stopping_all]
 
 
 def _left_behind(state: State, name: str) -> list[str]:

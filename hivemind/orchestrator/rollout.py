@@ -13,7 +13,7 @@ from consensus.commands import AdvanceDeployment, EndStandby, ForgetRuns
 from consensus.log.features import MEASURED_STATES
 from consensus.model.app import App
 from consensus.model.deployment import Deployment, DeploymentStatus, Move
-from consensus.model.strategy import ABTesting, BlueGreen, Simple
+from consensus.model.strategy import ABTesting, BlueGreen
 from consensus.queries.deadline import CLOCK_SKEW_S, find_deadline_s, find_patience_s
 from consensus.queries.domain_health import (
     describe_trouble,
@@ -37,7 +37,7 @@ from consensus.queries.restores import is_held
 from consensus.store.state import State
 from hivemind.orchestrator.hooks import Advance, after_hook, forgotten
 from hivemind.orchestrator.scheduler.impossible import why_impossible
-from hivemind.orchestrator.successors import explain_irreplaceable
+from hivemind.orchestrator.successors import explain_irreplaceable, explain_no_successors
 
 Command = AdvanceDeployment | EndStandby | ForgetRuns
 INF = float("inf")
@@ -165,8 +165,7 @@ def _judge_responses(state: State, app: App, deployment: Deployment) -> Decision
 
 
 def _complete(state: State, app: App, deployment: Deployment, seen: Progress) -> bool:
-    if isinstance(deployment.strategy, Simple) and deployment.step == 1 and not deployment.promoted:
-        # The first step of `simple` is complete when no task of the app is left.
+    if deployment.is_stopping_all:
         return not state.task_ids_by_app.get(app.name)
     return seen.counted >= seen.wanted
 
@@ -183,6 +182,8 @@ def _failure(state: State, app: App, deployment: Deployment, seen: Progress, *, 
         return f"{serving}, and the others never will: {why}"
     if late:
         since = f"no progress for {find_patience_s(state, app, strategy):g} s"
+        if why := explain_no_successors(state, app):
+            return f"the old replicas keep serving, because no new one could start, {since}: {why}"
         if seen.counted >= seen.wanted:
             return f"the old replicas have not stopped, {since}"
         blocked = explain_irreplaceable(state, app) if seen.unplaced is None else seen.unplaced.placement_message

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from consensus.model.app import App
 from consensus.model.node import HostPort
 from consensus.model.task import Task
+from consensus.queries.restores import is_held
 from consensus.store.state import State
 from hivemind.orchestrator.replica_sets import ReplicaSet, fits, sets_of
 from hivemind.orchestrator.scheduler.capacity import ReservedCache
@@ -30,6 +31,23 @@ def map_irreplaceable(state: State, app: App, replica_set: ReplicaSet, tasks: It
         is_placed = any(other.node_id and fits(state, other, revision) for other in replica_set.slots[task.slot])
         if (app.rollout or task.revision != revision) and not is_placed:
             successors.append(replace(task, revision=revision, node_id=None))
+    return _map_unplaceable(state, successors)
+
+
+def explain_no_successors(state: State, app: App) -> str:
+    """Return why a deployment that stops all replicas first must leave them serving; "" if it need not."""
+    deployment = state.find_deployment(app)
+    if deployment is None or not (deployment.is_stopping_all and deployment.replicas and app.spec.replicas):
+        return ""
+    if state.is_suspended(app.spec.namespace) or is_held(state, app.spec):
+        return ""
+    serving = filter(state.serves, state.list_app_tasks(app.name))
+    successors = [replace(task, revision=deployment.new_revision, node_id=None) for task in serving]
+    reasons = _map_unplaceable(state, successors)
+    return min(reasons.values(), default="") if len(reasons) == len(successors) else ""
+
+
+def _map_unplaceable(state: State, successors: list[Task]) -> dict[str, str]:
     if not successors:
         return {}
     wishes = [replace(wish, demand=_omit_held(wish.demand)) for _, wish in describe_tasks(state, successors)]

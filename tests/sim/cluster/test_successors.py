@@ -107,12 +107,14 @@ def test_a_restore_gets_its_images_before_it_stops_anything(open_shop, monkeypat
     shop.wait_tidy()
 
 
-def test_a_stop_first_update_keeps_the_replica_that_no_node_could_replace(open_shop):  # noqa: F811
+@pytest.mark.parametrize("options", [(), ("--strategy", "simple")], ids=["rolling", "simple"])
+def test_a_stop_first_update_keeps_the_replica_that_no_node_could_replace(open_shop, options):  # noqa: F811
     shop = open_shop()
-    shop.release("old", web={"deploy": {"update_config": {"order": "stop-first"}}, "volumes": []})
+    deploy = {"update_config": {"order": "stop-first"}, "placement": {"max_replicas_per_node": 1}}
+    shop.release("old", web={"deploy": deploy, "volumes": []})
     node = find_home(shop)
     shop.run("node", "maintenance", node)
-    shop.run("app", "update", "web", "-n", "shop", "--env", "NOTE=1", "--detach")
+    shop.run("app", "update", "web", "-n", "shop", "--env", "NOTE=1", "--detach", *options)
     time.sleep(30)
     shop.check("old")
     assert shop.starts == []
