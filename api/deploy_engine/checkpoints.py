@@ -12,7 +12,7 @@ from api.deploy_engine.wanted import HOOK
 from api.repeatable import RANDOM
 from api.views.stack import find_files_secret
 from consensus.apply.naming import as_written
-from consensus.apply.stack_objects import list_succeeded
+from consensus.apply.stack_objects import list_succeeded, map_stopped
 from consensus.commands import SetStackCheckpoint
 from consensus.model.stack_checkpoint import ReplacedObjects, StackCheckpoint
 from consensus.queries.stack_deploys import find_open_deploy, find_row, find_settings_version, is_down, list_replicas
@@ -96,6 +96,7 @@ def note_objects(state: State, stack: str, names: Names) -> ReplacedObjects:
         files_version=0 if files is None else files.version,
         settings_version=find_settings_version(state, stack),
         completed=sorted({*list_succeeded(state, stack), *_list_current_one_shots(state, stack)}),
+        stopped=map_stopped(state, stack),
     )
 
 
@@ -131,4 +132,5 @@ def _add(known: ReplacedObjects, later: ReplacedObjects) -> ReplacedObjects:
         policies=later.policies | known.policies,
         down=[*known.down, *(name for name in later.down if name not in known.apps)],
         completed=sorted(({*known.completed} - added) | ({*later.completed} & added)),
+        stopped=later.stopped | known.stopped,
     )

@@ -12,9 +12,10 @@ from api.deploy_engine.second_writers import check_writers
 from api.deploy_engine.stages import Plan
 from api.deploy_engine.wanted import Wanted
 from consensus.apply.naming import as_written
+from consensus.apply.stack_objects import list_rows
 from consensus.model.namespace import short
 from consensus.model.stack_checkpoint import ReplacedObjects
-from consensus.queries.endings import was_one_shot
+from consensus.queries.endings import is_stopped, was_one_shot
 from consensus.queries.stack_deploys import find_row
 from consensus.queries.stack_state import has_completed, has_succeeded
 from consensus.store.state import State
@@ -94,6 +95,20 @@ def plan_rollback(
     objects = replace(replaced, apps=apps, jobs=jobs)
     plan = plan_objects(state, stack, objects, pins=True, unsized=unsized, completed=completed)
     return plan, [*warnings, *plan.warnings]
+
+
+def omit_stops(state: State, stack: str, replaced: ReplacedObjects) -> ReplacedObjects:
+    """Return the target of a rollback that a person requests, which leaves services running that were started since.
+
+    An automatic rollback stops them again: their old version may be why they were stopped.
+    """
+    apps = dict(replaced.apps)
+    for name, replicas in replaced.stopped.items():
+        if (spec := apps.get(name)) is not None and not spec.replicas:
+            app = find_row(state, "apps", stack, name)
+            if not all(is_stopped(state, each) for each in ([app] if app else list_rows(state, "apps", stack))):
+                apps[name] = replace(spec, replicas=replicas)
+    return replace(replaced, apps=apps)
 
 
 def omit_objects(objects: ReplacedObjects, names: Collection[str]) -> ReplacedObjects:

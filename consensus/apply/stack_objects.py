@@ -39,6 +39,13 @@ def list_succeeded(state: State, stack: str) -> list[str]:
     return sorted(short(app.name) for app in apps if has_succeeded(state, app))
 
 
+def map_stopped(state: State, stack: str) -> dict[str, int]:
+    """Return `ReplacedObjects.stopped`. An app whose own spec asks for no replicas is not stopped."""
+    apps = list_rows(state, "apps", stack) if state.feature_level >= STACK_STATES else ()
+    stops = filter(None, (state.stopped_apps.get(app.name) for app in apps if not app.spec.is_global))
+    return dict(sorted((short(each.app), each.replicas) for each in stops if not each.by_spec))
+
+
 def capture_working(state: State, stack: str) -> ReplacedObjects:
     """Return the members without what a failed deploy has left: its migration, and the services that wait for it."""
     present = capture(state, stack, ReplacedObjects())
@@ -118,6 +125,7 @@ def capture(state: State, stack: str, pending: ReplacedObjects) -> ReplacedObjec
         files_version=0 if files is None else files.version,
         settings_version=find_settings_version(state, stack),
         completed=pending.completed,
+        stopped=map_stopped(state, stack),
     )
 
 

@@ -19,6 +19,7 @@ class ReplacedObjects(Struct, frozen=True, kw_only=True, omit_defaults=True):
     Attributes:
         down: the apps among them that had no serving replica.
         completed: the stack's one-shots that had succeeded. A return to them does not run them again.
+        stopped: the apps that a user had stopped, with the replica counts that a start would have given them.
         files_version: the version of the secret with the stack's compose files; 0 if there was none.
         settings_version: likewise, of the secret with its settings.
     """
@@ -30,6 +31,7 @@ class ReplacedObjects(Struct, frozen=True, kw_only=True, omit_defaults=True):
     files_version: int = 0
     settings_version: int = 0
     completed: list[str] = field(default_factory=list)
+    stopped: dict[str, int] = field(default_factory=dict)
 
     def has_broken(self, failed: Iterable[str]) -> bool:
         """Return whether the deploy has changed one of the `failed` apps and jobs, which was not down before."""

@@ -230,6 +230,11 @@ class StackDeploy(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return self.status is StackDeployStatus.APPLYING and any(each.is_deferred for each in self.changes)
 
     @property
+    def is_queued_rollback(self) -> bool:
+        """Whether it is a `stack rollback` that waits for a migration or a restore."""
+        return self.status is StackDeployStatus.QUEUED and self.source.kind == "rollback" and self.mode == "immediate"
+
+    @property
     def changes_nothing(self) -> bool:
         return all(each.change in ("none", "start") for each in self.changes)
 

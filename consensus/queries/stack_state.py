@@ -52,6 +52,6 @@ def is_withheld(state: State, app: App) -> bool:
 
 
 def _awaits_rollback(row: StackDeploy) -> bool:
-    if row.status is StackDeployStatus.QUEUED:
-        return row.source.kind == "rollback" and row.mode == "immediate" and not row.follows_restore
+    if row.is_queued_rollback:
+        return not row.follows_restore
     return row.status is StackDeployStatus.ROLLING_BACK and row.rollback_changes is None

@@ -46,7 +46,7 @@ async def start(services: Services, row: StackDeploy) -> None:
     if starts_from_restore(call.state, row):
         await _start_after_restore(call, row)
         return
-    if row.source.kind == "rollback" and row.mode == "immediate":
+    if row.is_queued_rollback:
         # It has waited for the migration of the deploy that it interrupts, which can therefore not be redone.
         await _return_to_checkpoint(call, row, StackDeployStatus.APPLYING)
         return

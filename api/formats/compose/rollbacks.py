@@ -13,7 +13,7 @@ from api.deploy_engine.checkpoints import list_names, make_id, note_objects
 from api.deploy_engine.deploy_rows import MEMBER_KINDS, make_row, plan_begin
 from api.deploy_engine.execution import Deployed, describe_object, execute, rehearse_plan
 from api.deploy_engine.outdated_jobs import note_outdated_jobs
-from api.deploy_engine.restoring import omit_objects, plan_rollback
+from api.deploy_engine.restoring import omit_objects, omit_stops, plan_rollback
 from api.deploy_engine.reverts import warn_of_lost_routes
 from api.deploy_engine.stages import Plan
 from api.deploy_engine.submission import Submission, awaits_restore, is_migrating, submit
@@ -65,6 +65,8 @@ async def prepare_rollback(
     state, stack = call.state, known.stack
     replaced = _add_last_successes(state, stack, known.before)
     replaced = replaced if row is None else omit_objects(replaced, row.overridden)
+    if failed is None or (row is not None and row.is_queued_rollback):
+        replaced = omit_stops(state, stack, replaced)
     settings = await restore_settings(call, stack, replaced, is_requested=failed is None)
     plan, warnings = await trio.to_thread.run_sync(
         partial(
@@ -149,7 +151,8 @@ async def return_to_deploy(call: Call, row: StackDeploy, timeout_s: float) -> De
     call.identity.authorise_in(SEE_ENV, stack)
     submission = Submission(atomic=True, timeout_s=timeout_s, source=source)
     rely_on_mounted_data(call, stack, row.objects)
-    settings = await restore_settings(call, stack, add_deletions(state, stack, row.objects), is_requested=True)
+    objects = omit_stops(state, stack, add_deletions(state, stack, row.objects))
+    settings = await restore_settings(call, stack, objects, is_requested=True)
     plan, warnings = await trio.to_thread.run_sync(
         partial(
             plan_rollback,

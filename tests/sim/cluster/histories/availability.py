@@ -10,6 +10,7 @@ from tests.sim.cluster.histories.versions import may_be_mixed
 RECOVERY_S = 45.0
 """Covers a deploy's progress deadline with its rollback, or the detection of a lost node with a failover."""
 _COMMAND_DELAY_S = 10.0
+_ROLLED_BACK = ("rolling_back", "rolled_back")
 _INTERRUPTS_WEB = Effect.STOPS | Effect.RESTORES | Effect.LOSES_NODE
 
 
@@ -60,7 +61,7 @@ class Availability:
         if any(each.is_serving for each in record.list_running("web")):
             return
         is_immediate = any(not each.is_atomic for each in record.list_operations(Effect.DEPLOYS, since_s))
-        if not (is_immediate or record.list_operations(_INTERRUPTS_WEB, since_s)):
+        if not (is_immediate or record.list_operations(_INTERRUPTS_WEB, since_s) or self._returns_to_stop(since_s)):
             record.fail("no-gap", f"{web} is stopped before another replica serves", container=web)
 
     def _is_excused(self, since_s: float) -> bool:
@@ -68,7 +69,7 @@ class Availability:
         if not self._outages:
             return True
         recent_s = since_s - _COMMAND_DELAY_S
-        if record.list_operations(Effect.STOPS, recent_s):
+        if record.list_operations(Effect.STOPS, recent_s) or self._returns_to_stop(recent_s):
             return True
         if any(each.allows_outage for each in record.operations if each.is_open):
             return True
@@ -87,6 +88,15 @@ class Availability:
             return True
         is_lost = record.list_operations(Effect.LOSES_NODE, recent_s)
         return bool(is_lost) and self._is_cordoned(recent_s)
+
+    def _returns_to_stop(self, since_s: float) -> bool:
+        """Return whether the deploy of a stopped stack has failed or was cancelled, which stops its services again."""
+        record = self._record
+        if not any(each.status in _ROLLED_BACK for each in record.list_operations(Effect.DEPLOYS, since_s)):
+            return False
+        changes = record.list_operations(Effect.STOPS | Effect.STARTS | Effect.DEPLOYS | Effect.RESTORES)
+        done = [each.name for each in changes if each.status in ("done", "succeeded") and each.name != "set"]
+        return done[-1:] == ["stop"]
 
     def _is_database_renamed(self) -> bool:
         """A renamed writer is stopped first, so the old `web` has no database until its update after the migration."""

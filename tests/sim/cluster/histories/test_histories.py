@@ -41,6 +41,8 @@ REGRESSIONS = [
     "1 plain+; deploy bad-migration now; settle; drain data; wait 1; activate data; wait 1",
 ]
 SLOW_REGRESSIONS = [
+    "1 plain+; stop; wait 8; deploy; until migrating; rollback; wait 20",
+    "1 plain; stop; wait 15; deploy rename prune; settle; rollback",
     "1 plain+; deploy rename; until migrating; restore; until fetching; deploy",
     "3 plain+; deploy db; until migrating; drain data",
     "3 plain; isolate data; wait 15; restore; wait 10",
