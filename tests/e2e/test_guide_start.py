@@ -20,6 +20,7 @@ from tests.hivemind.manual.followed import pages
 from tests.hivemind.manual.shell import blocks
 from tests.lab.commands import LabError
 from tests.lab.debian import DebianLab, why_no_debian
+from tests.lab.platforms import copy_newest_pip, install_newest, list_newest_folders
 from tests.support import postgres_images
 from tests.support.garage import serve_garage, why_no_garage
 from tests.support.history import require_commit
@@ -59,8 +60,8 @@ def shared(tmp_path_factory):
 
 
 @contextmanager
-def open_machines(count, shared):
-    with DebianLab(count, shared=[shared]) as lab:
+def open_machines(count, shared, *other_folders):
+    with DebianLab(count, shared=[shared, *other_folders]) as lab:
         for machine in lab.machines:
             add_loop_devices(machine)
             machine.shell("echo 127.0.0.1 shop.test blog.test >>/etc/hosts")
@@ -110,6 +111,20 @@ def test_a_site_goes_from_an_empty_server_to_three_and_survives_a_power_cut(shar
         lab.power_on(first)
         add_loop_devices(first)
         reader.follow(THREE, "## Restart the failed")
+        reader.follow(FIRST_SITE, "## Clean up")
+
+
+def test_the_quick_start_works_with_the_programs_of_the_newest_servers(shared, tmp_path):
+    collect_wheels(ROOT, shared / "wheels", copy_newest_pip(tmp_path))
+    with open_machines(1, shared, *list_newest_folders()) as (lab, reader):
+        install_newest(machine := lab.machine(1))
+        reader.follow(FIRST_SITE, end="## Write the compose")
+        load_images(machine, shared)
+        reader.follow(FIRST_SITE, "## Write the compose", "## Clean up")
+        assert "Python 3.14" in machine.shell("/proc/$(systemctl show -P MainPID hivemind)/exe --version")
+        assert "HAProxy version 3.2" in machine.shell("/proc/$(pgrep -nx haproxy)/exe -v")
+        assert "uutils" in machine.shell("install --version")
+        assert "io.containerd.snapshotter" in machine.shell("docker info")
         reader.follow(FIRST_SITE, "## Clean up")
 
 

@@ -88,20 +88,21 @@ def why_no_releases() -> str | None:
     return None if shutil.which("patchelf") else "engines of other Debian suites require patchelf"
 
 
-def unpack_package(suite: str, package: str, *companions: str) -> Path:
+def unpack_package(suite: str, package: str, *companions: str, architecture: str = "") -> Path:
     """Return a directory with packages of a Debian suite and their dependencies. Raises LabError.
 
     It is cached by the name of `package`, so increase `_RECIPE` after changing its `companions`.
     """
-    return _unpacked(suite, (package, *companions))
+    return _unpacked(suite, (package, *companions), architecture)
 
 
 @cache
-def _unpacked(suite: str, packages: tuple[str, ...]) -> Path:
+def _unpacked(suite: str, packages: tuple[str, ...], architecture: str = "") -> Path:
     reason = why_no_releases()
     if reason:
         raise LabError(reason)
-    return _make_once(f"{suite}-{packages[0]}-{_RECIPE}", lambda work: _unpack(suite, packages, work))
+    name = "-".join(filter(None, (suite, architecture, packages[0], str(_RECIPE))))
+    return _make_once(name, lambda work: _unpack(suite, packages, architecture, work))
 
 
 def _make_once(name: str, make: Callable[[Path], None]) -> Path:
@@ -119,7 +120,7 @@ def _make_once(name: str, make: Callable[[Path], None]) -> Path:
     return root
 
 
-def _unpack(suite: str, packages: tuple[str, ...], work: Path) -> None:
+def _unpack(suite: str, packages: tuple[str, ...], architecture: str, work: Path) -> None:
     """Unpacks the packages and all of their dependencies into `work`/root."""
     root, lists, archives = work / "root", work / "lists", work / "archives"
     for folder in (lists / "partial", archives / "partial", root / "etc"):
@@ -136,6 +137,8 @@ def _unpack(suite: str, packages: tuple[str, ...], work: Path) -> None:
         "Dir::Cache::PkgCache": "",
         "Dir::Cache::SrcPkgCache": "",
     }
+    if architecture:
+        options |= {"APT::Architecture": architecture, "APT::Architectures": architecture}
     apt = ["apt-get", "-q", *(f"-o{name}={value}" for name, value in options.items())]
     run([*apt, "update"])
     run([*apt, "install", "--yes", "--download-only", "--no-install-recommends", *packages])
@@ -157,17 +160,22 @@ def _unpack(suite: str, packages: tuple[str, ...], work: Path) -> None:
     (root / "etc/containers/containers.conf").write_text('[network]\nnetwork_backend = "netavark"\n')
 
 
-def _link_programs(packages: Path, work: Path) -> None:
-    """Copies Docker's programs to `work`/root, linked to the libraries among the unpacked `packages`.
+def copy_program(packages: Path, name: str, folder: Path) -> Path:
+    """Copy a program of the unpacked `packages` to `folder`, linked to their libraries, and return the copy.
 
-    A wrapper that calls the dynamic linker would not do: dockerd and runc run /proc/self/exe again.
+    A wrapper that calls the dynamic linker would not do: dockerd, runc and Python run their own file again.
     """
-    folder = work / "root"
-    folder.mkdir()
     linker = next(packages.glob("usr/lib/*-linux-gnu/ld-linux*"))
+    folder.mkdir(parents=True, exist_ok=True)
+    shutil.copy(next(packages.glob(f"usr/*bin/{name}")), folder)
+    run(["patchelf", "--set-interpreter", linker, "--force-rpath", "--set-rpath", linker.parent, folder / name])
+    return folder / name
+
+
+def _link_programs(packages: Path, work: Path) -> None:
+    folder = work / "root"
     for name in _DOCKER_PROGRAMS:
-        shutil.copy(next(packages.glob(f"usr/*bin/{name}")), folder)
-        run(["patchelf", "--set-interpreter", linker, "--force-rpath", "--set-rpath", linker.parent, folder / name])
+        copy_program(packages, name, folder)
     shutil.copy(packages / "usr/bin/tini-static", folder / "docker-init")
 
 
