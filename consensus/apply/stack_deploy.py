@@ -93,7 +93,7 @@ def begin(draft: Draft, command: BeginStackDeploy) -> AnyOutcome:
     )
     if row.adoption is not None:
         row = replace(row, adoption=adopted_volumes.name_copies(draft, row, row.adoption))
-    if previous is not None and is_continuation(previous, row):
+    if previous is not None and is_continuation(draft.state, previous, row):
         row = replace(row, continues=previous.first_attempt)
     if deploy_point.needs_point(draft.state, row):
         row = replace(row, point=_make_point(draft, row, previous))

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
+from consensus.log.features import STACK_STATES
 from consensus.model.namespace import short
 from consensus.model.recovery_point import RecoveryPoint
 from consensus.model.stack_checkpoint import ReplacedObjects
@@ -104,10 +105,13 @@ def _only_reconfigures(row: StackDeploy) -> bool:
     )
 
 
-def is_continuation(earlier: StackDeploy, later: StackDeploy) -> bool:
+def is_continuation(state: State, earlier: StackDeploy, later: StackDeploy) -> bool:
     """Return whether the stack had no working version between its newest deploy and the next one."""
     if not earlier.status.is_final:
-        return bool(earlier.checkpoint or earlier.continues) and (earlier.mode == "atomic" or bool(later.down))
+        # A queued deploy waits for the earlier one's migration, or aborts its rollouts.
+        interrupts = later.status is StackDeployStatus.QUEUED and state.feature_level >= STACK_STATES
+        is_unproven = earlier.mode == "atomic" or bool(later.down) or interrupts
+        return bool(earlier.checkpoint or earlier.continues) and is_unproven
     return earlier.status is StackDeployStatus.FAILED and any(each.name in later.down for each in earlier.failures)
 
 
