@@ -44,7 +44,8 @@ PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 
 def identity(pid: int) -> dict[str, Any]:
     """A pid with its start time, which tells it from later processes with the same pid."""
-    with open(f"/proc/{pid}/stat", "rb") as file:
+    # Under QEMU's user-mode emulation, a process reads a made-up start time in its own /proc/PID/stat.
+    with open(f"/proc/{pid}/task/{pid}/stat", "rb") as file:
         start_ticks = int(file.read().rpartition(b")")[2].split()[19])
     with open("/proc/sys/kernel/random/boot_id") as file:
         return {"pid": pid, "start_ticks": start_ticks, "boot_id": file.read().strip()}
