@@ -1,0 +1,28 @@
+"""The default tests pass with Python and all libraries built for arm64, under QEMU's user-mode emulation."""
+
+import subprocess
+import sys
+
+import pytest
+
+from tests.lab.engines import why_no_releases
+from tests.lab.platforms import copy_arm64_python, make_arm64_launcher
+from tests.tidy.sources import ROOT
+
+pytestmark = [pytest.mark.soak, pytest.mark.needs("root", "unshare", "patchelf")]
+
+
+def test_the_default_tests_pass_on_arm64(tmp_path):
+    if reason := why_no_releases():
+        pytest.skip(reason)
+    launcher, python = make_arm64_launcher(), tmp_path / "venv/bin/python"
+
+    def run(*argv):
+        subprocess.run([*launcher, *argv], cwd=ROOT, check=True)
+
+    run(copy_arm64_python(tmp_path / "python"), "-m", "venv", "--without-pip", tmp_path / "venv")
+    run(python, "-c", "import platform; assert platform.machine() == 'aarch64'")
+    install = (sys.executable, "-m", "uv", "pip", "install", "--quiet", "--native-tls", "--python", python)
+    run(*install, "--require-hashes", "-r", "scripts/requirements.txt")
+    run(*install, "--no-deps", "--no-build-isolation", "-e", ".")
+    run(python, "-m", "pytest", "--tier", "default", "-n", "0", "--require-all", "--basetemp", tmp_path / "tests")
