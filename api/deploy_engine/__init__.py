@@ -28,6 +28,7 @@ stack_jobs.py stops and starts a stack's scheduled jobs with the stack
 stages.py     the changes that a deploy defers until its new services are healthy
 submission.py commits the first changes of a stack's deploy together with its row
 substitutions.py  keeps the values of secret variables out of specs
+successors.py refuses to delete a serving service whose replacement could not start
 takeovers.py  warnings about apps and jobs that leave their stack or Helm release
 volume_policies.py  the replication and failover settings that a file requests for its volumes
 unresolved.py refuses files with secret references for which their namespace has no value

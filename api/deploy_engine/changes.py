@@ -17,7 +17,7 @@ from api.dispatch.batch import Operation
 from api.specs.image_pins import unpin
 from consensus.apply.naming import as_written
 from consensus.apply.stack_rollouts import find_coming_spec, find_running_deployment
-from consensus.log.features import ENDING_APPS
+from consensus.log.features import ENDING_APPS, STACK_STATES
 from consensus.model.anonymous_volume import upgraded
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
@@ -33,6 +33,7 @@ from consensus.model.workload import WorkloadSpec
 from consensus.queries import data_uses
 from consensus.queries.endings import count_replicas_at_start, is_stopped, list_ended_replicas
 from consensus.queries.namespaces import map_namespaces
+from consensus.queries.new_versions import awaits_version
 from consensus.queries.volume_groups import find_policy
 from consensus.rights.access import Access, Need
 from consensus.store.names import find_key, find_or_make_key
@@ -165,7 +166,7 @@ def _plan_kind_changes(state: State, namespace: str, wanted: Wanted, owner: Owne
 
 def _plan_release(state: State, app: App, moving: Entrances) -> Operation:
     """Plan a change that needs no new replicas, and so frees `moving` within the same log entry."""
-    spec = moving.remove_from(name_old_versions(state, as_written(state, app.spec, pins=True)))
+    spec = moving.remove_from(as_request(state, app.spec))
     if spec.update_strategy is not None and spec.update_strategy.hooks is not None:
         spec = replace(spec, update_strategy=replace(spec.update_strategy, hooks=None))
     return _make_operation("PUT", f"/apps/{short(app.name)}", app.spec.namespace, _make_body(spec))
@@ -176,10 +177,31 @@ def name_old_versions(state: State, spec: W) -> W:
 
     def name(table: str, mount: DataMount) -> DataMount:
         row = getattr(state, table).get(_find_key(state, table, spec.namespace, mount.name))
-        is_old = row is not None and mount.pinned in row.versions and mount.pinned != row.version
-        return replace(mount, pinned=0, version=mount.pinned if is_old else mount.version)
+        if mount.is_fixed:
+            return replace(mount, pinned=0)
+        if row is None or mount.used_version not in row.versions or mount.used_version == row.version:
+            return _follow_newest(mount)
+        skipped = row.version if state.feature_level >= STACK_STATES else 0
+        return replace(mount, pinned=0, version=mount.used_version, skipped=skipped)
 
     return data_uses.map_data_mounts(spec, name)
+
+
+def as_request(state: State, stored: W) -> W:
+    """Return the request that leaves a running app or job as it is.
+
+    A mount that is about to get a new version names none. It would keep the old one while other services move on.
+    """
+    app = state.apps.get(stored.name)
+
+    def release(table: str, mount: DataMount) -> DataMount:
+        return _follow_newest(mount) if app is not None and awaits_version(state, app, table, mount) else mount
+
+    return name_old_versions(state, as_written(state, data_uses.map_data_mounts(stored, release), pins=True))
+
+
+def _follow_newest(mount: DataMount) -> DataMount:
+    return replace(mount, pinned=0, version=None, skipped=0)
 
 
 def _plan_app(state: State, app: App, wanted: Wanted, *, is_renewed: bool) -> Planned:
@@ -196,7 +218,7 @@ def _plan_app(state: State, app: App, wanted: Wanted, *, is_renewed: bool) -> Pl
     def is_wanted(present: AppSpec) -> bool:
         if wanted.pins:
             sized = replace(spec, replicas=present.replicas) if is_unsized else spec
-            return not is_renewed and _is_same(name_old_versions(state, as_written(state, present, pins=True)), sized)
+            return not is_renewed and _is_same(as_request(state, present), sized)
         has_contents = not (is_renewed or any(_list_outdated_mounts(state, present)))
         return has_contents and is_present(state, present, spec, is_unsized=is_unsized)
 

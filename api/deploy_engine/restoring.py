@@ -2,19 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+import itertools
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
-from api.deploy_engine.changes import Planned, name_old_versions, plan_changes, plan_deletions
+from api.deploy_engine.changes import Planned, as_request, name_old_versions, plan_changes, plan_deletions
 from api.deploy_engine.second_writers import check_writers
 from api.deploy_engine.stages import Plan
 from api.deploy_engine.wanted import Wanted
 from consensus.apply.naming import as_written
 from consensus.apply.stack_objects import list_rows
+from consensus.apply.stack_rollouts import find_coming_spec
+from consensus.model.app_spec import AppSpec
+from consensus.model.mounts import DataMount
 from consensus.model.namespace import short
 from consensus.model.stack_checkpoint import ReplacedObjects
+from consensus.queries import data_uses
 from consensus.queries.endings import is_stopped, was_one_shot
 from consensus.queries.stack_deploys import find_row
 from consensus.queries.stack_state import has_completed, has_succeeded
@@ -109,6 +114,34 @@ def omit_stops(state: State, stack: str, replaced: ReplacedObjects) -> ReplacedO
             if not all(is_stopped(state, each) for each in ([app] if app else list_rows(state, "apps", stack))):
                 apps[name] = replace(spec, replicas=replicas)
     return replace(replaced, apps=apps)
+
+
+def keep_rotations(state: State, stack: str, replaced: ReplacedObjects, undone: ReplacedObjects) -> ReplacedObjects:
+    """Return a rollback target with today's versions of the secrets and configs that the `undone` deploy left alone.
+
+    The services that it did not change are not rolled back, and have these versions too.
+    """
+    running = (as_request(state, find_coming_spec(state, app)) for app in list_rows(state, "apps", stack))
+    followed = {(table, mount.name) for table, mount in _list_mounts(running) if mount.version is None}
+    deployed = {
+        (table, mount.name, mount.used_version) for table, mount in _list_mounts(filter(None, undone.apps.values()))
+    }
+
+    def renew(table: str, mount: DataMount) -> DataMount:
+        is_kept = (table, mount.name) in followed and (table, mount.name, mount.used_version) in deployed
+        row = find_row(state, table, stack, mount.name) if is_kept and mount.on_change != "none" else None
+        if row is None or mount.is_fixed:
+            return mount
+        return replace(mount, version=None, skipped=0, pinned=row.version)
+
+    apps = {name: spec and data_uses.map_data_mounts(spec, renew) for name, spec in replaced.apps.items()}
+    return replace(replaced, apps=apps)
+
+
+def _list_mounts(specs: Iterable[AppSpec]) -> Iterator[tuple[str, DataMount]]:
+    """Yield the mounts that take new versions without a deploy, with their tables."""
+    for spec, table in itertools.product(specs, data_uses.FIELDS):
+        yield from ((table, each) for each in data_uses.list_data_mounts(spec, table) if each.on_change != "none")
 
 
 def omit_objects(objects: ReplacedObjects, names: Collection[str]) -> ReplacedObjects:

@@ -86,7 +86,7 @@ def _warn_of_manual_changes(state: State, stack: str, planned: Sequence[Planned]
 
 
 def _normalize(spec: AppSpec) -> AppSpec:
-    return data_uses.map_data_mounts(unpin(spec), lambda _, mount: replace(mount, pinned=0, version=None))
+    return data_uses.map_data_mounts(unpin(spec), lambda _, mount: replace(mount, pinned=0, version=None, skipped=0))
 
 
 def _list_reverted(deployed: AppSpec, running: AppSpec, wanted: AppSpec) -> Iterator[str]:

@@ -15,12 +15,10 @@ from msgspec.structs import replace
 from api.deploy_engine.changes import Planned, is_present
 from api.deploy_engine.moves import Entrances, list_moving
 from api.deploy_engine.wanted import Wanted
-from api.http.errors import Conflict
 from consensus.apply.naming import as_written
 from consensus.model.app_spec import AppSpec
 from consensus.model.stack_checkpoint import ComingPorts
 from consensus.queries.namespaces import map_namespaces
-from consensus.queries.resumption import explain_no_restart
 from consensus.queries.volume_sharing import accepts_writer, map_written, recall_sharing
 from consensus.store.names import find_key
 from consensus.store.state import State
@@ -48,7 +46,7 @@ class FirstStage(Struct, frozen=True):
 
 
 def hold_back(state: State, namespace: str, wanted: Wanted, planned: Sequence[Planned]) -> FirstStage | None:
-    """Return the first stage of the plan for `wanted`; None if nothing can wait. Raises Conflict."""
+    """Return the first stage of the plan for `wanted`; None if nothing can wait."""
     home = map_namespaces(state, "apps")
     keys = {
         each.name: find_key(home, namespace, each.name) for each in planned if each.kind == "app" and each.operation
@@ -61,8 +59,6 @@ def hold_back(state: State, namespace: str, wanted: Wanted, planned: Sequence[Pl
     # A successor of the other kind needs the name at once.
     names = wanted.apps.keys() | wanted.jobs.keys()
     leaving = {name for name, old in present.items() if name not in names and _may_stay(state, old, changing, present)}
-    for name in sorted(present.keys() - names - leaving):
-        _require_open_nodes(state, stored[name])
     apps, held = dict(wanted.apps), Entrances.of(*(present[name] for name in leaving))
     for name, moving in list_moving(present, changing).items():
         if name not in changing:
@@ -100,13 +96,6 @@ def hold_back_traffic(plan: Plan) -> FirstStage:
 def _list_coming_ports(spec: AppSpec) -> ComingPorts:
     published = spec.published_container_ports.get("tcp", ())
     return ComingPorts(routed=sorted(spec.routed_ports), published=sorted(published))
-
-
-def _require_open_nodes(state: State, old: AppSpec) -> None:
-    """An app that makes way for a successor is deleted first, so neither could start where the data is."""
-    for volume in filter(None, (state.volumes.get(mount.name) for mount in old.all_volumes)):
-        if volume.is_bound and (problem := explain_no_restart(state, volume.name, volume.node_id or "")):
-            raise Conflict(problem)
 
 
 def _may_stay(state: State, old: AppSpec, changing: Mapping[str, AppSpec], present: Mapping[str, AppSpec]) -> bool:

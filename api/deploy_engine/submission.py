@@ -20,6 +20,7 @@ from api.deploy_engine.checkpoints import make_adoption_checkpoint, make_checkpo
 from api.deploy_engine.deploy_rows import MEMBER_KINDS, make_row, plan_begin
 from api.deploy_engine.execution import Deployed, DeployedObject, describe_object, execute, rehearse_plan
 from api.deploy_engine.stages import FirstStage, Plan, Stage, hold_back
+from api.deploy_engine.successors import check_successors
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.http.errors import Conflict, InvalidRequest, NotFound, PermissionDenied, translate, translate_refusal
@@ -182,6 +183,7 @@ async def submit(call: Call, plan: Plan, submission: Submission, more: Mapping[s
         has_stages = submission.atomic or submission.stage == "first"
         now, first = await split_stages(call, plan) if has_stages else (plan.changes, None)
         pending = [] if first is None else first.deferred
+        check_successors(state, stack, now)
     record = partial(_make_checkpoint, call, plan, submission, now, first, is_queued=is_queued)
     checkpoint = await trio.to_thread.run_sync(record)
     records: list[AnyCommand] = [*plan_checkpoint(state, stack, checkpoint)]

@@ -12,6 +12,7 @@ from api.deploy_engine.changes import Planned
 from api.deploy_engine.settings_store import DESCRIPTION
 from api.dispatch.batch import RecordWrite
 from api.restores.contents import Keys, read_value
+from consensus.log.features import STACK_STATES
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.mounts import DataMount
 from consensus.model.ownership import AuthorRights, find_least
@@ -66,8 +67,11 @@ class ValuePlan:
 
         def change(table: str, mount: DataMount) -> DataMount:
             number = self._numbers.get((table, mount.name, mount.used_version))
-            follows = mount.version is None and number == self._newest.get((table, mount.name))
-            return replace(mount, pinned=0, version=None if follows else number)
+            newest = self._newest.get((table, mount.name), 0)
+            if number is None or (number == newest and not mount.is_fixed):
+                return replace(mount, pinned=0, version=None, skipped=0)
+            skips = number < newest and not mount.is_fixed and self._state.feature_level >= STACK_STATES
+            return replace(mount, pinned=0, version=number, skipped=newest if skips else 0)
 
         return data_uses.map_data_mounts(spec, change)
 

@@ -17,6 +17,7 @@ from consensus.model.namespace import short
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import Refusal, invalid
 from consensus.queries import data_uses
+from consensus.queries.new_versions import takes_newest
 from consensus.store.state import State
 
 W = TypeVar("W", bound=WorkloadSpec)
@@ -45,7 +46,7 @@ def newest_versions(state: State, spec: WorkloadSpec, *, by_user: bool = True) -
         f"{table}/{mount.name}": getattr(state, table)[mount.name].version
         for table in _NOUNS
         for mount in data_uses.list_data_mounts(spec, table)
-        if mount.version is None and mount.name in getattr(state, table) and (by_user or mount.on_change != "none")
+        if takes_newest(state, table, mount) and (by_user or mount.on_change != "none")
     }
 
 
@@ -54,6 +55,8 @@ def pinned(spec: W, versions: Mapping[str, int], *, renew: bool = False, by_user
 
     def pin(table: str, mount: DataMount) -> DataMount:
         version = versions.get(f"{table}/{mount.name}", 0)
+        if 0 < mount.skipped < version:
+            return replace(mount, version=None, skipped=0, pinned=version)
         renewed = renew and (by_user or mount.on_change != "none")
         return replace(mount, pinned=version) if version and (renewed or not mount.pinned) else mount
 

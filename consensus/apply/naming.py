@@ -240,7 +240,7 @@ def as_written(state: State, spec: W, *, pins: bool = False) -> W:
         spec, volume=short, app=written("apps"), service=written("services"), data=lambda table, name, path: short(name)
     )
     if not pins:
-        shown = data_uses.map_data_mounts(shown, lambda _, mount: replace(mount, pinned=0))
+        shown = data_uses.map_data_mounts(shown, lambda _, mount: replace(mount, pinned=0, skipped=0))
     shown = shown if short(spec.name) == spec.name else replace(shown, name=short(spec.name))
     if isinstance(shown, AppSpec) and shown.service is not None:
         shown = replace(shown, service=short(shown.service))

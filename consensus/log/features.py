@@ -670,6 +670,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (Restore, "has_stopped"): OPERATIONS,
     (DeploySource, "settings"): STACK_SETTINGS,
     (ReplacedObjects, "settings_version"): STACK_SETTINGS,
+    (DataMount, "skipped"): STACK_STATES,
     (ReplacedObjects, "stopped"): STACK_STATES,
     (StackDeploy, "migrations"): STACK_STATES,
     (DeployPoint, "deploy"): STACK_STATES,

@@ -75,6 +75,8 @@ def _nested_files(fields: Mapping[str, str]) -> Iterator[tuple[str, str]]:
 def _own_problems(mount: DataMount) -> Iterator[tuple[str, str]]:
     if mount.pinned:
         yield "pinned", "expected none: only the cluster sets it; use version"
+    if mount.skipped and not (mount.version and mount.version < mount.skipped < 2**63):
+        yield "skipped", f"expected none, or a later version than `version`, got {mount.skipped}"
     if mount.on_change == "signal" and mount.signal not in SIGNALS:
         yield "signal", f"expected the name of a signal such as SIGHUP, got {mount.signal!r}"
     if mount.env is None:

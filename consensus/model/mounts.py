@@ -122,6 +122,7 @@ class DataMount(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
             replaces the file, ``signal`` also sends `signal`, and ``none`` waits for the next deploy.
         signal: for `on_change: signal`.
         pinned: the version that the deployment found where `version` is not set. Only the cluster sets it.
+        skipped: set by a rollback, with `version`: the newest version then. A later one replaces `version`.
     """
 
     name: Reference
@@ -135,11 +136,17 @@ class DataMount(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, o
     signal: str = "SIGHUP"
     pinned: int = 0
     writable: bool = False
+    skipped: int = 0
 
     @property
     def used_version(self) -> int:
         """The version that containers get; 0 if none was chosen yet."""
         return self.version or self.pinned
+
+    @property
+    def is_fixed(self) -> bool:
+        """Whether the user has named `version`, so that no later one replaces it."""
+        return self.version is not None and not self.skipped
 
     @property
     def follows(self) -> bool:

@@ -8,6 +8,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from consensus.model.app import App
+from consensus.model.mounts import DataMount
 from consensus.model.namespace import short
 from consensus.queries import data_uses
 from consensus.store.state import State
@@ -22,6 +23,21 @@ class NewVersions(Struct, frozen=True):
     since_s: float
 
 
+def takes_newest(state: State, table: str, mount: DataMount) -> bool:
+    """Return whether a deployment gives the mount the newest version."""
+    if (row := getattr(state, table).get(mount.name)) is None:
+        return False
+    return mount.version is None or 0 < mount.skipped < row.version
+
+
+def awaits_version(state: State, app: App, table: str, mount: DataMount) -> bool:
+    """Return whether the leader is going to give a mount of the app the newest version."""
+    if mount.on_change == "none" or not takes_newest(state, table, mount):
+        return False
+    row = getattr(state, table)[mount.name]
+    return bool(row.version > app.data_versions.get(f"{table}/{mount.name}", mount.pinned))
+
+
 def find_new_versions(state: State, app: App) -> NewVersions | None:
     """Return the versions for which the leader will deploy `app` again; None if there are none."""
     texts: dict[str, None] = {}
@@ -29,10 +45,8 @@ def find_new_versions(state: State, app: App) -> NewVersions | None:
     for table, noun in _NOUNS.items():
         rows = getattr(state, table)
         for mount in data_uses.list_data_mounts(app.spec, table):
-            row = rows.get(mount.name)
-            if row is None or mount.version is not None or mount.on_change == "none":
-                continue
-            if row.version > app.data_versions.get(f"{table}/{mount.name}", mount.pinned):
+            if awaits_version(state, app, table, mount):
+                row = rows[mount.name]
                 texts[f"{noun} {short(mount.name)} has version {row.version}"] = None
                 since_s = max(since_s, row.updated_at_s)
     return NewVersions(list(texts), since_s) if texts else None

@@ -16,6 +16,7 @@ from consensus.model.task import Task
 from consensus.queries.copy_records import list_active_users
 from consensus.queries.namespaces import WORKLOADS, map_namespaces
 from consensus.queries.restores import list_open_restores
+from consensus.queries.stack_deploys import find_checkpoint, find_open_deploy, find_row
 from consensus.queries.volume_groups import list_task_groups
 from consensus.store import lookups
 from consensus.store.names import find_or_make_key
@@ -35,14 +36,22 @@ def explain_closed(state: State, node_id: str) -> str:
     return f"node {node_id} {cause}"
 
 
+def explain_no_start(state: State, app: str, node_id: str) -> str:
+    """Return why the node takes no new replica of the app; "" if it does."""
+    if not (reason := explain_closed(state, node_id)):
+        return ""
+    node = state.nodes[node_id]
+    # An operation that began before the drain finishes first.
+    return (
+        "" if node.status is NodeStatus.READY and node.obstacle is None and node.interrupted.get(app) == "" else reason
+    )
+
+
 def explain_no_restart(state: State, volume: str, node_id: str) -> str:
     """Return why the replicas that serve from a volume must not stop for data on the node; "" if they may."""
     if state.feature_level < STARTABLE_SUCCESSORS or not (reason := explain_closed(state, node_id)):
         return ""
-    node = state.nodes[node_id]
-    # An operation that began before the drain finishes first.
-    resumed = node.interrupted if node.status is NodeStatus.READY and node.obstacle is None else {}
-    tasks = (task for task in list_active_users(state, volume) if resumed.get(task.app) != "")
+    tasks = (task for task in list_active_users(state, volume) if explain_no_start(state, task.app, node_id))
     serving = sorted({short(task.app) for task in tasks if state.serves(task)})
     return f"{', '.join(serving)} would stop and could not start again: {reason}" if serving else ""
 
@@ -64,7 +73,11 @@ def map_interrupted(state: State, node_id: str) -> dict[str, str]:
 
 
 def _list_stopped(state: State) -> Iterator[str]:
-    """Yield the apps that a restore has stopped, or whose data an upgrade or a request is replacing."""
+    """Yield the apps that a restore or a deploy has stopped, or whose data an upgrade or a request is replacing."""
+    for stack in sorted(state.list_terms(lookups.OPEN_DEPLOYS)):
+        yield from (
+            find_or_make_key(map_namespaces(state, *WORKLOADS), stack, name) for name in _list_replaced(state, stack)
+        )
     for row in sorted(list_open_restores(state), key=lambda row: row.id):
         if row.status is not RestoreStatus.FETCHING:
             coming: Iterable[str] = () if row.contents is None else row.contents.objects.apps
@@ -76,6 +89,19 @@ def _list_stopped(state: State) -> Iterator[str]:
     for _, operation in sorted(state.operations.items()):
         if operation.volume:
             yield from (task.app for task in list_active_users(state, operation.volume))
+
+
+def _list_replaced(state: State, stack: str) -> list[str]:
+    """Return the apps that an open deploy has deleted, which its rollback creates again, and their successors."""
+    row = find_open_deploy(state, stack)
+    checkpoint = None if row is None else find_checkpoint(state, row)
+    before = {} if checkpoint is None else checkpoint.before.apps
+    deleted = [name for name, spec in before.items() if spec and find_row(state, "apps", stack, name) is None]
+    created = [name for name, spec in before.items() if deleted and spec is None]
+    undoing = () if row is None else row.rollback_changes or ()
+    return sorted(
+        {*deleted, *created, *(each.name for each in undoing if (each.kind, each.change) == ("app", "create"))}
+    )
 
 
 def _list_homes(state: State, task: Task) -> set[str]:

@@ -65,6 +65,7 @@ _JSON_TYPES: dict[type[inspect.Type], str] = {
     inspect.DictType: "object",
 }
 _DURATION = frozenset({inspect.StrType, inspect.IntType, inspect.FloatType})
+_SET_BY_CLUSTER = ("pinned", "skipped")
 
 
 def manual_files(folder: Path) -> dict[str, str]:
@@ -154,14 +155,14 @@ def _section(kind: type[Struct]) -> Iterator[str]:
     text = f"{'' if tag is None else f'`type: {tag}`. '}{'' if kind in (AppSpec, JobSpec) else _code(doc.text)}{also}"
     if text.strip():
         yield from (text.strip(), "")
-    missing = {field.name for field in _own(kind)} - {*doc.attributes, "pinned"}
+    missing = {field.name for field in _own(kind)} - {*doc.attributes, *_SET_BY_CLUSTER}
     if missing:
         raise SystemExit(f"the docstring of {kind.__name__} does not describe {', '.join(sorted(missing))}")
     if _own(kind):
         yield from ("| field | type | default | meaning |", "| --- | --- | --- | --- |")
         rows: dict[str, list[str]] = {}
         for field in sorted(_own(kind), key=lambda field: (not field.required, field.name)):
-            if field.name != "pinned":
+            if field.name not in _SET_BY_CLUSTER:
                 note = _note(doc.attributes[field.name])
                 rows.setdefault(f"{_type(field.type)} | {_default(field)} | {note}", []).append(f"`{field.name}`")
         yield from (f"| {', '.join(names)} | {row} |" for row, names in rows.items())

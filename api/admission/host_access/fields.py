@@ -134,7 +134,10 @@ RULES: Mapping[type[Struct], Mapping[str, Rule]] = {
     BindMount: {**_all(CONFINED, "host_path mount_path read_only"), "shared": FREE},
     ScratchMount: {**_all(CONFINED, "mount_path name"), **_all(FREE, "memory size executable mode uid gid")},
     DataDirectory: _all(CONFINED, "mount_path empty"),
-    DataMount: {**_all(CONFINED, "name version target env mode uid gid on_change signal writable"), "pinned": FREE},
+    DataMount: {
+        **_all(CONFINED, "name version target env mode uid gid on_change signal writable"),
+        **_all(FREE, "pinned skipped"),
+    },
     Port: _all(CONFINED, "container_port host_port protocol name service service_port host_address mode"),
     HttpRoute: _all(
         CONFINED,

@@ -9,7 +9,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import asdict
 
-from api.deploy_engine.changes import name_old_versions
+from api.deploy_engine.changes import as_request
 from api.deploy_engine.deploying import deploy
 from api.deploy_engine.submission import Submission, replanning
 from api.deploy_engine.wanted import Owner, Wanted
@@ -22,7 +22,6 @@ from api.specs.image_pins import list_unresolved_images, unpin
 from api.specs.kept_images import RunningImages, is_from_catalog
 from api.specs.side_by_side import run_for_each
 from api.views.stack import apps_by_stack
-from consensus.apply.naming import as_written
 from consensus.apply.stack_rollouts import find_coming_spec
 from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.image import ImageFound
@@ -125,7 +124,7 @@ async def _upgrade_once(call: Call, body: TemplateUpgradeBody) -> TemplateUpgrad
     if not images:
         return TemplateUpgradeAnswer(name=stack, message=message, revision=revision, objects=[], warnings=warnings)
     found, services = {each.image: lookup.found[each.image] for each in images}, {each.service for each in images}
-    written = (name_old_versions(call.state, as_written(call.state, spec, pins=True)) for spec in specs)
+    written = (as_request(call.state, spec) for spec in specs)
     apps = {spec.name: replace_digests(spec, found) for spec in written if spec.name in services}
     wanted = Wanted(
         apps=apps, volumes={}, secrets={}, configs={}, unsized=frozenset(apps), notes=(), pins=True, from_files=False

@@ -15,20 +15,20 @@ from msgspec.structs import replace
 
 from api.auth.deploy_identity import identify_author, identify_recovery
 from api.auth.identity import Identity
-from api.deploy_engine.changes import DISMISS, Planned, name_old_versions
+from api.deploy_engine.changes import DISMISS, Planned, as_request, name_old_versions
 from api.deploy_engine.checkpoints import make_checkpoint, plan_checkpoint
 from api.deploy_engine.deploy_rows import MEMBER_KINDS, describe_changes
 from api.deploy_engine.execution import execute
 from api.deploy_engine.restoring import omit_objects, plan_objects
 from api.deploy_engine.stages import FirstStage, Plan, hold_back_traffic
 from api.deploy_engine.submission import split_stages
+from api.deploy_engine.successors import check_successors
 from api.dispatch.call import Call, Services
 from api.formats.compose.rollbacks import add_deletions, prepare_rollback
 from api.formats.compose.settings_rollback import restore_settings
 from api.formats.compose.stored_files import plan_earlier_files
 from api.http.errors import Conflict
 from api.http.query import Query
-from consensus.apply.naming import as_written
 from consensus.apply.stack_rollouts import find_coming_spec
 from consensus.commands import AdvanceStackDeploy, AnyCommand
 from consensus.model.stack_checkpoint import ReplacedObjects
@@ -53,6 +53,7 @@ async def start(services: Services, row: StackDeploy) -> None:
     plan = await trio.to_thread.run_sync(_plan_start, call.state, row, call.identity.reach(DISMISS).holds(row.stack))
     if row.adoption is None:
         now, first = await split_stages(call, plan)
+        check_successors(plan.state, row.stack, now)
     else:
         first = hold_back_traffic(plan)
         now = await trio.to_thread.run_sync(plan.replan, first.wanted)
@@ -73,6 +74,7 @@ async def _start_after_restore(call: Call, row: StackDeploy) -> None:
         partial(make_plan, unsized=row.unsized, completed=frozenset(objects.completed))
     )
     now, first = await split_stages(call, plan)
+    check_successors(state, stack, now)
     record = partial(make_checkpoint, state, stack, now, first=first, is_of_run=bool(row.source.run_id), has_more=True)
     checkpoint = await trio.to_thread.run_sync(record) if row.checkpoint else None
     records: list[AnyCommand] = [*plan_checkpoint(state, stack, checkpoint and replace(checkpoint, id=row.checkpoint))]
@@ -153,7 +155,7 @@ def _plan_finish(state: State, row: StackDeploy) -> Plan:
         wanted, app = row.objects.apps.get(name), find_row(state, "apps", row.stack, name)
         if wanted is not None and app is not None:
             # Only these fields are deferred, so manual changes of others stay.
-            running = name_old_versions(state, as_written(state, find_coming_spec(state, app), pins=True))
+            running = as_request(state, find_coming_spec(state, app))
             apps[name] = replace(running, routes=wanted.routes, ports=wanted.ports)
     return plan_objects(state, row.stack, replace(objects, apps=apps), pins=True)
 

@@ -13,10 +13,11 @@ from api.deploy_engine.checkpoints import list_names, make_id, note_objects
 from api.deploy_engine.deploy_rows import MEMBER_KINDS, make_row, plan_begin
 from api.deploy_engine.execution import Deployed, describe_object, execute, rehearse_plan
 from api.deploy_engine.outdated_jobs import note_outdated_jobs
-from api.deploy_engine.restoring import omit_objects, omit_stops, plan_rollback
+from api.deploy_engine.restoring import keep_rotations, omit_objects, omit_stops, plan_rollback
 from api.deploy_engine.reverts import warn_of_lost_routes
 from api.deploy_engine.stages import Plan
 from api.deploy_engine.submission import Submission, awaits_restore, is_migrating, submit
+from api.deploy_engine.successors import check_successors
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.formats.compose.settings_rollback import restore_settings
@@ -25,6 +26,7 @@ from api.http.errors import Conflict
 from api.resources.names import get_read_need
 from api.specs.stored_inputs import rely_on
 from api.views.stack import find_files_secret
+from consensus.apply.stack_objects import map_stopped
 from consensus.commands import AnyCommand, SetStackCheckpoint
 from consensus.log.features import STACK_DEPLOYS
 from consensus.model.app_spec import HOOK_LABEL
@@ -35,6 +37,7 @@ from consensus.queries import data_uses
 from consensus.queries.delegates import has_power
 from consensus.queries.stack_deploys import find_row, list_deploys
 from consensus.queries.stack_drift import list_members
+from consensus.queries.stack_state import find_current_deploy
 from consensus.rights.access import SEE_ENV
 from consensus.store.state import State
 
@@ -57,7 +60,7 @@ class Rollback(Struct, frozen=True):
 async def prepare_rollback(
     call: Call, known: StackCheckpoint, failed: Sequence[str] | None, row: StackDeploy | None = None
 ) -> Rollback:
-    """Plan the return to a checkpoint. Raises Unavailable.
+    """Plan the return to a checkpoint. Raises ApiError.
 
     `failed`: the services that made the deploy fail; None if a person requests the rollback of a deploy that worked.
     `row`: the open deploy, whose manual changes stay.
@@ -65,7 +68,10 @@ async def prepare_rollback(
     state, stack = call.state, known.stack
     replaced = _add_last_successes(state, stack, known.before)
     replaced = replaced if row is None else omit_objects(replaced, row.overridden)
-    if failed is None or (row is not None and row.is_queued_rollback):
+    deploys = (each for each in list_deploys(state, stack) if each.checkpoint == known.id)
+    if (undone := next(deploys, None) or find_current_deploy(state, stack)) is not None:
+        replaced = await trio.to_thread.run_sync(keep_rotations, state, stack, replaced, undone.objects)
+    if is_by_person := failed is None or (row is not None and row.is_queued_rollback):
         replaced = omit_stops(state, stack, replaced)
     settings = await restore_settings(call, stack, replaced, is_requested=failed is None)
     plan, warnings = await trio.to_thread.run_sync(
@@ -78,6 +84,8 @@ async def prepare_rollback(
             unsized=row.scaled if row else (),
         )
     )
+    if is_by_person:
+        check_successors(state, stack, plan.changes)
     warnings += settings.warnings
     if failed is None:
         warnings += await trio.to_thread.run_sync(list, warn_of_lost_routes(state, stack, plan.changes))
@@ -160,7 +168,8 @@ async def return_to_deploy(call: Call, row: StackDeploy, timeout_s: float) -> De
             stack,
             settings.objects,
             is_requested=True,
-            unsized=set(row.unsized) - settings.sized,
+            # As a deploy does, this starts a stopped stack as a whole.
+            unsized=set(row.unsized).difference(settings.sized, map_stopped(state, stack)),
         )
     )
     if all(each.verb == "none" for each in plan.changes):

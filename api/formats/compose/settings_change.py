@@ -12,7 +12,7 @@ from msgspec import UNSET
 from msgspec.structs import asdict, replace
 
 from api.deploy_engine.added_databases import complete_databases
-from api.deploy_engine.changes import name_old_versions
+from api.deploy_engine.changes import as_request
 from api.deploy_engine.database_specs import name_volume
 from api.deploy_engine.deploying import conceal_variables, deploy
 from api.deploy_engine.execution import Deployed, execute, rehearse_plan
@@ -44,7 +44,6 @@ from api.http.errors import Conflict, InvalidRequest, NotFound, translate_refusa
 from api.specs.image_pins import drop_stale_digests
 from api.specs.stored_inputs import rely_on
 from api.views.stack import LABEL, find_files_secret
-from consensus.apply.naming import as_written
 from consensus.apply.stack_rollouts import find_coming_spec
 from consensus.log.features import STACK_SETTINGS
 from consensus.model.app_spec import AppSpec
@@ -85,7 +84,7 @@ def describe_running(state: State, stack: str) -> Wanted:
     jobs = (job.spec for job in list_labelled(state, "jobs", stack, LABEL, stack))
 
     def write(specs: Iterable[W]) -> dict[str, W]:
-        written = (name_old_versions(state, as_written(state, spec, pins=True)) for spec in specs)
+        written = (as_request(state, spec) for spec in specs)
         return {spec.name: spec for spec in written if HOOK not in spec.labels}
 
     newest = find_newest_deploy(state, stack)

@@ -56,6 +56,9 @@ SITUATIONS: Mapping[str, str] = {
     "rolled-back": "1 pooled+; deploy bad-migration; settle",
     "restored": "1 pooled+; deploy secret; settle; restore; settle",
     "drained": "3 plain+; drain data; settle",
+    "stopped": "1 pooled+; deploy db; settle; stop; wait 5",
+    "renamed-and-cordoned": "1 pooled; deploy rename rename-db prune; settle; cordon data",
+    "rotating": "1 pooled+; deploy secret bad-migration; settle; set variable; settle; secret-update",
 }
 """The history that leads to each phase or leftover state."""
 

@@ -257,7 +257,8 @@ class Run:
         for row in await user.list("/kept-copies", namespace=None):
             await user.request("DELETE", f"/kept-copies/{row['id']}", query={"namespace": row["namespace"]})
         if volumes or any(each.name in ("secret-create", "schedule-run") for each in self._record.operations):
-            await user.request("DELETE", "/security/secrets/password")
+            for row in await user.list("/security/secrets"):
+                await user.request("DELETE", f"/security/secrets/{row['name']}")
 
 
 class _SimulatedRun(Run):

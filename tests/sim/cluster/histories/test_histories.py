@@ -41,6 +41,18 @@ REGRESSIONS = [
     "1 plain+; deploy bad-migration now; settle; drain data; wait 1; activate data; wait 1",
 ]
 SLOW_REGRESSIONS = [
+    "1 plain; deploy secret broken; settle; set variable; settle; secret-update; wait 10",
+    "1 plain+; deploy secret bad-migration; settle; secret-update; wait 10",
+    "1 plain; deploy; settle; secret-update; redeploy first",
+    "1 plain+; deploy; settle; secret-update; wait 10; rollback",
+    "1 plain+; secret-update; set variable",
+    "1 plain; deploy secret; settle; rollback; settle; backup; settle; restore; settle; secret-update; wait 10",
+    "1 plain; deploy db; settle; stop; wait 5; redeploy first",
+    "1 plain; deploy rename-db prune; settle; drain data; rollback",
+    "1 plain; deploy rename prune; settle; cordon data; rollback",
+    "1 plain; cordon data; deploy rename-db prune now",
+    "1 plain; deploy bad-migration rename-db prune; until migrating; drain data",
+    "1 pooled+; deploy bad-migration now; until migrating; deploy now; settle; rollback-data",
     "1 plain+; stop; wait 8; deploy; until migrating; rollback; wait 20",
     "1 plain; stop; wait 15; deploy rename prune; settle; rollback",
     "1 plain+; deploy rename; until migrating; restore; until fetching; deploy",

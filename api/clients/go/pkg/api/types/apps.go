@@ -212,6 +212,8 @@ type DataMount struct {
 	// Writable: gives each replica a writable in-memory copy. Changes are lost with a new replica, a reboot or a new
 	// version.
 	Writable bool `json:"writable,omitempty"`
+	// Skipped: set by a rollback, with Version: the newest version then. A later one replaces Version.
+	Skipped int `json:"skipped,omitempty"`
 
 	rest string // of a newer server
 }

@@ -1,0 +1,44 @@
+"""Refuses changes that delete a serving service while the one that replaces it could not start. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from api.deploy_engine.changes import Planned
+from api.http.errors import Conflict
+from consensus.apply.naming import as_written
+from consensus.log.features import STARTABLE_SUCCESSORS
+from consensus.model.app import App
+from consensus.model.app_spec import AppSpec
+from consensus.model.namespace import short
+from consensus.queries.namespaces import WORKLOADS, map_namespaces
+from consensus.queries.resumption import explain_no_start
+from consensus.queries.stack_deploys import find_row
+from consensus.store.names import find_or_make_key
+from consensus.store.state import State
+
+
+def check_successors(state: State, stack: str, planned: Sequence[Planned]) -> None:
+    """Raise Conflict if no node that a successor needs takes containers. `planned`: the changes that are made now."""
+    if state.feature_level < STARTABLE_SUCCESSORS or all(node.schedulable for node in state.nodes.values()):
+        return
+    apps = [each for each in planned if each.kind == "app"]
+    deleted = (find_row(state, "apps", stack, each.name) for each in apps if each.verb == "delete")
+    for old in (app for app in deleted if any(map(state.serves, state.list_app_tasks(app.name)))):
+        for new in apps:
+            key = find_or_make_key(map_namespaces(state, *WORKLOADS), stack, new.name)
+            reasons = [explain_no_start(state, key, node_id) for node_id in _list_possible_nodes(state, old, new)]
+            if reasons and all(reasons):
+                raise Conflict(f"{short(old.name)} would stop, and {new.name} could not start: {reasons[0]}")
+
+
+def _list_possible_nodes(state: State, old: App, new: Planned) -> list[str]:
+    """Return the nodes on which `new` could replace `old`; none if it is no successor."""
+    if not isinstance(new.spec, AppSpec):
+        return []
+    mounted = {mount.name for mount in new.spec.all_volumes}
+    if isinstance(new.before, AppSpec):
+        mounted -= {mount.name for mount in as_written(state, new.before).all_volumes}
+    volumes = (state.volumes.get(mount.name) for mount in old.spec.all_volumes if short(mount.name) in mounted)
+    homes = {volume.node_id for volume in volumes if volume is not None and volume.is_bound and volume.node_id}
+    return sorted(homes or (state.nodes if new.verb == "create" else ()))
