@@ -193,4 +193,6 @@ def _explain_remaining(state: State, task: Task) -> Remaining:
             " allow that; more replicas, a lower min_available, or a restart of the app move it"
         )
         return Remaining(task.id, task.app, reason, blocked=True)
-    return Remaining(task.id, task.app, "waits for its turn")
+    # Replicas move one at a time.
+    is_behind_blocked = app is not None and bool(map_staying(state, app, state.list_app_tasks(app.name)))
+    return Remaining(task.id, task.app, "waits for its turn", blocked=is_behind_blocked)

@@ -231,7 +231,7 @@ def find_restart_conflict(state: State, app: App) -> Claim | None:
 def _may_await_restart(state: State, task: Task, migrates: bool) -> bool:
     if task.node_id is None or is_away(state, task.node_id) or state.nodes[task.node_id].evacuated:
         return False
-    return task.status.state is TaskState.RUNNING if migrates else state.serves(task)
+    return task.status.state <= TaskState.RUNNING if migrates else state.serves(task)
 
 
 def _awaits_end_of(state: State, claim: Claim, tasks: list[Task]) -> bool:

@@ -17,7 +17,7 @@ from consensus.queries.copy_records import list_active_users
 from consensus.queries.namespaces import WORKLOADS, map_namespaces
 from consensus.queries.restores import list_open_restores
 from consensus.queries.stack_deploys import find_checkpoint, find_open_deploy, find_row
-from consensus.queries.volume_groups import list_task_groups
+from consensus.queries.volume_groups import list_group_tasks, list_task_groups
 from consensus.store import lookups
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
@@ -73,7 +73,7 @@ def map_interrupted(state: State, node_id: str) -> dict[str, str]:
 
 
 def _list_stopped(state: State) -> Iterator[str]:
-    """Yield the apps that a restore or a deploy has stopped, or whose data an upgrade or a request is replacing."""
+    """Yield the apps that a restore or a deploy has stopped, or whose data is being replaced or pooled."""
     for stack in sorted(state.list_terms(lookups.OPEN_DEPLOYS)):
         yield from (
             find_or_make_key(map_namespaces(state, *WORKLOADS), stack, name) for name in _list_replaced(state, stack)
@@ -86,6 +86,9 @@ def _list_stopped(state: State) -> Iterator[str]:
     for app, database in sorted(state.databases.items()):
         if database.upgrade is not None and database.upgrade.is_active and not database.upgrade.is_trial:
             yield app
+    for _, group in sorted(state.volume_groups.items()):
+        if group.handover is not None and group.handover.reason == "pool":
+            yield from sorted(task.app for task in list_group_tasks(state, group))
     for _, operation in sorted(state.operations.items()):
         if operation.volume:
             yield from (task.app for task in list_active_users(state, operation.volume))

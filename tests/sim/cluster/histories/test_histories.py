@@ -41,6 +41,9 @@ REGRESSIONS = [
     "1 plain+; deploy bad-migration now; settle; drain data; wait 1; activate data; wait 1",
 ]
 SLOW_REGRESSIONS = [
+    "1 plain; deploy migration; restart",
+    "1 plain+; deploy pool; until migrating; drain data",
+    "1 plain; deploy replicas; settle; drain web",
     "1 plain; deploy secret broken; settle; set variable; settle; secret-update; wait 10",
     "1 plain+; deploy secret bad-migration; settle; secret-update; wait 10",
     "1 plain; deploy; settle; secret-update; redeploy first",
