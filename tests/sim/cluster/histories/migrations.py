@@ -16,11 +16,12 @@ def check_start(record: Record, migration: Container) -> None:
         if other is not migration and not _is_lost(record, other):
             message = f"{migration} starts while {other} runs"
             record.fail("one-migration", message, since_s=other.started_s, container=other)
-    if migration.version not in (versions := list_possible_versions(record, now_s)):
-        message = f"{migration} runs, although the stack has version {sorted(versions)}"
-        record.fail("no-rejected-migration", message, container=migration)
     runs = [each for each in record.containers if (each.role, each.namespace) == ("migrate", migration.namespace)]
     earlier = [each for each in runs if each.version == migration.version and each is not migration]
+    versions = list_possible_versions(record, now_s)
+    if migration.version not in versions and not (earlier and _is_awaited(record, earlier[-1], migration)):
+        message = f"{migration} runs, although the stack has version {sorted(versions)}"
+        record.fail("no-rejected-migration", message, container=migration)
     if earlier and not _is_requested_again(record, earlier[-1]):
         message = f"{migration} runs again without a request"
         record.fail("migration-runs-once", message, since_s=earlier[-1].started_s, container=migration)
@@ -47,6 +48,12 @@ def check_backup(record: Record, backup: Operation) -> None:
         if is_deploying and migration.started_s < backup.began_s:
             message = f"{backup} has succeeded during {migration}"
             record.fail("backup-awaits-migration", message, since_s=migration.started_s, container=migration)
+
+
+def _is_awaited(record: Record, last: Container, migration: Container) -> bool:
+    """Return whether a migration resumes on its node after a fault, while the next deploy still waits for its end."""
+    is_resumed = last.exit_code is None and last.node == migration.node and _is_lost(record, last)
+    return is_resumed and any(each.status == "queued" for each in record.list_operations(Effect.DEPLOYS))
 
 
 def _is_lost(record: Record, migration: Container) -> bool:
