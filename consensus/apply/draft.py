@@ -35,6 +35,7 @@ from consensus.model.tenant import NOTHING, Tenant
 from consensus.model.user import RevokedToken
 from consensus.model.volume_group import VolumeGroup
 from consensus.queries.databases import is_unobserved, may_commit_alone
+from consensus.queries.stack_state import returns_to_stop
 from consensus.steps import Steps
 from consensus.store import lookups
 from consensus.store.declaration import Table
@@ -279,7 +280,7 @@ class Draft:
         """Keep the number of replicas while the app has none, whether a stop, a scaling or a deployment took them."""
         if not app.spec.replicas and self.state.feature_level >= ENDING_APPS:
             deployment = self.state.find_deployment(app)
-            by_spec = deployment is not None and not deployment.replicas
+            by_spec = deployment is not None and not deployment.replicas and not returns_to_stop(self.state, app)
             self.put(StoppedApp(app=app.name, replicas=previous_replicas, by_spec=by_spec))
         elif app.name in self.state.stopped_apps:
             self.delete(StoppedApp, app.name)

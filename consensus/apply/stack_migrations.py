@@ -137,4 +137,7 @@ def skip_one_shots(draft: Draft, stack: str, names: Iterable[str]) -> None:
             app = rollout.end_standby(draft, draft.state.apps[app.name])
             update = rollout.finish(draft, app, update, DeploymentStatus.COMPLETED, "restored without running it again")
             rollout.emit(draft, EventType.DEPLOYMENT_COMPLETED, update)
-        restore_completion(draft, draft.state.apps[app.name])
+        restore_completion(draft, app := draft.state.apps[app.name])
+        if not app.spec.replicas and (row := draft.state.stack_states.get(stack)) is not None:
+            # A stopped one has no replica that could show the result.
+            draft.put(replace(row, completed=row.completed | {name: app.revision}))

@@ -36,6 +36,15 @@ def has_started(state: State, app: App, revision: int) -> bool:
     return row is not None and row.started.get(short(app.name)) == revision
 
 
+def returns_to_stop(state: State, app: App) -> bool:
+    """Return whether a user had stopped the app before the deploy that is being rolled back."""
+    row = state.stack_states.get(app.spec.namespace)
+    if row is None or row.baseline is None or short(app.name) not in row.baseline.stopped:
+        return False
+    keys = state.get_members(lookups.OPEN_DEPLOYS, row.stack)
+    return any(state.stack_deploys[key].status is StackDeployStatus.ROLLING_BACK for key in keys)
+
+
 def list_tracked_runs(state: State, app: App) -> Iterator[Migration]:
     """Yield the records of the deploys for which the app runs, or is going to run, as a migration."""
     name = short(app.name)

@@ -35,6 +35,8 @@ _OPERATION_S = 2 * SLOW_MIGRATION_S + 90
 _LEAVE_S = 300
 """The manual: a node with unreplicated volumes leaves after 5 minutes."""
 _CONVERGENCE_S = 70
+_UNRECORDED_S = 100
+"""The copy that an interrupted move has prepared is never deleted automatically. It is listed within this time."""
 _RESPONSE_S = 1.0
 """The next step follows the response to a command, or else this time."""
 _FETCH_S = 3.0
@@ -254,6 +256,9 @@ class Run:
         volumes = await user.list("/volumes")
         for row in volumes:
             await user.request("DELETE", f"/volumes/{row['name']}")
+        for fault in self._record.list_operations(Effect.LOSES_NODE):
+            if self._record.list_operations(Effect.MOVES, fault.began_s, fault.began_s):
+                await trio.sleep_until(fault.ended_s + _UNRECORDED_S)
         for row in await user.list("/kept-copies", namespace=None):
             await user.request("DELETE", f"/kept-copies/{row['id']}", query={"namespace": row["namespace"]})
         if volumes or any(each.name in ("secret-create", "schedule-run") for each in self._record.operations):

@@ -66,6 +66,12 @@ def _map_versions(project: Project) -> dict[str, int]:
 
 def _find_promise(record: Record) -> Operation | None:
     """Return the last operation that has reported a serving stack, unless something may have stopped it since."""
+    changes = [each for each in record.operations if each.effect and each.status != "refused"]
+    is_whole = not any(each.node or each.effect & (Effect.RESTORES | Effect.REPLACES_DATA) for each in changes)
+    *earlier, last = changes
+    is_start = (last.name, last.status) == ("start", "done") and all(each.ended_s <= last.began_s for each in earlier)
+    if is_start and is_whole and not may_be_mixed(record, trio.current_time()):
+        return last
     for operation in reversed(record.list_operations(Effect.DEPLOYS)):
         if operation.status == "succeeded" and operation.name not in ("rollback", "set"):
             later = record.list_operations(Effect.STOPS | Effect.RESTORES | Effect.DEPLOYS, operation.began_s)
