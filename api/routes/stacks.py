@@ -53,12 +53,14 @@ from consensus.commands import DeleteAdoption
 from consensus.model.app import App
 from consensus.model.job import Job
 from consensus.model.namespace import Name, short
+from consensus.model.stack_deploy import MigrationStatus
 from consensus.model.task import Task
 from consensus.queries.adoptions import find_open_adoption
 from consensus.queries.endings import is_stopped, list_ended_replicas
 from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.queries.stack_deploys import find_open_deploy
 from consensus.queries.stack_property import list_copied
+from consensus.queries.stack_state import list_tracked_runs
 from consensus.rights.access import SEE_ENV, Access, Need
 from consensus.store import lookups
 from consensus.store.state import State
@@ -269,10 +271,17 @@ async def start_stack(call: Call) -> Response:
 
 async def restart_stack(call: Call) -> Response:
     """Replace the replicas of all apps of a stack, and start the apps and schedules that were stopped."""
-    changes = {
-        short(app.name): "start" if _may_resume(call.state, app) else "restart" for app in require_visible_apps(call)
-    }
+    changes = {short(app.name): _choose_restart(call.state, app) for app in require_visible_apps(call)}
     return await _change_apps(call, changes, plan_job_starts, "Stack restarted successfully")
+
+
+def _choose_restart(state: State, app: App) -> str:
+    """A deploy's migration is left to that deploy. A second run would hide its failure, or outlive its version."""
+    if _may_resume(state, app):
+        return "start"
+    return (
+        "none" if any(each.status is MigrationStatus.RUNNING for each in list_tracked_runs(state, app)) else "restart"
+    )
 
 
 def _may_resume(state: State, app: App) -> bool:

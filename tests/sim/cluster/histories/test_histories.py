@@ -41,6 +41,7 @@ REGRESSIONS = [
     "1 plain+; deploy bad-migration now; settle; drain data; wait 1; activate data; wait 1",
 ]
 SLOW_REGRESSIONS = [
+    "1 plain+; deploy bad-migration; until migrating; restart; deploy",
     "1 plain+; stop; wait 5; deploy bad-migration; settle; redeploy previous; settle; deploy broken",
     "1 plain+; stop; wait 5; deploy bad-migration; settle; start",
     "1 plain; deploy migration; restart",
