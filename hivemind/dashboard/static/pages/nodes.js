@@ -1,6 +1,6 @@
 // The nodes.
 
-import { bytes, percent } from "../core/format.js";
+import { percent } from "../core/format.js";
 import { html } from "../core/html.js";
 import { useRows } from "../core/live.js";
 import { to } from "../core/router.js";
@@ -24,7 +24,7 @@ const used = (name, label) => ({
 
 /** @type {import("../parts/table.js").Column[]} */
 const COLUMNS = [
-  { title: "Node", value: (node) => node.id, width: "20%" },
+  { title: "Node", value: (node) => node.id },
   {
     title: "Status",
     value: (node) => node.status,
@@ -35,7 +35,6 @@ const COLUMNS = [
   used("cpu", "CPU"),
   used("memory", "Memory"),
   used("disk", "Disk"),
-  { title: "Size", value: ({ resources }) => resources.memory_total, show: ({ resources }) => `${resources.cpu_total} CPU, ${bytes(resources.memory_total)}`, wide: true },
   { title: "Address", value: (node) => node.address, wide: true },
 ];
 
