@@ -1,12 +1,13 @@
-"""Makes the manual's pictures of the dashboard, from the guide's site on three Docker hosts.
+"""Makes the manual's pictures of the dashboard, from the guide's site and two others on three Docker hosts.
 
     .venv/bin/python -m scripts.screenshots
 
-Requires root, Chromium and what the lab needs. It replaces the files hivemind/docs/guide/dashboard*.png.
+Requires an idle machine, root, Chromium and the lab. It replaces the files hivemind/docs/guide/dashboard*.png.
 """
 
 from __future__ import annotations
 
+import json
 import tempfile
 import time
 from collections.abc import Sequence
@@ -46,16 +47,40 @@ class GuideCluster(LabCluster):
         return LabNode(self.lab.host(number), number, f"node-{number}", self.data_dir, argv)
 
 
+def run(cluster: LabCluster, folder: Path, *commands: str) -> None:
+    with chdir(folder):
+        for command in commands:
+            if (done := cluster.cli(1, *command.split())).returncode:
+                raise SystemExit(f"hivemind {command}: {done.stdout}{done.stderr}")
+
+
+def deploy_site(cluster: LabCluster, folder: Path) -> None:
+    """Deploy a static site with the folder's name."""
+    folder.mkdir()
+    web = {
+        "image": NGINX_IMAGE,
+        "deploy": {"replicas": 2},
+        "volumes": ["./index.html:/usr/share/nginx/html/index.html:ro"],
+        "x-hivemind": {"routes": [f"{folder.name}.example.com=80"]},
+    }
+    (folder / "index.html").write_text(folder.name)
+    (folder / "compose.yaml").write_text(json.dumps({"services": {"web": web}}))
+    run(cluster, folder, "stack deploy --detach")
+
+
+def back_up(cluster: LabCluster, folder: Path) -> None:
+    (folder / "backups").mkdir()
+    (folder / "passphrase.txt").write_text("correct horse battery staple")
+    run(cluster, folder, f"backup init {folder}/backups --passphrase-file passphrase.txt", "backup run")
+
+
 def deploy_shop(cluster: LabCluster, folder: Path) -> None:
     compose = next(block.text for block in blocks(DOCS / "three-machines.md") if block.language == "yaml")
     compose = compose.replace("nginx:1.29", NGINX_IMAGE).replace("postgres:17", postgres_images.name_image(_MAJOR))
     (folder / "site").mkdir(parents=True)
     for name, text in {"compose.yaml": compose, ".env": "DB_PASSWORD=example", "site/index.html": "Open"}.items():
         (folder / name).write_text(text)
-    with chdir(folder):
-        for command in ("admin config set domains.acme_directory cluster", "stack deploy"):
-            if (done := cluster.cli(1, *command.split())).returncode:
-                raise SystemExit(f"hivemind {command}: {done.stdout}{done.stderr}")
+    run(cluster, folder, "admin config set domains.acme_directory cluster", "stack deploy")
 
     def is_protected() -> bool:
         return bool(cluster.get(1, "/databases/db", namespace="shop")["protection"] == "synchronous")
@@ -75,6 +100,9 @@ def main() -> None:
                 host.engine.load_image(archive)
         cluster = stack.enter_context(GuideCluster(lab, data_dir=folder / "cluster"))
         deploy_shop(cluster, folder / "shop")
+        for name in ("blog", "docs"):
+            deploy_site(cluster, folder / name)
+        back_up(cluster, folder)
         time.sleep(_HISTORY_S)
         window = logged_in(stack.enter_context(chromium()), cluster, viewport={"width": 1280, "height": 760})
         for name, (path, text) in PICTURES.items():
