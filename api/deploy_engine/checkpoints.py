@@ -15,7 +15,7 @@ from consensus.apply.naming import as_written
 from consensus.apply.stack_objects import list_succeeded, map_stopped
 from consensus.commands import SetStackCheckpoint
 from consensus.model.stack_checkpoint import ReplacedObjects, StackCheckpoint
-from consensus.queries.stack_deploys import find_open_deploy, find_row, find_settings_version, is_down, list_replicas
+from consensus.queries.stack_deploys import find_row, find_settings_version, is_broken
 from consensus.queries.stack_drift import list_members
 from consensus.queries.stack_state import find_current_deploy
 from consensus.store.state import State
@@ -44,9 +44,7 @@ def make_checkpoint(
     names = list_names(planned)
     known, is_changing = state.last_deploys.get(stack), any(names.values())
     if known is not None and (extends or (known.is_open and not is_changing) or (is_of_run and known.is_of_run)):
-        later = note_objects(state, stack, names)
-        later = replace(later, down=[name for name in later.down if not _is_restarting(state, stack, name)])
-        found = replace(known, before=_add(known.before, later))
+        found = replace(known, before=_add(known.before, note_objects(state, stack, names)))
     elif is_changing or first is not None or has_more:
         earlier = None if known is None else known.before
         before = note_objects(state, stack, names)
@@ -92,7 +90,7 @@ def note_objects(state: State, stack: str, names: Names) -> ReplacedObjects:
         apps={name: app and as_written(state, app.spec, pins=True) for name, app in apps.items()},
         jobs={name: job and as_written(state, job.unpaused_spec) for name, job in jobs.items()},
         policies={name: state.network_policies.get(name) for name in names["network-policy"]},
-        down=[name for name, app in apps.items() if app is not None and is_down(state, app)],
+        down=[name for name, app in apps.items() if app is not None and is_broken(state, app)],
         files_version=0 if files is None else files.version,
         settings_version=find_settings_version(state, stack),
         completed=sorted({*list_succeeded(state, stack), *_list_current_one_shots(state, stack)}),
@@ -113,14 +111,6 @@ def _list_current_one_shots(state: State, stack: str) -> Iterator[str]:
             continue
         if replace(as_written(state, app.spec, pins=True), replicas=proven.replicas) == proven:
             yield name
-
-
-def _is_restarting(state: State, stack: str, name: str) -> bool:
-    """Return whether an app served before the open deploy, and is only starting again, as after a volume move."""
-    row = find_open_deploy(state, stack)
-    if row is None or name in row.down or find_current_deploy(state, stack) is None:
-        return False
-    return not any(task.failing for task in list_replicas(state, find_row(state, "apps", stack, name)))
 
 
 def _add(known: ReplacedObjects, later: ReplacedObjects) -> ReplacedObjects:

@@ -19,9 +19,11 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.mounts import DataMount
 from consensus.model.namespace import short
 from consensus.model.stack_checkpoint import ReplacedObjects
+from consensus.model.stack_deploy import StackDeploy
+from consensus.model.stack_state import CurrentDeploy
 from consensus.queries import data_uses
 from consensus.queries.endings import is_stopped, was_one_shot
-from consensus.queries.stack_deploys import find_row
+from consensus.queries.stack_deploys import find_row, list_deploys
 from consensus.queries.stack_state import has_completed, has_succeeded
 from consensus.store.state import State
 
@@ -116,26 +118,35 @@ def omit_stops(state: State, stack: str, replaced: ReplacedObjects) -> ReplacedO
     return replace(replaced, apps=apps)
 
 
-def keep_rotations(state: State, stack: str, replaced: ReplacedObjects, undone: ReplacedObjects) -> ReplacedObjects:
+def keep_rotations(
+    state: State, stack: str, replaced: ReplacedObjects, undone: StackDeploy | CurrentDeploy
+) -> ReplacedObjects:
     """Return a rollback target with today's versions of the secrets and configs that the `undone` deploy left alone.
 
     The services that it did not change are not rolled back, and have these versions too.
     """
     running = (as_request(state, find_coming_spec(state, app)) for app in list_rows(state, "apps", stack))
     followed = {(table, mount.name) for table, mount in _list_mounts(running) if mount.version is None}
-    deployed = {
-        (table, mount.name, mount.used_version) for table, mount in _list_mounts(filter(None, undone.apps.values()))
-    }
+    unchanged = _collect_versions([undone])
+    # What a superseded deploy has stored is no rotation.
+    earlier = _collect_versions(row for row in list_deploys(state, stack) if row.number < undone.number)
 
     def renew(table: str, mount: DataMount) -> DataMount:
-        is_kept = (table, mount.name) in followed and (table, mount.name, mount.used_version) in deployed
-        row = find_row(state, table, stack, mount.name) if is_kept and mount.on_change != "none" else None
-        if row is None or mount.is_fixed:
+        if mount.is_fixed or mount.on_change == "none" or (table, mount.name) not in followed:
             return mount
-        return replace(mount, version=None, skipped=0, pinned=row.version)
+        row = find_row(state, table, stack, mount.name)
+        if row is None or (table, mount.name, row.version) in earlier:
+            return mount
+        is_kept = (table, mount.name, mount.used_version) in unchanged
+        return replace(mount, version=None, skipped=0, pinned=row.version) if is_kept else mount
 
     apps = {name: spec and data_uses.map_data_mounts(spec, renew) for name, spec in replaced.apps.items()}
     return replace(replaced, apps=apps)
+
+
+def _collect_versions(deploys: Iterable[StackDeploy | CurrentDeploy]) -> set[tuple[str, str, int]]:
+    specs = (spec for deploy in deploys for spec in deploy.objects.apps.values() if spec is not None)
+    return {(table, mount.name, mount.used_version) for table, mount in _list_mounts(specs)}
 
 
 def _list_mounts(specs: Iterable[AppSpec]) -> Iterator[tuple[str, DataMount]]:

@@ -17,7 +17,7 @@ class ReplacedObjects(Struct, frozen=True, kw_only=True, omit_defaults=True):
     Specs have names for keys, as users write them, and keep their digests of images and versions of secrets.
 
     Attributes:
-        down: the apps among them that had no serving replica.
+        down: the apps among them that had no serving replica, and were not just restarting.
         completed: the stack's one-shots that had succeeded. A return to them does not run them again.
         stopped: the apps that a user had stopped, with the replica counts that a start would have given them.
         files_version: the version of the secret with the stack's compose files; 0 if there was none.

@@ -9,12 +9,14 @@ from consensus.log.features import STACK_SETTINGS
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.job import JobSpec
+from consensus.model.namespace import short
 from consensus.model.stack_checkpoint import ReplacedObjects, StackCheckpoint
 from consensus.model.stack_deploy import StackDeploy
 from consensus.model.stack_settings import SETTINGS_SECRET
 from consensus.model.task import Task
 from consensus.queries.endings import must_complete
 from consensus.queries.namespaces import map_namespaces
+from consensus.queries.stack_state import find_current_deploy
 from consensus.store import lookups
 from consensus.store.names import find_key
 from consensus.store.state import State
@@ -77,6 +79,17 @@ def list_replicas(state: State, app: App) -> list[Task]:
 def is_down(state: State, app: App) -> bool:
     replicas = list_replicas(state, app)
     return bool(replicas) and not any(task.serving or task.has_completed for task in replicas)
+
+
+def is_broken(state: State, app: App) -> bool:
+    """Return whether an app is down, and not only starting the current deploy again, as after a restart or a move."""
+    if not is_down(state, app):
+        return False
+    current = find_current_deploy(state, app.spec.namespace)
+    proven = None if current is None else current.objects.apps.get(short(app.name))
+    if proven is None or proven.pinned_image != app.spec.pinned_image:
+        return True
+    return any(task.failing or task.lacks_place for task in list_replicas(state, app))
 
 
 def is_migration(state: State, app: App) -> bool:

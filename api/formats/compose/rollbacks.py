@@ -70,7 +70,7 @@ async def prepare_rollback(
     replaced = replaced if row is None else omit_objects(replaced, row.overridden)
     deploys = (each for each in list_deploys(state, stack) if each.checkpoint == known.id)
     if (undone := next(deploys, None) or find_current_deploy(state, stack)) is not None:
-        replaced = await trio.to_thread.run_sync(keep_rotations, state, stack, replaced, undone.objects)
+        replaced = await trio.to_thread.run_sync(keep_rotations, state, stack, replaced, undone)
     if is_by_person := failed is None or (row is not None and row.is_queued_rollback):
         replaced = omit_stops(state, stack, replaced)
     settings = await restore_settings(call, stack, replaced, is_requested=failed is None)

@@ -41,6 +41,8 @@ REGRESSIONS = [
     "1 plain+; deploy bad-migration now; settle; drain data; wait 1; activate data; wait 1",
 ]
 SLOW_REGRESSIONS = [
+    "1 plain+; restart; settle; deploy secret bad-migration",
+    "1 plain+; deploy secret; until migrating; redeploy previous; cancel",
     "1 plain+; deploy bad-migration; until migrating; restart; deploy",
     "1 plain+; stop; wait 5; deploy bad-migration; settle; redeploy previous; settle; deploy broken",
     "1 plain+; stop; wait 5; deploy bad-migration; settle; start",
