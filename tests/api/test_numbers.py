@@ -17,7 +17,7 @@ HARMLESS = {
         PointRetention.weekly PointRetention.monthly keep_hours""",
     "is at most a minute, and a backup reports one that is too short": "max_freeze",
     "names something": """container_port host_port service_port target_port terminal_port port port_min port_max status
-        uid gid fs_group group_add version pinned revision approve StackUndoBody.number StackRollbackBody.deploy
+        uid gid fs_group group_add version pinned skipped revision approve StackUndoBody.number StackRollbackBody.deploy
         to value chat_id TemplateInstallBody.ports""",
     "is an order that the next one takes back": """replicas min max gpus cpu memory Resources.cpu_limit
         Defaults.cpu_limit ServiceChange.resources
