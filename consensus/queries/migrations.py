@@ -5,10 +5,11 @@ from __future__ import annotations
 from consensus.log.features import STACK_DEPLOYS, STACK_STATES
 from consensus.model.app import App
 from consensus.model.app_spec import STACK_LABEL
+from consensus.model.namespace import short
 from consensus.model.node import Node, NodeStatus
 from consensus.model.task import Task, TaskState
 from consensus.queries.endings import has_ended
-from consensus.queries.stack_deploys import is_migration, list_replicas
+from consensus.queries.stack_deploys import is_migration, list_deploys, list_replicas
 from consensus.queries.stack_state import has_completed
 from consensus.queries.volume_groups import list_task_groups
 from consensus.store.state import State
@@ -57,4 +58,8 @@ def keeps_result(state: State, app: App) -> bool:
     """Return whether the app is a stack's migration, or completed one-shot, that only a user's command runs again."""
     if state.feature_level < STACK_STATES or STACK_LABEL not in app.spec.labels:
         return False
-    return is_migration(state, app) or has_completed(state, app)
+    if is_migration(state, app) or has_completed(state, app):
+        return True
+    # Nothing waits for the failed migration of a superseded deploy.
+    is_listed = any(short(app.name) in row.migrations for row in list_deploys(state, app.spec.namespace))
+    return is_listed and all(task.status.final for task in list_replicas(state, app))
