@@ -41,7 +41,7 @@ from consensus.queries.stack_deploys import (
     find_newest_deploy,
     find_open_deploy,
     find_row,
-    is_broken,
+    is_down,
     list_deploys,
 )
 from consensus.queries.stack_state import find_current_deploy
@@ -65,7 +65,7 @@ def begin(draft: Draft, command: BeginStackDeploy) -> AnyOutcome:
     if previous is not None and previous.adoption is not None and previous.adoption.stage is not AdoptionStage.SWITCHED:
         previous = replace(previous, adoption=None)
         draft.put(previous)
-    down = {short(app.name) for app in list_rows(draft.before, "apps", row.stack) if is_broken(draft.before, app)}
+    down = {short(app.name) for app in list_rows(draft.before, "apps", row.stack) if is_down(draft.before, app)}
     if previous is not None and not previous.status.is_final:
         message = f"superseded by deploy {row.number} of {row.author.username}"
         update(draft, previous, status=StackDeployStatus.SUPERSEDED, superseded_by=row.number, message=message)
@@ -169,7 +169,7 @@ def advance(draft: Draft, command: AdvanceStackDeploy) -> AnyOutcome:
 
 def _rebase(draft: Draft, row: StackDeploy, changes: tuple[ObjectChange, ...]) -> StackDeploy:
     """Return a queued deploy as a change of the restored stack, instead of the one that it was submitted for."""
-    down = (short(app.name) for app in list_rows(draft.before, "apps", row.stack) if is_broken(draft.before, app))
+    down = (short(app.name) for app in list_rows(draft.before, "apps", row.stack) if is_down(draft.before, app))
     row = replace(row, changes=changes, down=tuple(sorted(down)), continues=0, point=None)
     if not deploy_point.needs_point(draft.state, row):
         return row
