@@ -51,5 +51,6 @@ def test_every_other_way_to_deploy_back_up_or_roll_back_names_the_recommended_on
         for path in paths:
             assert advice in show_help(*path.split(), "--help"), path
     ways = {" ".join(path) for path in list_paths(cli) if TASKS.fullmatch(path[-1])}
-    silent = {path for path in ways - recommended if "Recommended: `hivemind " not in show_help(*path.split(), "-h")}
+    helps = {path: show_help(*path.split(), "--help") for path in ways - recommended}
+    silent = {path for path, text in helps.items() if "Recommended: `hivemind " not in text}
     assert silent == WITHOUT_ALTERNATIVE.keys()
