@@ -2,6 +2,7 @@
 
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -12,12 +13,12 @@ from tests.tidy.sources import ROOT
 pytestmark = [pytest.mark.soak, pytest.mark.needs("root", "unshare", "patchelf")]
 
 
-def test_the_default_tests_pass_on_arm64(tmp_path):
+def test_the_default_tests_pass_on_arm64(tmp_path: Path) -> None:
     if reason := why_no_releases():
         pytest.skip(reason)
     launcher, python = make_arm64_launcher(), tmp_path / "venv/bin/python"
 
-    def run(*argv):
+    def run(*argv: str | Path) -> None:
         subprocess.run([*launcher, *argv], cwd=ROOT, check=True)
 
     run(copy_arm64_python(tmp_path / "python"), "-m", "venv", "--without-pip", tmp_path / "venv")
