@@ -78,8 +78,9 @@ def begin(draft: Draft, command: BeginStackDeploy) -> AnyOutcome:
     elif previous is not None and previous.point is not None and previous.point.is_pending:
         draft.put(deploy_point.close(draft, previous))
     if is_queued:
-        _hold_new_versions(draft, row.stack)
+        _hold_new_versions(draft, list_rows(draft.state, "apps", row.stack))
     else:
+        _hold_new_versions(draft, _list_leaving(draft.state, row))
         skip_one_shots(draft, row.stack, command.pending.completed)
     if is_queued and draft.state.feature_level >= OPERATIONS and (restore := find_open_restore(draft.state, row.stack)):
         row = replace(row, follows_restore=restore.number)
@@ -242,9 +243,16 @@ def _merge(row: StackDeploy, applied: Iterable[ObjectChange]) -> tuple[ObjectCha
     return tuple(map(merge, row.changes))
 
 
-def _hold_new_versions(draft: Draft, stack: str) -> None:
-    """Keep the leader from giving a queued deploy's secrets and configs to the old code."""
-    for app in list_rows(draft.state, "apps", stack):
+def _list_leaving(state: State, row: StackDeploy) -> list[App]:
+    """Return the apps that serve until the deploy's last stage. Its rollback does not restore them."""
+    changes = row.changes if state.feature_level >= STACK_STATES else ()
+    names = (each.name for each in changes if (each.kind, each.change) == ("app", "delete") and each.is_deferred)
+    return [app for name in names if (app := find_row(state, "apps", row.stack, name)) is not None]
+
+
+def _hold_new_versions(draft: Draft, apps: Iterable[App]) -> None:
+    """Keep the leader from giving a deploy's secrets and configs to the old code."""
+    for app in apps:
         stored = newest_versions(draft.state, app.spec).items() - newest_versions(draft.before, app.spec).items()
         if stored:
             draft.put_app(replace(app, data_versions=app.data_versions | dict(sorted(stored))))

@@ -42,3 +42,14 @@ def _known(name: str, invariants: Sequence[str], *examples: str) -> Callable[[_M
         return matches
 
     return register
+
+
+@_known(
+    "renamed-dependency",
+    ["site-recovers"],
+    "3 copies seed=20035; drain leader; wait 3; power-off data; deploy slow-migration rename-db; until finishing",
+)
+def _renames_dependency(record: Record, violation: Violation) -> bool:
+    """A replica that is lost while a deploy renames its database returns only after that deploy's migration."""
+    renames = any("rename-db" in each.step and each.ended_s >= violation.at_s for each in record.operations)
+    return renames and {each.role for each in violation.running} == {"db", "migrate"}

@@ -41,6 +41,7 @@ REGRESSIONS = [
     "1 plain+; deploy bad-migration now; settle; drain data; wait 1; activate data; wait 1",
 ]
 SLOW_REGRESSIONS = [
+    "1 plain; deploy rename secret bad-migration prune",
     "1 plain; deploy bad-migration; until migrating; deploy broken; secret-update",
     "1 plain+; restart",
     "1 plain+; deploy secret; until migrating; redeploy previous; cancel",
