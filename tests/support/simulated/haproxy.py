@@ -1,0 +1,40 @@
+"""Stands in for HAProxy, which cannot reach the simulated network, and whose timing no seed controls."""
+
+from __future__ import annotations
+
+import pytest
+import trio
+
+from runtime.proxy import driver
+from runtime.proxy.haproxy import Haproxy, Processes
+
+
+def replace_haproxy(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(driver, "Haproxy", _IdleHaproxy)
+    patch.setattr(driver, "find_program", lambda: "haproxy")
+    patch.setattr(driver, "worker_user", lambda: None)
+
+
+class _IdleHaproxy(Haproxy):
+    """Accepts every configuration and command, gets no requests, and ends with its daemon."""
+
+    _loads = 0
+
+    def is_alive(self) -> bool:
+        return self._loads > 0
+
+    async def processes(self) -> Processes | None:
+        await trio.lowlevel.checkpoint()
+        return Processes(master=0, reloads=self._loads - 1, failed=False, workers=(0,)) if self._loads else None
+
+    async def ask(self, command: str) -> str:
+        await trio.lowlevel.checkpoint()
+        return "Server deleted." if " del server " in command else ""
+
+    async def use(self, config: str) -> None:
+        await self.save(config)
+        self._loads += 1
+
+    async def stop(self, *, at_once: bool = False) -> None:
+        await trio.lowlevel.checkpoint()
+        self._loads = 0
