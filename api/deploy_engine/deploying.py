@@ -27,7 +27,7 @@ from api.deploy_engine.secret_rows import find_secret
 from api.deploy_engine.settings_merge import merge_services_and_routes, merge_values
 from api.deploy_engine.settings_store import load_settings, plan_settings, rely_on_settings
 from api.deploy_engine.stages import Plan
-from api.deploy_engine.submission import UNRECORDED, Submission, must_queue, submit
+from api.deploy_engine.submission import UNRECORDED, Submission, must_queue, predict_stops, submit
 from api.deploy_engine.substitutions import Variables, conceal
 from api.deploy_engine.takeovers import note_takeovers
 from api.deploy_engine.unresolved import find_unresolved, refuse_unresolved
@@ -113,7 +113,7 @@ async def deploy(
     if dry_run:
         fields = await _prepare_fields(call, state, namespace, wanted, planned)
         objects = await trio.to_thread.run_sync(lambda: [_describe_plan(each, fields) for each in planned])
-        done = Deployed(objects, [])
+        done = Deployed(objects, await predict_stops(call, whole, submission) if _is_of_stack(call, owner) else [])
     elif _is_of_stack(call, owner) and state.feature_level >= WHOLE_DEPLOYS:
         done = await submit(call, whole, submission, more)
     else:

@@ -20,7 +20,7 @@ from api.deploy_engine.checkpoints import make_adoption_checkpoint, make_checkpo
 from api.deploy_engine.deploy_rows import MEMBER_KINDS, make_row, plan_begin
 from api.deploy_engine.execution import Deployed, DeployedObject, describe_object, execute, rehearse_plan
 from api.deploy_engine.stages import FirstStage, Plan, Stage, hold_back
-from api.deploy_engine.successors import check_successors
+from api.deploy_engine.successors import check_successors, explain_no_successor
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.http.errors import Conflict, InvalidRequest, NotFound, PermissionDenied, translate, translate_refusal
@@ -72,6 +72,10 @@ class Submission(Struct, frozen=True, kw_only=True):
     @property
     def mode(self) -> DeployMode:
         return "atomic" if self.atomic or self.is_chart else "immediate" if self.stage is None else "staged"
+
+    @property
+    def has_stages(self) -> bool:
+        return self.atomic or self.stage == "first"
 
     def check(self, state: State) -> None:
         """Raises InvalidRequest, and Conflict while a node is too old for an atomic deploy."""
@@ -153,8 +157,29 @@ def _find_blockers(plan: Plan) -> Blockers:
     return find_blockers(plan.state, plan.stack, updated) if changes else Blockers()
 
 
-async def split_stages(call: Call, plan: Plan) -> tuple[list[Planned], FirstStage | None]:
+async def plan_first_changes(
+    call: Call, plan: Plan, *, has_stages: bool = True
+) -> tuple[list[Planned], FirstStage | None]:
     """Admit the whole plan. Return the changes to make now, and the first stage if they are only that."""
+    now, first = await _split_stages(call, plan) if has_stages else (plan.changes, None)
+    check_successors(plan.state, plan.stack, now)
+    return now, first
+
+
+async def predict_stops(call: Call, plan: Plan, submission: Submission) -> list[str]:
+    """For a dry run, raise Conflict if the deploy would stop a service without a successor. Return warnings.
+
+    A dry run without stages, as of `stack diff`, may precede either kind of deploy.
+    """
+    if (reason := explain_no_successor(plan.state, plan.stack, plan.changes)) is None:
+        return []
+    if must_queue(plan, submission):
+        return [f"the deploy may fail when its turn comes: {reason}"]
+    await plan_first_changes(call, plan)
+    return [] if submission.has_stages else [f"a deploy that is not atomic, as with --detach, is refused: {reason}"]
+
+
+async def _split_stages(call: Call, plan: Plan) -> tuple[list[Planned], FirstStage | None]:
     first = await trio.to_thread.run_sync(hold_back, plan.state, plan.stack, plan.wanted, plan.changes)
     if first is None:
         return plan.changes, None
@@ -180,10 +205,8 @@ async def submit(call: Call, plan: Plan, submission: Submission, more: Mapping[s
         now = [each for each in plan.changes if each.kind not in MEMBER_KINDS or each.verb == "none"]
         pending = [each for each in plan.changes if each.kind in MEMBER_KINDS and each.verb != "none"]
     else:
-        has_stages = submission.atomic or submission.stage == "first"
-        now, first = await split_stages(call, plan) if has_stages else (plan.changes, None)
+        now, first = await plan_first_changes(call, plan, has_stages=submission.has_stages)
         pending = [] if first is None else first.deferred
-        check_successors(state, stack, now)
     record = partial(_make_checkpoint, call, plan, submission, now, first, is_queued=is_queued)
     checkpoint = await trio.to_thread.run_sync(record)
     records: list[AnyCommand] = [*plan_checkpoint(state, stack, checkpoint)]

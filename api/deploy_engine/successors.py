@@ -20,8 +20,13 @@ from consensus.store.state import State
 
 def check_successors(state: State, stack: str, planned: Sequence[Planned]) -> None:
     """Raise Conflict if no node that a successor needs takes containers. `planned`: the changes that are made now."""
+    if (reason := explain_no_successor(state, stack, planned)) is not None:
+        raise Conflict(reason)
+
+
+def explain_no_successor(state: State, stack: str, planned: Sequence[Planned]) -> str | None:
     if state.feature_level < STARTABLE_SUCCESSORS or all(node.schedulable for node in state.nodes.values()):
-        return
+        return None
     apps = [each for each in planned if each.kind == "app"]
     deleted = (find_row(state, "apps", stack, each.name) for each in apps if each.verb == "delete")
     for old in (app for app in deleted if any(map(state.serves, state.list_app_tasks(app.name)))):
@@ -29,7 +34,8 @@ def check_successors(state: State, stack: str, planned: Sequence[Planned]) -> No
             key = find_or_make_key(map_namespaces(state, *WORKLOADS), stack, new.name)
             reasons = [explain_no_start(state, key, node_id) for node_id in _list_possible_nodes(state, old, new)]
             if reasons and all(reasons):
-                raise Conflict(f"{short(old.name)} would stop, and {new.name} could not start: {reasons[0]}")
+                return f"{short(old.name)} would stop, and {new.name} could not start: {reasons[0]}"
+    return None
 
 
 def _list_possible_nodes(state: State, old: App, new: Planned) -> list[str]:

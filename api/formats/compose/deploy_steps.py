@@ -21,8 +21,7 @@ from api.deploy_engine.deploy_rows import MEMBER_KINDS, describe_changes
 from api.deploy_engine.execution import execute
 from api.deploy_engine.restoring import omit_objects, plan_objects
 from api.deploy_engine.stages import FirstStage, Plan, hold_back_traffic
-from api.deploy_engine.submission import split_stages
-from api.deploy_engine.successors import check_successors
+from api.deploy_engine.submission import plan_first_changes
 from api.dispatch.call import Call, Services
 from api.formats.compose.rollbacks import add_deletions, prepare_rollback
 from api.formats.compose.settings_rollback import restore_settings
@@ -52,8 +51,7 @@ async def start(services: Services, row: StackDeploy) -> None:
         return
     plan = await trio.to_thread.run_sync(_plan_start, call.state, row, call.identity.reach(DISMISS).holds(row.stack))
     if row.adoption is None:
-        now, first = await split_stages(call, plan)
-        check_successors(plan.state, row.stack, now)
+        now, first = await plan_first_changes(call, plan)
     else:
         first = hold_back_traffic(plan)
         now = await trio.to_thread.run_sync(plan.replan, first.wanted)
@@ -73,8 +71,7 @@ async def _start_after_restore(call: Call, row: StackDeploy) -> None:
     plan = await trio.to_thread.run_sync(
         partial(make_plan, unsized=row.unsized, completed=frozenset(objects.completed))
     )
-    now, first = await split_stages(call, plan)
-    check_successors(state, stack, now)
+    now, first = await plan_first_changes(call, plan)
     record = partial(make_checkpoint, state, stack, now, first=first, is_of_run=bool(row.source.run_id), has_more=True)
     checkpoint = await trio.to_thread.run_sync(record) if row.checkpoint else None
     records: list[AnyCommand] = [*plan_checkpoint(state, stack, checkpoint and replace(checkpoint, id=row.checkpoint))]
