@@ -20,7 +20,6 @@ from consensus.queries.endings import get_coming_revision, has_ended, list_await
 from consensus.queries.inferred_state import infer_current_deploy
 from consensus.queries.stack_deploys import find_row, is_migration, list_deploys, list_replicas
 from consensus.queries.stack_state import find_current_deploy, has_succeeded
-from consensus.store.indexes import list_awaited_completions
 from consensus.store.state import State
 
 
@@ -45,11 +44,11 @@ def record_baseline(draft: Draft, stack: str) -> None:
 
 
 def map_started(state: State, stack: str) -> dict[str, int]:
-    """Return the revisions of the running services that depend on a migration, and no longer wait for it."""
+    """Return the revisions of the running services that wait for no migration. The deploy may add their first."""
     return {
         short(app.name): app.revision
         for app in sorted(list_rows(state, "apps", stack), key=lambda app: app.name)
-        if list_awaited_completions(app.spec) and not must_complete(state, app)
+        if not must_complete(state, app)
         if not all(map(has_ended, list_replicas(state, app)))
         if all(each.condition != "completed" for each in list_awaited(state, app.name, app.revision))
     }

@@ -17,7 +17,7 @@ from consensus.model.strategy import RollingUpdate, Simple
 from consensus.model.task import Task, TaskState
 from consensus.model.wait import AwaitedApp
 from consensus.queries.inferred_state import infer_migrated
-from consensus.queries.stack_state import has_started, list_tracked_runs
+from consensus.queries.stack_state import has_started, is_removed_by_deploy, list_tracked_runs
 from consensus.store import lookups
 from consensus.store.indexes import list_awaited_completions
 from consensus.store.state import State
@@ -101,6 +101,8 @@ def list_awaited(state: State, name: str, revision: int) -> list[AwaitedApp]:
     dependencies = spec.depends_on
     if any(each.condition == "completed" for each in dependencies) and _is_migrated(state, spec, app, revision):
         dependencies = [each for each in dependencies if each.condition != "completed"]
+    if app is not None and has_started(state, app, revision):
+        dependencies = [each for each in dependencies if not is_removed_by_deploy(state, spec.namespace, each.app)]
     measured = (
         _find_later_migration(state, app, each) or measure_dependency(state, each, awaits_updates=awaits_updates)
         for each in dependencies
@@ -113,7 +115,11 @@ def keeps_old_revision(state: State, app: App, revision: int) -> bool:
     deployment = _find_forward_deployment(state, app)
     if deployment is None or revision != app.revision or not has_started(state, app, revision):
         return False
-    return any(each.condition == "completed" for each in list_awaited(state, app.name, deployment.new_revision))
+    return any(
+        awaited.condition == "completed"
+        for each in (app, *list_awaited_apps(state, app, deployment.new_revision))
+        for awaited in list_awaited(state, each.name, get_coming_revision(state, each))
+    )
 
 
 def _is_migrated(state: State, spec: AppSpec, app: App | None, revision: int) -> bool:

@@ -36,6 +36,12 @@ def has_started(state: State, app: App, revision: int) -> bool:
     return row is not None and row.started.get(short(app.name)) == revision
 
 
+def is_removed_by_deploy(state: State, stack: str, key: str) -> bool:
+    """Return whether the stack had this service before its open deploy, and no longer has it, as after a rename."""
+    row = state.stack_states.get(stack)
+    return key not in state.apps and row is not None and row.baseline is not None and short(key) in row.baseline.apps
+
+
 def returns_to_stop(state: State, app: App) -> bool:
     """Return whether a user had stopped the app before the deploy that is being rolled back."""
     row = state.stack_states.get(app.spec.namespace)

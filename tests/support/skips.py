@@ -8,7 +8,6 @@ from fnmatch import fnmatchcase
 import pytest
 
 NOT_APPLICABLE = {
-    "tests/sim/cluster/histories/test_histories.py::test_known_fault*": "got empty parameter set",
     "tests/conformance/test_operations.py::test_an_operation_listed_as_missing_*": "got empty parameter set",
     "tests/integration/test_project_folder.py::test_directories_hide_*": "the process engine has no images",
     "tests/runtime/proxy/test_driver.py::test_a_new_version_takes_over": "a script starts that HAProxy",

@@ -129,4 +129,4 @@ class _RealRun(Run):
         while not self._site.ledger.losses:  # noqa: ASYNC110
             await trio.sleep(1)
         loss = self._site.ledger.losses[0]
-        self._record.fail("data-stays", f"a fault has lost the rows {loss.rows}", since_s=loss.first_s)
+        self._record.fail("data-stays", f"a fault has lost the rows {loss.rows}")

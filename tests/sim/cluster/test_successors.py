@@ -5,11 +5,12 @@ from __future__ import annotations
 import time
 
 import pytest
+import yaml
 
 from consensus.model.restore import RestoreStatus
 from consensus.queries.restores import find_newest_restore
 from runtime.engine.errors import ImageNotFound
-from tests.sim.cluster.test_restores import open_shop, slow_down_fetches  # noqa: F401
+from tests.sim.cluster.test_restores import SERVICE, open_shop, slow_down_fetches  # noqa: F401
 from tests.support.simulated.engine import SimulatedEngine
 from tests.support.waiting import wait_until
 
@@ -51,6 +52,22 @@ def test_a_restore_and_its_undo_wait_for_the_only_node(open_shop):  # noqa: F811
     for undo in ("backup", "undo", "shop"), ("volume", "undo", "rows", "-n", "shop", "--yes"):
         assert f"hivemind node activate {node}" in shop.run(*undo, fails=True)
     assert shop.starts == []
+    shop.check("old")
+    check_dry_runs_of_renames(shop, node)
+
+
+def check_dry_runs_of_renames(shop, drained):
+    """A renamed writer stops first. Any other service does so only in a deploy that is not atomic."""
+    file = shop.home / "compose.yaml"
+    compose = yaml.safe_load(file.read_text())
+    web = compose["services"].pop("web")
+    for front, is_refused in (web, True), (web | {"volumes": []}, False):
+        compose["services"]["front"] = front
+        file.write_text(yaml.safe_dump(compose))
+        predicted = shop.run("stack", "diff", "-f", file, "shop", "--prune", fails=is_refused)
+        refused = shop.run("stack", "deploy", "-f", file, "shop", "--prune", "--detach", fails=True)
+        for output in predicted, refused:
+            assert f"web would stop, and front could not start: node {drained}" in output
     shop.check("old")
 
 
@@ -121,3 +138,26 @@ def test_a_stop_first_update_keeps_the_replica_that_no_node_could_replace(open_s
     shop.run("node", "activate", node)
     wait_until(lambda: shop.starts and not shop.state.changing_apps, 60, "the update")
     assert shop.state.apps["shop/web"].spec.env["NOTE"] == "1"
+
+
+@pytest.mark.soak
+def test_a_replica_returns_while_its_update_waits_for_the_migration_of_a_dependency(open_shop):  # noqa: F811
+    shop = open_shop(3)
+    shop.release("old", front={"depends_on": ["web"]})
+    file = shop.home / "compose.yaml"
+    compose = yaml.safe_load(file.read_text())
+    services = compose["services"]
+    services["migrate"] = SERVICE | {"command": ["sleep", "600"]}
+    services["web"]["depends_on"] = {"migrate": {"condition": "service_completed_successfully"}}
+    for name in "web", "front":
+        services[name]["environment"] = {"VERSION": "new"}
+    file.write_text(yaml.safe_dump(compose))
+    (lost,) = shop.state.list_app_tasks("shop/front")
+    assert lost.node_id not in (find_home(shop), find_home(shop, "uploads"))
+    shop.run("node", "maintenance", lost.node_id)
+    shop.run("stack", "deploy", "-f", file, "shop", "--detach", "--atomic")
+    time.sleep(10)
+    shop.at = next(node.number for node in shop.cluster.nodes if node.name != lost.node_id)
+    next(node for node in shop.cluster.nodes if node.name == lost.node_id).kill9()
+    wait_until(lambda: shop.starts, 90, "the replacement", poll_s=1)
+    assert shop.starts == [{"old"}]

@@ -13,7 +13,6 @@
 | `versions` | the model: which version the stack may have |
 | `data`, `migrations`, `availability`, `settings`, `settled` | the invariants |
 | `left_rows` | the check for rows that outlive their stack |
-| `known_faults` | the violations that are expected until the product is fixed |
 
 The model and the invariants import nothing from the product. To add an operation, add a command with its `Effect`.
 Never weaken an invariant to pass: it may excuse only what the manual says.

@@ -11,14 +11,13 @@ import sys
 from collections import Counter, defaultdict
 
 from tests.sim.cluster.histories.generation import SITUATIONS, draw_history, list_overlaps
-from tests.sim.cluster.histories.known_faults import find_known_fault
 from tests.sim.cluster.histories.notation import History, parse_history
 from tests.sim.cluster.histories.runner import Result, check_steps, run_history
 from tests.sim.cluster.histories.shrinking import shrink
 
 
 def main() -> int:
-    """Return 1 if a history has broken an invariant in a way that is not known."""
+    """Return 1 if a history has broken an invariant."""
     arguments = _make_parser().parse_args()
     results, cpu_s = Counter[str](), defaultdict[int, list[float]](list)
     for history in _list_histories(arguments):
@@ -29,7 +28,7 @@ def main() -> int:
         results[name] += 1
         cpu_s[history.nodes].append(result.cpu_s)
         _print(f"{name} ({result.cpu_s:.1f} s): {history}")
-        if name.startswith("NEW") or (arguments.replay and name != "passed"):
+        if name != "passed":
             _print(f"    {result.record.violation}")
             if arguments.shrink:
                 shortest = shrink(history, lambda each, name=name: _classify(run_history(each)) == name)
@@ -38,14 +37,12 @@ def main() -> int:
         _print(f"{count:5} {name}")
     for nodes, times in sorted(cpu_s.items()):
         _print(f"{len(times)} histories on {nodes} node(s): {statistics.mean(times):.1f} s of CPU each")
-    return int(any(name.startswith("NEW") for name in results))
+    return int(any(name != "passed" for name in results))
 
 
 def _classify(result: Result) -> str:
-    if (violation := result.record.violation) is None:
-        return "passed"
-    known = find_known_fault(result.record)
-    return f"NEW {violation.invariant}" if known is None else f"known {known.name}"
+    violation = result.record.violation
+    return "passed" if violation is None else f"FAILED {violation.invariant}"
 
 
 def _list_histories(arguments: argparse.Namespace) -> list[History]:

@@ -53,7 +53,7 @@ class Availability:
             if self._unexcused_s > RECOVERY_S:
                 running = ", ".join(map(str, self._record.list_running())) or "nothing"
                 message = f"the site has been down for {now_s - self._down_since_s:.0f} s; running: {running}"
-                self._record.fail("site-recovers", message, since_s=self._down_since_s)
+                self._record.fail("site-recovers", message)
 
     def check_stop(self, web: Container) -> None:
         """Check a replica of `web` that served until the cluster stopped it."""
@@ -62,7 +62,7 @@ class Availability:
             return
         is_immediate = any(not each.is_atomic for each in record.list_operations(Effect.DEPLOYS, since_s))
         if not (is_immediate or record.list_operations(_INTERRUPTS_WEB, since_s) or self._returns_to_stop(since_s)):
-            record.fail("no-gap", f"{web} is stopped before another replica serves", container=web)
+            record.fail("no-gap", f"{web} is stopped before another replica serves")
 
     def _is_excused(self, since_s: float) -> bool:
         record = self._record

@@ -89,7 +89,7 @@ class Ledger:
             saved = [rows for at_s, rows in states if at_s <= (restore.data_at_s or 0.0) - _ROUNDING_S][-1]
             if self.get_rows(db.volume)[: len(saved)] != saved:
                 message = f"{restore} has brought back {_describe(self.get_rows(db.volume))}, not {_describe(saved)}"
-                self._record.fail("data-stays", message, since_s=restore.began_s, container=db)
+                self._record.fail("data-stays", message)
 
     def _check_change(self, db: Container, rows: Rows, expected: Rows, since_s: float) -> None:
         decisions = self._record.list_operations(Effect.REPLACES_DATA | Effect.RESTORES, since_s - _CAPTURE_S)
@@ -101,7 +101,7 @@ class Ledger:
             self.losses.append(Loss(db.volume, lost, times[lost[0]], times[lost[-1]], trio.current_time()))
             return
         message = f"{db} finds {_describe(rows)} in volume {db.volume}, but {_describe(expected)} were acknowledged"
-        self._record.fail("data-stays", message, since_s=since_s, container=db)
+        self._record.fail("data-stays", message)
 
     def _permits(self, decision: Operation, volume: str, rows: Rows) -> bool:
         if decision.data_at_s is None:
@@ -118,7 +118,7 @@ def check_writers(record: Record, writers: list[Container]) -> None:
             is_same_volume = has_same_name and not _is_left_behind(record, other)
             if is_same_volume or db.process.volumes["/data"] == other.process.volumes["/data"]:
                 message = f"{other} and {db} both write to volume {db.volume}"
-                record.fail("one-writer", message, since_s=db.started_s, container=db)
+                record.fail("one-writer", message)
 
 
 def _is_deleted(record: Record, db: Container) -> bool:

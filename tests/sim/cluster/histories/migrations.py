@@ -15,16 +15,16 @@ def check_start(record: Record, migration: Container) -> None:
     for other in record.list_running("migrate"):
         if other is not migration and not _is_lost(record, other):
             message = f"{migration} starts while {other} runs"
-            record.fail("one-migration", message, since_s=other.started_s, container=other)
+            record.fail("one-migration", message)
     runs = [each for each in record.containers if (each.role, each.namespace) == ("migrate", migration.namespace)]
     earlier = [each for each in runs if each.version == migration.version and each is not migration]
     versions = list_possible_versions(record, now_s)
     if migration.version not in versions and not (earlier and _is_awaited(record, earlier[-1], migration)):
         message = f"{migration} runs, although the stack has version {sorted(versions)}"
-        record.fail("no-rejected-migration", message, container=migration)
+        record.fail("no-rejected-migration", message)
     if earlier and not _is_requested_again(record, earlier[-1]):
         message = f"{migration} runs again without a request"
-        record.fail("migration-runs-once", message, since_s=earlier[-1].started_s, container=migration)
+        record.fail("migration-runs-once", message)
 
 
 def check_stop(record: Record, container: Container) -> None:
@@ -33,12 +33,10 @@ def check_stop(record: Record, container: Container) -> None:
         if record.list_operations(_INTERRUPTS, migration.started_s - _COMMAND_DELAY_S):
             continue
         if container is migration:
-            record.fail(
-                "migration-finishes", f"{migration} is killed", since_s=migration.started_s, container=migration
-            )
+            record.fail("migration-finishes", f"{migration} is killed")
         elif container.role == "db":
             message = f"{container} is stopped under {migration}"
-            record.fail("migration-keeps-database", message, since_s=migration.started_s, container=migration)
+            record.fail("migration-keeps-database", message)
 
 
 def check_backup(record: Record, backup: Operation) -> None:
@@ -47,7 +45,7 @@ def check_backup(record: Record, backup: Operation) -> None:
     for migration in record.list_running("migrate"):
         if is_deploying and migration.started_s < backup.began_s:
             message = f"{backup} has succeeded during {migration}"
-            record.fail("backup-awaits-migration", message, since_s=migration.started_s, container=migration)
+            record.fail("backup-awaits-migration", message)
 
 
 def _is_awaited(record: Record, last: Container, migration: Container) -> bool:

@@ -114,17 +114,9 @@ class Container:
 
 @dataclass(frozen=True)
 class Violation:
-    """`since_s` is when the trouble began, such as the start of an outage or of a killed migration.
-
-    `running` has the migrations that ran at that moment, and the servers that responded.
-    """
-
     invariant: str
     message: str
     at_s: float
-    since_s: float
-    container: Container | None
-    running: list[Container]
 
     def __str__(self) -> str:
         return f"{self.invariant} at {self.at_s:.1f} s: {self.message}"
@@ -152,14 +144,9 @@ class Record:
         if not self.is_over:
             self.lines.append(f"{trio.current_time():8.2f} {text}")
 
-    def fail(
-        self, invariant: str, message: str, *, since_s: float | None = None, container: Container | None = None
-    ) -> None:
+    def fail(self, invariant: str, message: str) -> None:
         if self.violation is None and not self.is_over:
-            now_s = trio.current_time()
-            since_s = now_s if since_s is None else since_s
-            responding = [each for each in self.list_running() if each.responds or each.role == "migrate"]
-            self.violation = Violation(invariant, message, now_s, since_s, container, responding)
+            self.violation = Violation(invariant, message, trio.current_time())
             self.note(f"VIOLATION {invariant}: {message}")
             self.on_violation()
 

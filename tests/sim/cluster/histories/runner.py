@@ -138,7 +138,7 @@ class Run:
             await self._await_operations()
             if operation.status not in ("succeeded", "done"):
                 message = f"{operation} is {operation.status}: {operation.message}"
-                self._record.fail(invariant, message, since_s=operation.began_s)
+                self._record.fail(invariant, message)
                 await trio.lowlevel.checkpoint()
 
     def _list_open(self) -> list[Operation]:
@@ -157,7 +157,7 @@ class Run:
         limit_s = _OPERATION_S + _LEAVE_S * any(each.name == "leave" for each in self._list_open())
         if not await _wait(lambda: not self._list_open(), limit_s):
             stuck = self._list_open()[0]
-            self._record.fail("operation-ends", f"{stuck} is {stuck.status}: {stuck.message}", since_s=stuck.began_s)
+            self._record.fail("operation-ends", f"{stuck} is {stuck.status}: {stuck.message}")
             await trio.lowlevel.checkpoint()
 
     async def _heal(self) -> None:
@@ -188,7 +188,7 @@ class Run:
         began_s = trio.current_time()
         while (complaint := await find(self._user)) is not None:
             if trio.current_time() > began_s + _CONVERGENCE_S and not self._record.list_running("migrate"):
-                self._record.fail(*complaint, since_s=began_s)
+                self._record.fail(*complaint)
             await trio.sleep(2)
 
     async def _check_losses(self) -> None:
@@ -200,7 +200,7 @@ class Run:
             failover = ((volume or {}).get("replication") or {}).get("last_failover")
             if not (failover and loss.is_within(failover["most_lost_s"])):
                 message = f"{len(loss.rows)} rows of {loss.last_s - loss.first_s:.1f} s are lost; reported: {failover}"
-                self._record.fail("data-stays", message, since_s=loss.first_s)
+                self._record.fail("data-stays", message)
 
     async def _open(self) -> None:
         await self._expect("first-deploy", "backup-init; deploy")

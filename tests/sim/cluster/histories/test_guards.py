@@ -6,7 +6,6 @@ import pkgutil
 
 import pytest
 
-from tests.sim.cluster.histories.known_faults import find_known_fault
 from tests.sim.cluster.histories.notation import parse_history
 from tests.sim.cluster.histories.runner import run_history
 from tests.sim.cluster.histories.test_histories import describe
@@ -73,4 +72,4 @@ def test_a_history_fails_without_the_guard(guard, monkeypatch):
     monkeypatch.setattr(pkgutil.resolve_name(guard), "__code__", replacement.__code__)
     result = run_history(history, closes=False)
     assert result.record.violation is not None, describe(result)
-    assert (result.record.violation.invariant, find_known_fault(result.record)) == (invariant, None), describe(result)
+    assert result.record.violation.invariant == invariant, describe(result)

@@ -7,7 +7,6 @@ import re
 import pytest
 
 from tests.sim.cluster.histories.generation import SITUATIONS, draw_history, list_overlaps
-from tests.sim.cluster.histories.known_faults import KNOWN_FAULTS, find_known_fault
 from tests.sim.cluster.histories.notation import parse_history
 from tests.sim.cluster.histories.runner import Result, run_history
 
@@ -19,7 +18,7 @@ REGRESSIONS = [
     "1 plain+; deploy; until migrating; rollback",
     "1 plain; deploy migration; until migrating; cancel",
     "1 plain+; deploy rename; until migrating; restore; until fetching; deploy",
-    "3 plain+; deploy slow-migration; until migrating; power-off web",
+    "3 plain; deploy slow-migration rename-db; until migrating; power-off web",
     "1 plain; deploy migration secret; until migrating; restore; settle; undo",
     "1 plain+; deploy secret bad-migration; settle; secret-update; wait 10",
     "1 plain+; cordon data; deploy; settle; activate data; wait 3",
@@ -41,6 +40,8 @@ REGRESSIONS = [
     "1 plain+; deploy bad-migration now; settle; drain data; wait 1; activate data; wait 1",
 ]
 SLOW_REGRESSIONS = [
+    "3 plain+; deploy slow-migration; until migrating; power-off web",
+    "3 copies; drain leader; wait 3; power-off data; deploy slow-migration rename-db",
     "1 plain; deploy rename secret bad-migration prune",
     "1 plain; deploy bad-migration; until migrating; deploy broken; secret-update",
     "1 plain+; restart",
@@ -76,35 +77,13 @@ SLOW_REGRESSIONS = [
 SEEDS = [pytest.param(9, marks=pytest.mark.soak), 12]
 
 
-class KnownViolation(Exception):
-    pass
-
-
 def describe(result: Result) -> str:
     record = result.record
     return "\n".join([str(record.violation), f"./scripts/sim histories --replay '{record.history}'", *record.lines])
 
 
-def check_for_new_fault(result: Result) -> None:
-    assert result.record.violation is None or find_known_fault(result.record), describe(result)
-
-
-def expect_failure(fault, example):
-    reason = f"{fault.invariants[0]}: {fault.cause}"
-    return pytest.param(
-        fault, example, id=example, marks=pytest.mark.xfail(reason=reason, raises=KnownViolation, strict=True)
-    )
-
-
-@pytest.mark.parametrize(
-    ("fault", "example"), [expect_failure(fault, example) for fault in KNOWN_FAULTS for example in fault.examples]
-)
-def test_known_fault(fault, example):
-    result = run_history(parse_history(example), closes=False)
-    assert not result.missed, describe(result)
-    if result.record.violation is not None:
-        assert find_known_fault(result.record) is fault, describe(result)
-        raise KnownViolation(result.record.violation)
+def check_invariants(result: Result) -> None:
+    assert result.record.violation is None, describe(result)
 
 
 @pytest.mark.parametrize(
@@ -150,14 +129,14 @@ def test_a_migration_that_loses_power_with_its_database_runs_again():
 
 @pytest.mark.parametrize("seed", SEEDS)
 def test_random_history(seed):
-    check_for_new_fault(run_history(draw_history(seed)))
+    check_invariants(run_history(draw_history(seed)))
 
 
 @pytest.mark.soak
 @pytest.mark.parametrize("first", range(0, 500, 50))
 def test_many_random_histories(first):
     for seed in range(first, first + 50):
-        check_for_new_fault(run_history(draw_history(seed)))
+        check_invariants(run_history(draw_history(seed)))
 
 
 @pytest.mark.soak
@@ -166,7 +145,7 @@ def test_each_command_in_each_situation(situation):
     for history in (history for name, history in list_overlaps() if name == situation):
         result = run_history(history)
         assert not result.missed, describe(result)
-        check_for_new_fault(result)
+        check_invariants(result)
 
 
 @pytest.mark.soak
