@@ -101,6 +101,10 @@ GIVEN = {
         sed s/change-me/earlier/ compose.yaml > earlier.yaml; hivemind stack deploy shop -f earlier.yaml
     """,
     "disk-space": "hivemind run -n wiki --name db -v data:/data nginx",
+    "git-repositories": """
+        echo 'a private key' > id_ed25519
+        hivemind pipeline create --name web --repository https://github.com/user/repo
+    """,
     "git-stacks": """
         hivemind stack deploy blog --repository https://github.com/user/blog --path deploy
         git clone -q blog-origin blog
@@ -109,7 +113,7 @@ GIVEN = {
         git -C blog push -q
     """,
     "images": f"echo {TOKEN} > token.txt; echo FROM nginx > Dockerfile",
-    "pipelines": f"echo {TOKEN} > token.txt; echo 'a private key' > id_ed25519",
+    "pipelines": f"echo {TOKEN} > token.txt",
 }
 """What the readers of a page have done before."""
 SLOW = ("git-stacks",)

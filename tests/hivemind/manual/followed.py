@@ -45,6 +45,7 @@ DOCKER = (
     "compose",
     "containers",
     "disk-space",
+    "git-repositories",
     "git-stacks",
     "images",
     "pipelines",
