@@ -125,10 +125,10 @@ class SwimConfig(msgspec.Struct, frozen=True, kw_only=True):
                 "suspicion_confirmations must not be negative (0 turns the dynamic timeout off)",
             ),
             (self.awareness_max < 1, "awareness_max must be at least 1 (1 turns the multiplier off)"),
-            (self.gossip_nodes < 1, "gossip_nodes must be at least 1, or news never leave this member"),
+            (self.gossip_nodes < 1, "gossip_nodes must be at least 1, or updates never leave this member"),
             (self.gossip_burst < 0, "gossip_burst must not be negative (0 turns it off)"),
             (self.gossip_to_dead_s < 0, "gossip_to_dead_s must not be negative"),
-            (self.retransmit_mult < 1, "retransmit_mult must be at least 1, or news are never sent"),
+            (self.retransmit_mult < 1, "retransmit_mult must be at least 1, or updates are never sent"),
             (
                 self.reap_after_s <= self.gossip_to_dead_s,
                 "reap_after_s must be above gossip_to_dead_s: the reaped get no gossip",

@@ -97,7 +97,7 @@ class Keyring:
                     return self._boxes[key].decrypt(sealed)
                 except CryptoError:
                     continue
-        raise NotSealedForUs("no key of the keyring opens the packet")
+        raise NotSealedForUs("no key in the keyring decrypts the packet")
 
     def serialise(self) -> bytes:
         """Encode the keyring, with its secret keys."""

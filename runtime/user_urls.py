@@ -95,7 +95,7 @@ class UserUrls:
         try:
             found = await trio.socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
         except UnicodeError:
-            raise OSError("this cannot be the name of a host") from None
+            raise OSError("this is not a valid host name") from None
         addresses = list(dict.fromkeys(ipaddress.ip_address(item[4][0]) for item in found))
         of_machine, own = own_addresses(), set[Address]()
         for each in map(_unmapped, addresses):

@@ -35,10 +35,10 @@ class Rule(Struct, frozen=True):
 
 
 _MEMORY = Rule("size", 4 * _MIB, "the containers are killed for lack of memory as soon as they start", zero_lifts=True)
-_VOLUME = Rule("size", _MIB, "the volume is full at once", zero_lifts=True)
+_VOLUME = Rule("size", _MIB, "the volume fills up immediately", zero_lifts=True)
 _QUOTA = "the tenant can start nothing new; null lifts a quota"
 _MAX_LOSS = Rule("duration", 5, "a failover never happens, or loses that much without confirmation", most=_DAY_S)
-_LIFETIME = Rule("duration", 10 * _MINUTE_S, "it stops working almost at once")
+_LIFETIME = Rule("duration", 10 * _MINUTE_S, "it stops working almost immediately")
 _TEST_BUDGET = Rule("size", _MIB, "scheduled restore tests read almost nothing, and start no stack", zero_lifts=True)
 _RUNS = Rule("count", 1, "each such run is deleted with its logs as soon as it ends")
 _CONTAINERS = ("AppSpec", "JobSpec", "SideContainer")
@@ -51,7 +51,10 @@ RULES: Mapping[tuple[str, str], Rule] = {
     **{(name, "size"): _VOLUME for name in ("CreateBody", "VolumeChangeBody", "ScratchMount")},
     ("Defaults", "volume_size"): _VOLUME,
     **{(name, "memory_limit"): _MEMORY for name in ("Resources", "Defaults")},
-    **{(name, "shm_size"): Rule("size", 64 << 10, "/dev/shm is full at once", zero_lifts=True) for name in _CONTAINERS},
+    **{
+        (name, "shm_size"): Rule("size", 64 << 10, "/dev/shm fills up immediately", zero_lifts=True)
+        for name in _CONTAINERS
+    },
     **{(name, "pids_limit"): Rule("count", 2, "the container can start no process or thread") for name in _CONTAINERS},
     ("LogRotation", "max_size"): Rule("size", 4096, "the logs are deleted almost as soon as they are written"),
     ("HttpRoute", "max_body"): Rule("size", 1024, "almost all forms and uploads are refused", zero_lifts=True),
@@ -71,7 +74,7 @@ RULES: Mapping[tuple[str, str], Rule] = {
     **{(name, "verify_budget_bytes"): _TEST_BUDGET for name in ("BackupPolicyChange", "BackupPolicyBody")},
     ("PipelineCache", "size"): Rule("size", _MIB, "the cache is emptied after each run"),
     ("PreviewSettings", "lifetime"): Rule(
-        "duration", 10 * _MINUTE_S, "previews are deleted with their volumes almost at once"
+        "duration", 10 * _MINUTE_S, "previews are deleted with their volumes almost immediately"
     ),
     **{
         (name, "remove_after"): Rule("duration", _MINUTE_S, "machines are deleted as soon as they are idle")
@@ -93,7 +96,9 @@ SETTINGS: Mapping[str, Rule] = {
     "volumes.replace_after_s": Rule("duration", _MINUTE_S, "each reboot of a node deletes its volume replicas"),
     "volumes.scrub_interval_s": Rule("duration", _HOUR_S, "the nodes keep reading their whole pools", zero_lifts=True),
     "volumes.update_snapshots": Rule("count", 1, "no snapshot protects a volume from an update"),
-    "volumes.undo_s": Rule("duration", _HOUR_S, "what restores and deploys have replaced is deleted after so long"),
+    "volumes.undo_s": Rule(
+        "duration", _HOUR_S, "the data that restores and deploys replace is deleted after this time"
+    ),
 }
 _SCHEDULES = ("schedule", "verify_schedule")
 _CRON_RANGES = (60, 24, 31, 12, 7)

@@ -135,7 +135,7 @@ def _warn_of_mixed_projects(resulting: Mapping[str, WorkloadSpec]) -> Iterator[s
         for volume in map_written(spec):
             other = first.setdefault(volume, spec)
             if other.labels.get(PROJECT_LABEL) != spec.labels.get(PROJECT_LABEL) and not volume.startswith("/"):
-                yield f"{short(other.name)} and {name} both write to volume {volume}, but are of different projects"
+                yield f"{short(other.name)} and {name} both write to volume {volume}, but belong to different projects"
 
 
 def _list_pairs(

@@ -38,7 +38,7 @@ _ERRORS = {
     401: "Credentials are missing, wrong or expired.",
     403: "The user lacks a permission; the message says which.",
     404: "There is no such resource.",
-    405: "The path does not respond this method.",
+    405: "The path does not support this method.",
     406: "There is no such version of the API.",
     408: "The request took too long to arrive.",
     409: "The request conflicts with the current state.",
@@ -47,7 +47,7 @@ _ERRORS = {
     415: "The body is not JSON.",
     429: "A rate limit is exceeded; see Retry-After.",
     431: "The request's headers are too large.",
-    500: "The node failed; its log says more.",
+    500: "The node failed; see its log for details.",
     503: "There is no leader now, or a node does not respond; see Retry-After.",
     504: "The outcome was not known in time; the change may still happen.",
 }

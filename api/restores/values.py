@@ -104,7 +104,7 @@ class ValuePlan:
         readers = [reader for reader, _ in data_uses.list_cluster_readers(self._state, table, self._stack, name)]
         if table == "secrets" and name not in self._mounted:
             if saved.type == "registry":
-                return "it is a registry login"
+                return "it holds registry credentials"
             readers += data_uses.list_further_users(self._state, find_row(self._state, table, self._stack, name).name)
         return f"{readers[0]} uses it" if readers else ""
 

@@ -115,7 +115,7 @@ ROUTES = (
         answer=AppRequests,
         parameters=(
             Parameter("limit", Kind.INTEGER, f"at most this many, the newest ones; by default {USUAL_LIMIT}"),
-            Parameter("since", Kind.TIME, "those answered after this time: RFC 3339 or unix seconds"),
+            Parameter("since", Kind.TIME, "those completed after this time: RFC 3339 or unix seconds"),
             Parameter("status", description="only this status, such as 404, or class, such as 5xx"),
             Parameter("node", description="only those that this node answered"),
         ),

@@ -369,7 +369,7 @@ LOG_PARAMETERS = (
     Parameter("until", Kind.TIME, "lines until this time: RFC 3339 or unix seconds"),
     Parameter("timestamps", Kind.BOOLEAN, "begin each line with its time"),
     Parameter("grep", description="only lines that contain this text; `tail` then counts these lines"),
-    Parameter("ignore_case", Kind.BOOLEAN, "search for `grep` in capital and small letters"),
+    Parameter("ignore_case", Kind.BOOLEAN, "search for `grep` case-insensitively"),
     Parameter(
         "previous",
         Kind.BOOLEAN,

@@ -129,7 +129,7 @@ class HelmChangeBody(ChartSource, frozen=True, kw_only=True, forbid_unknown_fiel
         hooks: whether the hooks of the chart run.
         timeout: how long each hook may take.
         wait: whether hooks after the change wait until the apps are ready.
-        detach: whether to answer when the first hook has started. Without it, the answer waits up to 25 seconds.
+        detach: whether to respond when the first hook has started. Without it, the answer waits up to 25 seconds.
         dry_run: whether to return the changes without making them.
     """
 
@@ -554,7 +554,7 @@ ROUTES = (
         parameters=(
             Parameter("no_hooks", Kind.BOOLEAN, "whether to leave out the hooks of the chart"),
             Parameter("timeout", Kind.DURATION, "how long each hook may take; by default 5m"),
-            Parameter("detach", Kind.BOOLEAN, "whether to answer when the first hook has started"),
+            Parameter("detach", Kind.BOOLEAN, "whether to respond when the first hook has started"),
         ),
         answer=Message,
     ),

@@ -200,7 +200,7 @@ async def configure_tracing(call: Call) -> Response:
 async def test_tracing(call: Call) -> Response:
     """Send a test span to the tracing backend."""
     if not _tracing(call.state).endpoint:
-        raise Conflict("traces are sent nowhere: POST /observability/tracing/configure")
+        raise Conflict("no trace export is configured: POST /observability/tracing/configure")
     return await _test(call, "tracing")
 
 
@@ -226,7 +226,7 @@ async def configure_logging(call: Call) -> Response:
 async def test_logging(call: Call) -> Response:
     """Send a test line to the logging backend."""
     if not _logging(call.state).endpoint:
-        raise Conflict("logs are sent nowhere: POST /observability/logging/configure")
+        raise Conflict("no log export is configured: POST /observability/logging/configure")
     return await _test(call, "logging")
 
 

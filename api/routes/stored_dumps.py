@@ -32,7 +32,7 @@ async def choose_backup(call: Call, spec: BackupSpec, node_id: str) -> str:
         stored, "" if spec.dump is None else spec.dump.kind, "" if source is None else source.restored_line
     )
     if not candidates:
-        kind = " of its present kind" if stored else ""
+        kind = " of its current kind" if stored else ""
         raise Conflict(f"schedule {short(spec.name)!r} has no backup{kind} that node {node_id} can read")
     schedule = call.state.backup_schedules.get(spec.name)
     last = None if schedule is None or not isinstance(spec.target, DirectoryTarget) else schedule.last_good

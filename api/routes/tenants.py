@@ -228,7 +228,7 @@ async def add_namespace(call: Call) -> Response:
         raise Conflict(f"namespace {body.namespace!r} belongs to another tenant; an admin can move it with `move`")
     if previous is None and is_top_level_domain(body.namespace) and call.identity.reach(_UPDATE).nowhere:
         raise PermissionDenied(
-            f"namespace {body.namespace!r} is a top-level domain, and its services would answer for names such as"
+            f"namespace {body.namespace!r} is a top-level domain, and its services would shadow names such as"
             f" example.{body.namespace}: choose another name, such as {tenant.id}-dev, or ask an admin"
         )
     _authorise_taking(call, [body.namespace])

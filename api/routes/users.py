@@ -153,7 +153,7 @@ async def delete_user(call: Call) -> Response:
     if user_id in call.state.users:
         _require_rights_of(call, _find(call))
     if heir == user_id:
-        raise InvalidRequest("parameter 'hand_to': expected another user than the one who is deleted")
+        raise InvalidRequest("parameter 'hand_to': expected a user other than the one being deleted")
     heir = heir and authorise_heir(call, heir, field="parameter 'hand_to'")
     warnings = explain_leaving(call, user_id, heir)
     await call.propose(DeleteUser(user_id=user_id, heir=heir))

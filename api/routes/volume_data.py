@@ -377,7 +377,7 @@ async def take_snapshot(call: Call) -> Response:
     if source.snapshot:
         raise Conflict(f"volume {source.name!r} is already a snapshot")
     if BEFORE_UPDATE in body.labels:
-        raise InvalidRequest(f"labels: expected other keys than {BEFORE_UPDATE}, which marks automatic snapshots")
+        raise InvalidRequest(f"labels: expected keys other than {BEFORE_UPDATE}, which marks automatic snapshots")
     return await _copied(call, source, body, snapshot=True)
 
 

@@ -26,7 +26,7 @@ async def read(field: str, text: str, encoding: Encoding, *, allow_empty: bool =
     else:
         data = text.encode()
     if not (data or allow_empty):
-        raise InvalidRequest(f"{field}: expected 1 byte at least, got none")
+        raise InvalidRequest(f"{field}: expected at least 1 byte, got none")
     if len(data) > MAX_BYTES:
         raise InvalidRequest(f"{field}: expected {MAX_BYTES // 1024} KiB at most, got {-(-len(data) // 1024)} KiB")
     await trio.lowlevel.checkpoint()

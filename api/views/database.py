@@ -121,7 +121,7 @@ def _judge(state: State, database: Database, status: ServerStatus | None) -> tup
     """Return `protection` and `message`."""
     app, data = state.apps[database.app], database.data
     if app.spec.database is None:
-        return "none", "the app is no longer a database; its settings are taken out of the data when it next runs"
+        return "none", "the app is no longer a database; its settings are removed from the data when it next runs"
     if is_stopped(state, app):
         return "stopped", "the app is stopped"
     if status is None or status.commits == "unknown" or data is None:

@@ -69,6 +69,18 @@ STANDARD = {
     "this one was used already; expected the next one": "this code was already used; wait for the next one",
     " got another value meanwhile": " was changed meanwhile",
     " has changed since; get it again": " was modified since it was read; read it again",
+    " has a record already": " is already recorded",
+    " went back to an earlier state": " reverted to an earlier state",
+    "lists the newer data of their copies": "lists the newer data of their replicas",
+    "the token key was rotated already": "the token key was already rotated",
+    "this login was finished before; begin a new one": "this login was already completed; start a new one",
+    "has power over nodes": "has node access",
+    "has power over its node": "has node access",
+    "a volume has got a group meanwhile": "a volume was added to a group meanwhile",
+    "is published in another namespace already": "is already published in another namespace",
+    "the stack got another owner before": "the stack's owner changed before",
+    "was given to another node": "was assigned to another node",
+    "was given up, and will be tried again": "failed, and will be retried",
 }
 """Phrases of version 0.6.0, and what replaces them from the level `STANDARD_TERMS` on.
 

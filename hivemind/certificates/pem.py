@@ -155,9 +155,7 @@ def _ordered(leaf: x509.Certificate, certificates: Sequence[x509.Certificate]) -
         issuers = [one for one in certificates if one.subject == chain[-1].issuer]
         above = next((one for one in issuers if _has_signed(one, chain[-1])), None)
         if above is None and issuers:
-            reason = (
-                f"the certificate of {name_of(chain[-1].issuer)!r} in it has not signed that of {_subject(chain[-1])}"
-            )
+            reason = f"certificate {name_of(chain[-1].issuer)!r} in it has not signed certificate {_subject(chain[-1])}"
             raise Unusable("certificate", f"{reason}: it is another one of the same name, or damaged")
         if above is None or above in chain or _is_root(above, certificates):
             return chain

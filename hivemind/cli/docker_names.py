@@ -29,5 +29,5 @@ def explain_docker_name(error: ApiError, list_namespaces: Callable[[], list[str]
         rest = name.removeprefix(namespace)
         replica = _REPLICA.fullmatch(rest) if "container" in error.message.partition("'")[0] else None
         own = rest[1:] if replica is None else f"{replica[1]}-{replica[2]}"
-        return f"names do not begin with their project here: try `-n {namespace} {own}`"
+        return f"names have no project prefix here: try `-n {namespace} {own}`"
     return None

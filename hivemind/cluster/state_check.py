@@ -105,7 +105,7 @@ class StateCheck:
         if self._wrong is None:
             return None
         return (
-            f"the state of node {self._raft.node_id} at index {self._wrong.index} differs from that of the others;"
+            f"the state of node {self._raft.node_id} at index {self._wrong.index} differs from the other nodes' state;"
             " it is being replaced"
         )
 

@@ -103,7 +103,7 @@ def _open(server: str, path: str, token: str, ca: str) -> Any:
             if not (server.startswith("https:") and isinstance(error.reason, ssl.SSLCertVerificationError)):
                 raise
     if server.startswith("http:"):
-        checked = "the join token proves it" if token else "nothing proves that it is the cluster's"
+        checked = "the join token verifies the download" if token else "the download is not verified"
         print(f"warning: Hivemind is downloaded without TLS; {checked}", file=sys.stderr)
     # The proof is worth more than a certificate of a CA that this machine does not know.
     context = ssl._create_unverified_context() if token else None

@@ -57,7 +57,7 @@ async def refuse_clone(identity: Identity, claim: Claim, data_dir: Path, nodes: 
             raise StartupError(_explain(data_dir, f"at an earlier start, this daemon was refused: {recorded}"))
         if refusal is None:
             return
-        log.warning("name_in_use", reason=refusal.reason, action="waiting until the other address is found dead")
+        log.warning("name_in_use", reason=refusal.reason, action="waiting until the other address is declared dead")
         await trio.sleep(_RETRY_S)
 
 
@@ -110,7 +110,7 @@ async def stay_out(data_dir: Path, fact: str) -> NoReturn:
 def _explain(data_dir: Path, fact: str) -> str:
     return (
         f"{fact}. If {data_dir} is a copy, empty it to join as a new node. To use this machine instead, shut the other"
-        f" one down for good, and run `hivemind admin readmit --from {shlex.quote(str(data_dir))}`"
+        f" one down permanently, and run `hivemind admin readmit --from {shlex.quote(str(data_dir))}`"
     )
 
 

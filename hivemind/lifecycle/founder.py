@@ -87,7 +87,7 @@ def decide(seeds: Collection[Address], own: Address | None, answers: Mapping[Add
     if len(machines) - len(different) < majority:
         return Refuse(f"{problems}. Expected the same join and cluster_secret on all machines")
     if own is None:
-        return Wait(f"no cluster yet, and none of join is this machine: {problems or 'all others wait, too'}")
+        return Wait(f"no cluster yet, and this machine is not listed in join: {problems or 'all others wait, too'}")
     if own != machines[0]:
         return Wait(f"{_text(machines[0])} bootstraps the cluster" + (f"; {problems}" if problems else ""))
     unfounded = 1 + sum(isinstance(answer, IsUnfounded) for answer in answers.values())

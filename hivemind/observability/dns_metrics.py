@@ -16,11 +16,11 @@ def of_names(counters: DnsCounters) -> Source:
     """`counters` are read at each request for metrics."""
 
     def collect() -> Iterator[Metric]:
-        yield counter("dns_queries", "Questions that this node's resolver was asked", counters.queries)
-        yield counter("dns_cache_hits", "Questions answered from the cache", counters.hits)
-        yield counter("dns_forwarded", "Questions passed on to the machine's own resolvers", counters.forwarded)
-        yield counter("dns_upstream_errors", "Questions that no resolver of the machine answered", counters.unanswered)
-        yield counter("dns_refused", "Questions refused: they came from outside of the overlay", counters.refused)
+        yield counter("dns_queries", "Queries received by this node's resolver", counters.queries)
+        yield counter("dns_cache_hits", "Queries answered from the cache", counters.hits)
+        yield counter("dns_forwarded", "Queries forwarded to the machine's own resolvers", counters.forwarded)
+        yield counter("dns_upstream_errors", "Queries that no upstream resolver answered", counters.unanswered)
+        yield counter("dns_refused", "Queries refused because they came from outside the overlay", counters.refused)
         answers = CounterMetricFamily("hivemind_dns_answers", "Answers by their code", labels=["code"])
         for code, count in enumerate(counters.answers):
             if count or code in (dns.rcode.NOERROR, dns.rcode.SERVFAIL, dns.rcode.NXDOMAIN):

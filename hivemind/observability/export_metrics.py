@@ -15,8 +15,8 @@ def of_exports(statuses: Callable[[], Iterable[ExportStatus]]) -> Source:
     """Exports that are off are left out."""
 
     def collect() -> Iterator[Metric]:
-        failing = GaugeMetricFamily("hivemind_export_failing", "1 where an export fails now", labels=["export"])
-        sent = CounterMetricFamily("hivemind_export_sent", "Items that other systems took", labels=["export"])
+        failing = GaugeMetricFamily("hivemind_export_failing", "1 if an export is failing", labels=["export"])
+        sent = CounterMetricFamily("hivemind_export_sent", "Items accepted by export targets", labels=["export"])
         dropped = CounterMetricFamily("hivemind_export_dropped", "Items that were lost", labels=["export"])
         for status in statuses():
             if status.state != "off":

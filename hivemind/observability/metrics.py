@@ -161,7 +161,7 @@ def of_raft(raft: RaftNode) -> Source:
 
     def collect() -> Iterator[Metric]:
         yield gauge("raft_term", "Raft term", raft.term)
-        yield gauge("raft_is_leader", "1 where this node leads", raft.is_leader)
+        yield gauge("raft_is_leader", "1 if this node is the leader", raft.is_leader)
         yield gauge("raft_voters", "Number of voters", len(raft.voters))
         yield gauge("raft_commit_index", "Log index up to which entries are committed", raft.commit_index)
         contact_s = raft.last_leader_contact_s
@@ -185,7 +185,7 @@ def _of_raft_figures(figures: RaftMetrics) -> Iterator[Metric]:
     yield gauge("raft_snapshot_index", "Log index of the newest snapshot", figures.snapshot_index)
     yield gauge("raft_snapshot_bytes", "Size of the snapshot written last in this run", figures.snapshot_bytes)
     yield gauge("raft_snapshot_write_seconds", "How long it took to write it", figures.snapshot_write_s)
-    yield gauge("raft_storage_full", "1 where the disk has no room for the log", figures.storage_full)
+    yield gauge("raft_storage_full", "1 if the disk has no room for the log", figures.storage_full)
     lag = GaugeMetricFamily(
         "hivemind_raft_follower_lag_entries", "Entries that a follower lacks, as the leader sees it", labels=["node"]
     )

@@ -17,7 +17,7 @@ def collect_copy_metrics(list_lags: Callable[[], Iterable[tuple[str, float]]]) -
     def collect() -> Iterator[Metric]:
         lags = GaugeMetricFamily(
             "hivemind_volume_copy_lag_seconds",
-            "Age of the data in this node's copy of a volume",
+            "Age of the data in this node's replica of a volume",
             labels=["namespace", "volume"],
         )
         for volume, lag_s in list_lags():

@@ -15,8 +15,8 @@ def collect_part_metrics(failures: Failures) -> Source:
     """Return the source that counts the errors of each part, and its units that fail now."""
 
     def collect() -> Iterator[Metric]:
-        failing = GaugeMetricFamily("hivemind_part_failing", "Units of a part that fail now", labels=["part"])
-        errors = CounterMetricFamily("hivemind_part_errors", "Unexpected errors in a part", labels=["part"])
+        failing = GaugeMetricFamily("hivemind_part_failing", "Units of a component that are failing", labels=["part"])
+        errors = CounterMetricFamily("hivemind_part_errors", "Unexpected errors in a component", labels=["part"])
         current = failures.list_current()
         for part, count in sorted(failures.counts.items()):
             failing.add_metric([part], len(current.get(part, ())))

@@ -21,9 +21,7 @@ def of_requests(totals: Callable[[], Mapping[tuple[str, str], Requests]]) -> Sou
             "HTTP requests to domains of the app, by class of the status",
             labels=(*labels, "code"),
         )
-        response = CounterMetricFamily(
-            "hivemind_app_response_seconds", "Time from requests to their answers", labels=labels
-        )
+        response = CounterMetricFamily("hivemind_app_response_seconds", "Response time of requests", labels=labels)
         received = CounterMetricFamily("hivemind_app_received_bytes", "Bytes from HTTP clients", labels=labels)
         sent = CounterMetricFamily("hivemind_app_sent_bytes", "Bytes to HTTP clients", labels=labels)
         for (namespace, app), total in totals().items():

@@ -50,7 +50,7 @@ def dry_run(
         _make_way(draft, spec)
     outcome = apply_command(draft, DeployApp(spec))
     if not isinstance(outcome, Deployed):
-        return outcome if isinstance(outcome, Refusal) else conflict(f"a deploy was answered with {outcome}")
+        return outcome if isinstance(outcome, Refusal) else conflict(f"unexpected outcome of a deploy: {outcome}")
     name = outcome.name
     for command in global_apps.plan(draft.state, [name]):
         apply_command(draft, command)

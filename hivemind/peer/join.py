@@ -56,7 +56,7 @@ async def meet(address: tuple[str, int], *, node_id: str, config: PeerConfig | N
         try:
             welcome = await _greet(connection, where, node_id)
             certificate = x509.load_der_x509_certificate(connection.peer_certificate_der() or b"")
-            await connection.send(Refused(MET, "this node wanted to know who answers"))
+            await connection.send(Refused(MET, "this node only checked the peer's identity"))
         except (ConnectionLost, ValueError) as error:
             raise PeerUnreachable(where, str(error)) from error
         finally:

@@ -107,4 +107,4 @@ def unknown_service(service: str) -> PeerRefusal:
 
 def _internal(peer: str, service: str, error: Exception) -> PeerRefusal:
     log.error("peer_handler_failed", peer=peer, service=service, exc_info=error)
-    return PeerRefusal("internal", f"{service} failed with {type(error).__name__}; its node's log says more")
+    return PeerRefusal("internal", f"{service} failed with {type(error).__name__}; see its node's log for details")

@@ -111,7 +111,7 @@ class Machine:
         try:
             boot, problem = read_boot(), await self._explain_unable()
         except OSError as error:
-            boot, problem = "", f"it could not tell a reboot from a restart ({error})"
+            boot, problem = "", f"it could not distinguish a reboot from a daemon restart ({error})"
         return MachineStatus(
             boot=boot, daemon=self._daemon, problem=problem, ordered_by=self._ordered_by, failure=self._failure
         )

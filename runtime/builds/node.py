@@ -140,10 +140,10 @@ class NodeBuilder:
         if self._door.problem:
             raise BuildFailed(f"node {self._node_id} cannot store images: {self._door.problem}")
         if engine.has_buildkit and (obstacle := self._cgroups.obstacle):
-            await show(f"the steps have no limits of CPU and memory: {obstacle}")
+            await show(f"the steps have no CPU and memory limits: {obstacle}")
         info = await engine.info()
         if not info.limits_memory:
-            await show("the steps have no limit of memory: this node's engine has no memory controller")
+            await show("the steps have no memory limit: this node's engine has no memory controller")
         names = [name_at(self._door.address, request.namespace, image) for image in request.images]
         # Before the checks, which must see the images that the build will get.
         await self._pulls.lent_names.take_back()

@@ -29,7 +29,7 @@ def explain_layout(seen: Path, volume: Path, directory: str) -> str:
 
     Raises OSError.
     """
-    elsewhere = "its data directory is not in the volume: a link or another mount leads away from there"
+    elsewhere = "its data directory is not in the volume: a symbolic link or another mount points elsewhere"
     try:
         with browsing.enter(seen, []) as own, browsing.enter(volume, browsing.split_path(directory)) as stored:
             return _compare(own, stored, []) if os.path.sameopenfile(own, stored) else elsewhere

@@ -51,7 +51,7 @@ class Survey:
         for name in sorted({each.schedule for each in locked}):
             times = ", ".join([describe_times(each) for each in locked if each.schedule == name][-3:])
             has_one = self.sources[name].archive.is_encrypted
-            cause = "that its passphrase does not open" if has_one else "that is encrypted, and it has no passphrase"
+            cause = "that its passphrase cannot decrypt" if has_one else "that is encrypted, and it has no passphrase"
             command = (
                 f"hivemind volume backup-schedule update {in_command(name, self.namespace)} --passphrase-file FILE"
             )

@@ -668,7 +668,7 @@ def _own_answers(listening: Listening, surroundings: Surroundings) -> Iterator[t
         # Clients that name no port have found port 80 of a load balancer, which has 443, too.
         usual = "http-request redirect code 308 location https://%[var(txn.host)]%[pathq]"
         secure.insert(0, f"{usual} unless {{ req.hdr(host) -m sub : }}")
-    waits = "The certificate of this domain is not there yet. `hivemind domain info` says why.\\n"
+    waits = "This domain has no certificate yet. `hivemind domain info` says why.\\n"
     yield "challenges", _section("backend challenges", ["retries 0", "timeout server 15s", _AWAIT_HALF_CLOSED, api])
     yield "to-https", _section("backend to-https", secure)
     yield "no-certificate", _section("backend no-certificate", [_answer(503, waits)])

@@ -127,7 +127,7 @@ class Haproxy:
                 if self._pid() is None:
                     return None
                 await trio.sleep(_POLL_S)
-        raise ProxyError("haproxy runs, and does not respond")
+        raise ProxyError("haproxy is running, but does not respond")
 
     def _pid(self) -> int | None:
         """The process that was started last, if it is still there."""

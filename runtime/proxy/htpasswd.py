@@ -42,7 +42,7 @@ def users_of(content: bytes) -> tuple[User, ...]:
         if not hashed.startswith(_KNOWN) or not hashed.isascii() or not hashed.isprintable() or " " in hashed:
             raise ValueError(f"line {number}: expected a hash, as htpasswd -nB writes it")
         if _SLOW.match(hashed):
-            raise ValueError(f"line {number}: expected a quicker hash, such as bcrypt with a cost of 14 at most")
+            raise ValueError(f"line {number}: expected a faster hash, such as bcrypt with a cost of 14 at most")
         users.append(User(name, hashed))
     if not users:
         raise ValueError("expected lines with name:hash, as htpasswd -nB writes them; there is none")

@@ -173,7 +173,7 @@ def _answer_code() -> Iterator[str]:
     yield _answer(403, "You are in no group that has access to this address.", "new_session")
     # Another tab has finished its login, or has replaced the state.
     yield _redirect(back, "has_code admitted || valid_code { var(txn.login_nonce) -m found }")
-    late = "This login has expired, or was begun in another browser. Allow cookies, and open the app again."
+    late = "This login has expired, or was started in another browser. Allow cookies, and open the app again."
     yield _answer(400, late, "has_code")
 
 

@@ -34,7 +34,7 @@ from runtime.supervision.containment import Units
 
 API = ""
 """The `app` of the target that leads to this node's API."""
-UNEXPECTED = "an unexpected error, which the node's log has"
+UNEXPECTED = "an unexpected error; see the node's log"
 PLAIN = "plain"
 """The last part of the names of backends whose domains have no certificate."""
 _DEFAULT_PAGE = DomainPage()
@@ -126,7 +126,7 @@ def api_target(domain: str, *, is_served: bool) -> RouteTarget:
         route=HttpRoute(domain=domain, timeout=f"{LONGEST_TIMEOUT_S}s"),
         strategy="",
         replicas=(),
-        problem="" if is_served else "this node requires certificates of clients (`tls_client_ca`)",
+        problem="" if is_served else "this node requires client certificates (`tls_client_ca`)",
     )
 
 

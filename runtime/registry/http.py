@@ -140,7 +140,7 @@ class _Connection:
             except OSError as error:
                 raise trio.BrokenResourceError from error
             if not sent:
-                raise trio.BrokenResourceError("the file became shorter")
+                raise trio.BrokenResourceError("the file was truncated")
             position += sent
 
 

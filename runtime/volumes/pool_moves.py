@@ -263,7 +263,7 @@ class _Move:
         """Raise VolumeBusy if a container writes to the volumes that the cluster would not stop."""
         for container, own in await self._list_writers():
             if not own:
-                raise VolumeBusy(f"container {container}, which is not one of this node's, writes to the volumes")
+                raise VolumeBusy(f"container {container}, which this node does not manage, writes to the volumes")
 
     async def _list_writers(self) -> list[tuple[str, bool]]:
         """The names of the containers that write to the old copies, each with whether it is this node's."""

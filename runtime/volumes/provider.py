@@ -279,7 +279,7 @@ class VolumeProvider:
             is_own = labels.is_own(container.labels, self.cluster_id, self.node_id)
             if not is_own and container.status in ALIVE and found.name in container.writes:
                 raise VolumeBusy(
-                    f"waits for volume {name!r}: container {container.name}, which is not one of this node's, still"
+                    f"waits for volume {name!r}: container {container.name}, which this node does not manage, still"
                     f" writes to it; remove that container on node {self.node_id}"
                 )
 

@@ -471,7 +471,7 @@ async def test_a_member_neither_pushes_its_images_nor_builds_them_by_a_pipeline(
     await must(member, "POST", "/cicd/pipelines", {"name": "app", "repository_url": URL})
     run_id = (await must(member, "POST", "/cicd/pipelines/app/trigger"))["run_id"]
     await world.propose(c.AssignPipelineRun(run_id, "node-1"))
-    assert "has power over nodes" in (await world.propose(c.AdvancePipelineRun(run_id, 1, IMAGE))).message
+    assert "has node access" in (await world.propose(c.AdvancePipelineRun(run_id, 1, IMAGE))).message
 
 
 @pytest.mark.parametrize(

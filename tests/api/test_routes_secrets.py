@@ -86,7 +86,7 @@ async def test_ten_versions_are_kept_and_those_that_a_revision_uses(world: Any, 
 @pytest.mark.parametrize(
     ("change", "message"),
     [
-        ({"value": ""}, "value: expected 1 byte at least, got none"),
+        ({"value": ""}, "value: expected at least 1 byte, got none"),
         ({"value": VALUE * 20_000}, "value: expected 500 KiB at most, got 547 KiB"),
         ({"value": VALUE, "encoding": "base64"}, "value: expected base64, as `encoding` says"),
         ({"type": "registry"}, "host: required for type registry, but missing"),

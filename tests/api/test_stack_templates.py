@@ -31,7 +31,7 @@ async def test_empty_values_and_repeated_mounts(admin: Any, tmp_path: Path, cont
         assert (await admin.get("/config-files/custom.css/content?namespace=shop"))["content"] == content
     assert [mount["name"] for mount in (await admin.get("/apps/web?namespace=shop"))["volumes"]] == ["data"]
     status, answer = await admin.send("PUT", "/config-files/custom.css?namespace=shop", {"content": ""})
-    assert (status, answer["message"]) == (400, "content: expected 1 byte at least, got none")
+    assert (status, answer["message"]) == (400, "content: expected at least 1 byte, got none")
 
 
 @pytest.mark.parametrize("embeds", [True, False])

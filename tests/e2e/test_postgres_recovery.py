@@ -182,9 +182,9 @@ def test_all_machines_are_lost(tmp_path: Path) -> None:
             (shop.home / "passphrase.txt").write_text("wrong horse")
             assert select_restores(follow(shop, [deploy, schedule]))[0] == LATEST
             shop.wait_archived()
-            assert "passphrase does not open" in shop.type("hivemind database info db -n shop")
+            assert "passphrase cannot decrypt" in shop.type("hivemind database info db -n shop")
             (update,) = find_commands(refusal := shop.type(rest[0], fails=True))
-            assert "passphrase does not open" in refusal
+            assert "passphrase cannot decrypt" in refusal
             (shop.home / "FILE").write_text("correct horse")
             follow(shop, [update])
             shop.wait_archived()

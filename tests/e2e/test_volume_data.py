@@ -251,7 +251,7 @@ def test_the_cluster_is_restored_from_a_backup_of_its_state(shop: Shop, tmp_path
 
     def blocker() -> re.Match[str] | None:
         messages = " ".join(each["message"] or "" for each in shop.get("/containers")["containers"])
-        return re.search(r"container (\S+), which is not one of this node's", messages)
+        return re.search(r"container (\S+), which this node does not manage", messages)
 
     # The old cluster's container still runs on the data.
     first.host.docker("rm", "--force", shop.wait(blocker, "a replica that waits for the old container")[1])

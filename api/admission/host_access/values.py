@@ -217,7 +217,7 @@ def endpoint_address(address: str, owner: Struct, scene: Scene) -> Objections:
     if in_ranges(network.ranges, address):
         yield owner, f"{address} is an address of containers; give their app this service instead"
     elif is_of_node(state, address):
-        yield owner, f"{address} leads to a node itself or to its link"
+        yield owner, f"{address} resolves to a node or a link-local address"
 
 
 # -- volumes
@@ -241,7 +241,7 @@ def mount_options(text: str, volume: Volume, scene: Scene) -> Objections:
         if name not in MOUNT_OPTIONS.get(kind, ()):
             # After a password with a comma, the name is a part of the password.
             which = f"option {number}" if follows_password else f"option {name[:40]!r}"
-            yield option, f"{which} is not among those that only concern the server"
+            yield option, f"{which} is not one of the mount options that affect only the server"
         elif name == "sec" and "krb5" in value:
             yield option, "Kerberos uses the node's own credentials"
         follows_password |= name.startswith("pass")
@@ -251,9 +251,9 @@ def server(host: str, volume: Volume, scene: Scene) -> Objections:
     bare = host.strip("[]")
     # It becomes a part of the options, and of the device's path.
     if any(server_problems("", f"[{bare}]" if ":" in bare else host)):
-        yield host, "other text than a host name or an IP address can add options of the mount"
+        yield host, "anything but a host name or an IP address can inject mount options"
     elif is_of_node(scene.state, host):
-        yield host, f"{host} leads to a node itself or to its link"
+        yield host, f"{host} resolves to a node or a link-local address"
 
 
 def exported_path(path: str, volume: Volume, scene: Scene) -> Objections:
@@ -286,10 +286,10 @@ def node_directory(path: str, owner: object, scene: Scene) -> Objections:
 
 def s3_credentials(bucket: str, target: S3Target, scene: Scene) -> Objections:
     if target.access_key_id is None:
-        yield bucket, "without access_key_id, requests have the node's own credentials"
+        yield bucket, "without access_key_id, requests use the node's own credentials"
 
 
 def s3_endpoint(url: str, owner: object, scene: Scene) -> Objections:
     host = urlsplit(url).hostname or ""
     if is_of_node(scene.state, host):
-        yield url, f"{host} leads to a node itself or to its link"
+        yield url, f"{host} resolves to a node or a link-local address"

@@ -38,7 +38,7 @@ def list_wants(state: State, stack: str, wanted: Wanted) -> list[str]:
         ports += [f"a free port for {port.container_port}" for port in wanted.unnumbered_ports.get(name, ())]
         if ports:
             shown = ", ".join(ports[:10]) + (f" and {len(ports) - 10} more" if ports[10:] else "")
-            found.append(f"{name} wants ports of the machines, which are open without HTTPS: {shown}.")
+            found.append(f"{name} wants host ports, which are open without HTTPS: {shown}.")
     for name, volume in wanted.volumes.items():
         if volume.type != "local":
             found.append(f"Volume {name} wants {volume.path or volume.server} ({volume.type}), outside the cluster.")

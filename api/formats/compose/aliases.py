@@ -23,7 +23,7 @@ def map_aliases(services: Mapping[str, ComposeService], notes: list[Note]) -> di
         if name in taken or service not in services:
             continue
         if re.fullmatch(NAME_PATTERN, name) is None:
-            notes.append(Note(place, f"ignored as a name for other services: {alias!r} is none in the cluster"))
+            notes.append(Note(place, f"ignored as a name for other services: {alias!r} is not a valid service name"))
         elif name not in found.setdefault(service, []):
             found[service].append(name)
     return found

@@ -248,7 +248,7 @@ async def _reinterpolate(
         )
     if found is None:
         nothing = Wanted(apps={}, volumes={}, secrets={}, configs={}, unsized=frozenset(), notes=())
-        reason = "the cluster cannot read the stack's files again; --service sets a variable at once"
+        reason = "the cluster cannot read the stack's files again; --service sets a variable immediately"
         return nothing, nothing, [f"the stack variables take effect at the next deploy, because {reason}"]
     decrypted, _ = await separate_decrypted(call, stack, found.new, None, [])
     others, sides = list_other_secret_variables(call, stack), []

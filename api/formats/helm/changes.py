@@ -480,7 +480,7 @@ class Change:
                     find_or_make_key(map_namespaces(before, table), self.namespace, each.name)
                 )
                 if row is not None and (release is None or not belongs_to(row, release)):
-                    yield f"{each.kind} {each.name}: not of this release; its earlier value is version {row.version}"
+                    yield f"{each.kind} {each.name}: not from this release; its earlier value is version {row.version}"
 
     def _list_owned(self) -> Wanted:
         """Return the apps and jobs that have the label of the release."""

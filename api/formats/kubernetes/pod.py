@@ -503,7 +503,7 @@ class PodMapping:
             message = "without runAsUser the container runs as root, not as the image's user"
             self._note(f"{place}.runAsGroup", message)
         elif non_root and not user:
-            self._note(f"{place}.runAsNonRoot", "not enforced: set runAsUser to another user than 0")
+            self._note(f"{place}.runAsNonRoot", "not enforced: set runAsUser to a user other than 0")
         capabilities = own.capabilities
         names = str(user) if user is not None else "0" if group is not None else None
         return _drop_unset(

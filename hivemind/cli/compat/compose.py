@@ -38,7 +38,7 @@ _OF_ALL_OR_SOME = {"kill": "stop", "restart": "restart", "start": "start", "stop
 _ANSWERS = {
     "build": "`hivemind stack deploy --build` builds the images, and runs them",
     "pull": "nodes pull the images that containers need; `hivemind image pull NAME` pulls one now",
-    "push": "`hivemind image push NAME` gives an image to the cluster",
+    "push": "`hivemind image push NAME` uploads an image to the cluster",
     "rm": "`hivemind rm -n {stack} SERVICE` deletes a service",
 }
 

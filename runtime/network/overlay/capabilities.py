@@ -39,6 +39,6 @@ def _ipvs() -> Capability:
     release = os.uname().release
     lists = [_MODULES / release / name for name in ("modules.builtin", "modules.dep")]
     if _IPVS.exists() or any("/ip_vs.ko" in path.read_text() for path in lists if path.is_file()):
-        return Capability("ipvs", True, "there, and not used: virtual addresses are balanced by nftables")
+        return Capability("ipvs", True, "available, but not used: virtual addresses are balanced by nftables")
     detail = f"the kernel {release} has no IPVS; it is not needed: virtual addresses are balanced by nftables"
     return Capability("ipvs", False, detail)

@@ -51,7 +51,7 @@ def test_the_order_of_a_file_and_what_else_is_in_it_do_not_matter() -> None:
         (LEAF.pem, LEAF.key_pem(b"secret"), "key: the private key has a passphrase: remove it"),
         (LEAF.pem, LEAF.key_pem()[:60] + LEAF.key_pem()[70:], "key: the private key is damaged"),
         (LEAF.pem, LEAF.key_pem(), "certificate: the intermediate certificate 'middle' is missing: add it"),
-        (LEAF.pem + TWIN.pem, LEAF.key_pem(), "certificate: the certificate of 'middle' in it has not signed"),
+        (LEAF.pem + TWIN.pem, LEAF.key_pem(), "certificate: certificate 'middle' in it has not signed"),
         (MIDDLE.pem, MIDDLE.key_pem(), "certificate: expected a subject alternative name: browsers ignore"),
     ],
 )  # fmt: skip

@@ -46,7 +46,7 @@ def test_the_first_founds_with_a_majority_and_all_join_a_member(own, answers, ex
         (A, {B: AWAY, C: AWAY}, ["1 of 3", "needs 2", "b:1", "c:1", "connection refused"]),
         (B, {A: AWAY, C: HERE}, ["a:1 bootstraps", "connection refused"]),
         (B, {A: Differs("cluster_secret"), C: HERE}, ["a:1 bootstraps", "a:1 has another cluster_secret"]),
-        (None, {A: HERE, B: HERE, C: HERE}, ["none of join is this machine"]),
+        (None, {A: HERE, B: HERE, C: HERE}, ["this machine is not listed in join"]),
     ],
 )
 def test_the_reason_for_waiting_names_the_machines(own, answers, words) -> None:

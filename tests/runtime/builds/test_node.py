@@ -84,7 +84,7 @@ async def test_steps_are_ended_that_need_more_memory_than_they_may_have(
         builder = NodeBuilder("n1", *parts, lambda _: _LIMITS, most_s=200.0)
         await builder.build(BuildRequest(namespace="default", images=["large:1"]), _context(steps), emit)
     assert "exit code 137: it was killed" in events[-1].error, events
-    assert not any("no limits" in event.log for event in events)
+    assert not any("no CPU and memory limits" in event.log for event in events)
 
 
 async def test_builds_that_hang_or_fill_a_disk_are_ended(docker_host: str, tmp_path: Path) -> None:

@@ -226,7 +226,7 @@ def test_where_the_status_of_a_commit_is_set(kind: Any, repository: str, api_url
 @pytest.mark.parametrize(
     ("url", "token", "expected"),
     [
-        ("https://git..invalid/hook", "a", "this cannot be the name of a host"),
+        ("https://git..invalid/hook", "a", "this is not a valid host name"),
         ("http://127.0.0.1:1/hook", "t\N{LATIN SMALL LETTER O WITH DIAERESIS}ken", "can't encode character"),
     ],
 )

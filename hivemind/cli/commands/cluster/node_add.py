@@ -20,7 +20,7 @@ _LIFETIME = "1h"
 _JOINS_WITHIN_S = 60.0
 _CHECKS = """\
 [ "$(id -u)" -eq 0 ] || { echo 'error: expected root: log in as root, or use --sudo' >&2; exit 1; }
-[ ! -e /var/lib/hivemind/identity ] || { echo 'error: this machine is a node already' >&2; exit 1; }
+[ ! -e /var/lib/hivemind/identity ] || { echo 'error: this machine is already a node' >&2; exit 1; }
 """
 
 

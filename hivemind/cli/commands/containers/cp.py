@@ -159,7 +159,7 @@ async def _copy_out(client: Client, source: _Remote, target: str, options: _Opti
 
     if target == "-":
         if sys.stdout.isatty():
-            raise click.UsageError("an archive is not for a terminal: redirect it, or name a file")
+            raise click.UsageError("cannot write an archive to a terminal: redirect it, or name a file")
         async with client.read_files(source.container, source.path, container=options.container) as pieces:
             async for piece in pieces:
                 await trio.to_thread.run_sync(sys.stdout.buffer.write, piece)

@@ -75,7 +75,7 @@ def _read_body(file: IO[bytes], size: int, name: str) -> Iterator[bytes]:
     left = size
     while left:
         if not (data := file.read(min(PIECE_BYTES, left))):
-            raise OSError(f"{name} became shorter while it was read")
+            raise OSError(f"{name} was truncated while it was read")
         left -= len(data)
         yield data
     yield b"\0" * (-size % tarfile.BLOCKSIZE)

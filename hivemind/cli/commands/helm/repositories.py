@@ -212,7 +212,7 @@ def _save(archive: bytes, folder: Path) -> Path:
 def _check_file_name(text: str) -> str:
     """Refuse a text of Chart.yaml that would lead out of the folder. Raises click.UsageError."""
     if "/" in text or "\0" in text or text in (".", ".."):
-        raise click.UsageError(f"Chart.yaml: expected a name and a version that are no path, got {text!r}")
+        raise click.UsageError(f"Chart.yaml: expected a name and a version without path separators, got {text!r}")
     return text
 
 

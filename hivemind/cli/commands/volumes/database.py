@@ -330,7 +330,9 @@ async def _follow_upgrade(client: Client, name: str, upgrade_id: str, warned: se
         found = (await client.get(f"/databases/{path_part(name)}"))["upgrade"]
         if found is None or found["id"] != upgrade_id:
             if seen:
-                raise click.ClickException(f"another upgrade of {name} has started, so the result of this one is gone")
+                raise click.ClickException(
+                    f"another upgrade of {name} has started, so the result of this one is no longer available"
+                )
             return False  # This node has not applied its beginning yet.
         for text in found.get("warnings", ()):
             if text not in warned:
