@@ -19,7 +19,7 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.mounts import DataMount
 from consensus.model.namespace import short
 from consensus.model.stack_checkpoint import ReplacedObjects
-from consensus.model.stack_deploy import StackDeploy
+from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.model.stack_state import CurrentDeploy
 from consensus.queries import data_uses
 from consensus.queries.endings import is_stopped, was_one_shot
@@ -125,11 +125,14 @@ def keep_rotations(
 
     The services that it did not change are not rolled back, and have these versions too.
     """
+    previous = [row for row in list_deploys(state, stack) if row.number < undone.number]
+    # What a superseded deploy has stored is no rotation.
+    earlier = _collect_versions(previous)
+    if previous and previous[-1].status is StackDeployStatus.SUPERSEDED:
+        replaced = _complete_rotations(replaced, earlier)
     running = (as_request(state, find_coming_spec(state, app)) for app in list_rows(state, "apps", stack))
     followed = {(table, mount.name) for table, mount in _list_mounts(running) if mount.version is None}
     unchanged = _collect_versions([undone])
-    # What a superseded deploy has stored is no rotation.
-    earlier = _collect_versions(row for row in list_deploys(state, stack) if row.number < undone.number)
 
     def renew(table: str, mount: DataMount) -> DataMount:
         if mount.is_fixed or mount.on_change == "none" or (table, mount.name) not in followed:
@@ -139,6 +142,22 @@ def keep_rotations(
             return mount
         is_kept = (table, mount.name, mount.used_version) in unchanged
         return replace(mount, version=None, skipped=0, pinned=row.version) if is_kept else mount
+
+    apps = {name: spec and data_uses.map_data_mounts(spec, renew) for name, spec in replaced.apps.items()}
+    return replace(replaced, apps=apps)
+
+
+def _complete_rotations(replaced: ReplacedObjects, deployed: Collection[tuple[str, str, int]]) -> ReplacedObjects:
+    """Give all apps of a target that two deploys have recorded the versions that a rotation between them gave some."""
+    mounts = _list_mounts(spec for spec in replaced.apps.values() if spec is not None)
+    used = {(table, mount.name, mount.used_version) for table, mount in mounts if not mount.is_fixed}
+    rotated = {(table, name): version for table, name, version in sorted(used.difference(deployed))}
+
+    def renew(table: str, mount: DataMount) -> DataMount:
+        version = rotated.get((table, mount.name), 0)
+        if mount.is_fixed or mount.on_change == "none" or version <= mount.used_version:
+            return mount
+        return replace(mount, version=None, skipped=0, pinned=version)
 
     apps = {name: spec and data_uses.map_data_mounts(spec, renew) for name, spec in replaced.apps.items()}
     return replace(replaced, apps=apps)
