@@ -15,7 +15,8 @@ from api.deploy_engine.wanted import Wanted
 from consensus.apply.naming import as_written
 from consensus.apply.stack_objects import list_rows
 from consensus.apply.stack_rollouts import find_coming_spec
-from consensus.model.app_spec import AppSpec
+from consensus.model.app import App
+from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.mounts import DataMount
 from consensus.model.namespace import short
 from consensus.model.stack_checkpoint import ReplacedObjects
@@ -23,8 +24,9 @@ from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.model.stack_state import CurrentDeploy
 from consensus.queries import data_uses
 from consensus.queries.endings import is_stopped, was_one_shot
+from consensus.queries.migrations import is_migration
 from consensus.queries.stack_deploys import find_row, list_deploys
-from consensus.queries.stack_state import has_completed, has_succeeded
+from consensus.queries.stack_state import find_current_deploy, has_completed, has_succeeded
 from consensus.store.state import State
 
 T = TypeVar("T")
@@ -85,6 +87,10 @@ def plan_rollback(
             if old is not None and name not in completed:
                 # Without a recorded success, the old version would run again, on a schema that it does not know.
                 del apps[name]
+        elif not is_requested and old is not None and STACK_LABEL in old.labels and _is_unproven_migration(state, app):
+            # Otherwise the rejected version would run when it gets a node, or at the next start.
+            warnings.append(f"{name} is deleted, because only failed deploys have had it")
+            apps[name] = None
         elif not is_requested and old is not None and was_one_shot(state, app):
             del apps[name]
         elif not is_requested and name in replaced.down:
@@ -102,6 +108,12 @@ def plan_rollback(
     objects = replace(replaced, apps=apps, jobs=jobs)
     plan = plan_objects(state, stack, objects, pins=True, unsized=unsized, completed=completed)
     return plan, [*warnings, *plan.warnings]
+
+
+def _is_unproven_migration(state: State, app: App) -> bool:
+    """Return whether the app is a migration that the stack's last successful deploy did not have."""
+    current = find_current_deploy(state, app.spec.namespace)
+    return current is not None and short(app.name) not in current.objects.apps and is_migration(state, app)
 
 
 def omit_stops(state: State, stack: str, replaced: ReplacedObjects) -> ReplacedObjects:
