@@ -20,6 +20,7 @@ from consensus.model.run import JobRunStatus
 from consensus.model.stack_deploy import ObjectChange, StackDeploy, StackDeployStatus
 from consensus.model.strategy import RollingUpdate
 from consensus.model.task import Task, TaskState
+from consensus.model.wait import AwaitsApps
 from consensus.queries.deadline import find_deadline_s, find_patience_s
 from consensus.queries.drain import map_staying
 from consensus.queries.endings import describe_failed_dependency, find_failed_dependency, has_ended, was_one_shot
@@ -220,6 +221,8 @@ def _apply_deadline(
 
 def _is_excused(state: State, task: Task) -> bool:
     """Return whether a replica waits for something that has its own deadline, or pulls its image."""
+    if isinstance(task.wait, AwaitsApps) and any(each.name not in state.apps for each in task.wait.apps):
+        return False
     is_preparing = task.status.state < TaskState.RUNNING and not task.status.unexpected_restarts
     return task.wait is not None or (is_preparing and _is_on_live_node(state, task))
 
