@@ -22,7 +22,7 @@ from consensus.model.stack_deploy import DeployFailure, StackDeploy, StackDeploy
 from consensus.queries.copy_records import is_member
 from consensus.queries.deploy_points import advise_data_rollback
 from consensus.queries.deploy_progress import ServiceProgress, observe_services
-from consensus.queries.endings import is_stopped
+from consensus.queries.endings import is_stopped, list_awaited_apps
 from consensus.queries.restores import explain_restoring
 from consensus.queries.stack_deploys import find_checkpoint, find_row, is_migration, list_deploys, list_replicas
 from consensus.queries.volume_groups import find_group
@@ -64,7 +64,8 @@ def decide(state: State, row: StackDeploy, now_s: float, watch_s: float) -> Deci
         return _when_unblocked(state, row, Step.ROLL_BACK)
     services = observe_services(state, row, now_s, watch_s)
     failed = [each for each in services if each.state == "failed"]
-    open_ones = [each.due_at_s for each in services if each.state in ("waiting", "paused")]
+    unfinished = (each for each in services if each.state in ("waiting", "paused"))
+    open_ones = [each.due_at_s for each in unfinished if not _awaits_failed(state, row, each, failed)]
     wait = Wait(min(open_ones)) if open_ones else None
     if row.status is StackDeployStatus.ROLLING_BACK:
         return _fail_rollback(state, row, failed) if failed else wait or _advance(row, StackDeployStatus.ROLLED_BACK)
@@ -77,6 +78,15 @@ def decide(state: State, row: StackDeploy, now_s: float, watch_s: float) -> Deci
     if row.has_deferred_changes:
         return _when_unblocked(state, row, Step.FINISH)
     return _advance(row, StackDeployStatus.SUCCEEDED)
+
+
+def _awaits_failed(state: State, row: StackDeploy, service: ServiceProgress, failed: Sequence[ServiceProgress]) -> bool:
+    """Return whether a service waits for a failed one. Without a rollout, no deadline would end that wait."""
+    app = find_row(state, "apps", row.stack, service.name) if failed and service.kind == "app" else None
+    if app is None or app.rollout or service.due_at_s < math.inf:
+        return False
+    awaited = {short(each.name) for each in list_awaited_apps(state, app, app.revision)}
+    return any(each.name in awaited for each in failed)
 
 
 def _decide_adoption(state: State, row: StackDeploy, adoption: Adoption, now_s: float, watch_s: float) -> Decision:
