@@ -24,8 +24,7 @@ from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.model.stack_state import CurrentDeploy
 from consensus.queries import data_uses
 from consensus.queries.endings import is_stopped, was_one_shot
-from consensus.queries.migrations import is_migration
-from consensus.queries.stack_deploys import find_row, list_deploys
+from consensus.queries.stack_deploys import find_row, is_migration, list_deploys
 from consensus.queries.stack_state import find_current_deploy, has_completed, has_succeeded
 from consensus.store.state import State
 
