@@ -33,6 +33,7 @@ from consensus.queries.claims import (
 from consensus.queries.copy_records import find_live_copy, is_away
 from consensus.queries.reboots import find_running_reboot
 from consensus.queries.stack_deploys import is_migration, list_replicas
+from consensus.queries.stop_order import may_run
 from consensus.queries.volume_groups import list_group_tasks, list_placed_users
 from consensus.queries.writers import awaits_end_of
 from consensus.store import lookups
@@ -262,9 +263,18 @@ def is_migration_task(state: State, task: Task) -> bool:
 def find_task_conflict(state: State, task: Task) -> Claim | None:
     """Return what keeps a migration or a hook from getting a node; None for other tasks."""
     stack = state.specs[task.app, task.revision].namespace
-    if not is_migration_task(state, task) or find_conflict(state, Step.MIGRATION, stack) is None:
+    if not is_migration_task(state, task):
+        return None
+    if state.feature_level >= OPERATIONS and not task.run and _has_stopping_run(state, task.app):
+        return Claim(activity=Activity.MIGRATION, id=task.app, stack=stack, title="its previous run to stop")
+    if find_conflict(state, Step.MIGRATION, stack) is None:
         return None
     claims = list_conflicts(state, Step.MIGRATION, stack, Scope(volumes=list_migration_volumes(state, task)))
     # A database that loads a restore's dump may depend on a one-shot, which the restore runs.
     own = () if restores.is_task_held(state, task) else (Activity.RESTORE_SWAP, Activity.RESTORE_INCOMPLETE)
     return next((each for each in claims if each.activity not in own), None)
+
+
+def _has_stopping_run(state: State, app: str) -> bool:
+    """A stopped migration keeps working during its grace period, and until its dependents have stopped."""
+    return any(not task.wanted and may_run(state, task) for task in state.list_app_tasks(app))
