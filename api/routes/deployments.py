@@ -239,7 +239,7 @@ async def revert(call: Call) -> Response:
     if body.strategy is not None:
         refuse_problems((f"strategy.{name}", expected) for name, expected in body.strategy.problems())
     if isinstance(body.strategy, ABTesting):
-        raise InvalidRequest(f"strategy: expected a strategy other than ab-testing: {ONE_TEST}")
+        raise InvalidRequest(f"strategy: expected another than ab-testing: {ONE_TEST}")
     number = body.to if body.to is not None else app.history[-1].number - 1
     entry = next((entry for entry in app.history if entry.number == number), None)
     if entry is None and body.to is None and len(app.history) < 2:

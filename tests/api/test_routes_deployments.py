@@ -156,9 +156,7 @@ async def test_an_update_or_rollback_to_one_image_cannot_be_an_ab_test(admin: An
     """It would deploy the images of the variants instead."""
     await world.deploy("web")
     strategy = {"type": "ab-testing", "variants": [{"image": "a", "percentage": 50}]}
-    expected = (
-        "expected a strategy other than ab-testing: a test names its own images, so POST /deployments begins each"
-    )
+    expected = "expected another than ab-testing: a test names its own images, so POST /deployments begins each"
     body = {"name": "web", "image": "nginx:2", "update_strategy": strategy}
     status, error = await admin.send("PUT", "/apps/web", body)
     assert (status, error["message"]) == (400, f"update_strategy: {expected}")
