@@ -77,7 +77,6 @@ STANDARD = {
     "has power over nodes": "has node access",
     "has power over its node": "has node access",
     "a volume has got a group meanwhile": "a volume was added to a group meanwhile",
-    "is published in another namespace already": "is already published in another namespace",
     "the stack got another owner before": "the stack's owner changed before",
     "was given to another node": "was assigned to another node",
     "was given up, and will be tried again": "failed, and will be retried",
