@@ -15,7 +15,7 @@ from urllib.parse import parse_qs
 
 
 class StrictStore:
-    """A WSGI application, served at `url`. `parts` has the sizes of all uploaded parts.
+    """A WSGI application, served at `url`. `parts` has the numbers and sizes of all uploaded parts.
 
     With `path_error`, it answers with this code unless the bucket is in the host name, below ``s3.test``.
     """
@@ -27,7 +27,7 @@ class StrictStore:
         self.may_list_uploads = True
         self.deletes_batches = True
         self.deletions = 0
-        self.parts: list[int] = []
+        self.parts: list[tuple[int, int]] = []
         self.url = ""
         self.path_error = ""
 
@@ -58,7 +58,7 @@ class StrictStore:
                 return 400, "InvalidRequest", "Content-MD5 OR x-amz-checksum- HTTP header is required"
             if upload:
                 self._sizes.setdefault(upload, {})[int(query["partNumber"])] = len(body)
-                self.parts.append(len(body))
+                self.parts.append((int(query["partNumber"]), len(body)))
         self.deletions += method == "DELETE" or "delete" in query
         if "delete" in query and not self.deletes_batches:
             return 501, "NotImplemented", "A header or query you provided requested a function that is not implemented."

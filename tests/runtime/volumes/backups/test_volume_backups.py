@@ -403,7 +403,8 @@ async def test_stores_with_stricter_rules_than_moto(
     killed = BackupResult(number=2, node_id="n1", started_at_s=run(2).started_at_s, ended_at_s=0, error="node lost")
     large = await node.backups.make(replace(schedule, last=killed), run(3))
     assert await _uploads(store) == []
-    assert strict_s3.parts == [256 << 10] * 3 + [large.size_bytes - (768 << 10)]
+    # Parts are sent concurrently, so only their numbers give the order.
+    assert [size for _, size in sorted(strict_s3.parts)] == [256 << 10] * 3 + [large.size_bytes - (768 << 10)]
 
     strict_s3.may_list_uploads = False
     await node.backups.make(schedule, run(4))
