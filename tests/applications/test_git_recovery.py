@@ -96,8 +96,11 @@ def test_domain_secret_and_commit_survive_pushes_a_failed_migration_and_the_loss
         restore_on_empty_host(platform, [guestbook], *kept)
         guestbook.check_data()
         guestbook.run_journey()
-        stack = joe.read("stack", "info", STACK)
-        assert (stack["source"]["commit_hash"], stack["summary"]["status"]) == (good, "running")
+        # The git server is off, which shows after three polls. A failed service or deploy would take precedence.
+        wait_until(
+            lambda: platform.get(f"/stacks/{STACK}")["summary"]["status"] == "unreadable", WAIT_S, "the polls", poll_s=1
+        )
+        assert joe.read("stack", "info", STACK)["source"]["commit_hash"] == good
         assert platform.list_running_releases() == {2}
         assert key in joe.run("exec", f"{STACK}/web", "--", "sh", "-c", "echo $SECRET_KEY")
         assert key not in json.dumps(joe.read("env", "ls", "--stack", STACK))
