@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import errno
 import os
-import subprocess
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack
@@ -71,24 +70,11 @@ def replace_kernel(stack: ExitStack, loop: LockstepLoop, get_engine: Callable[[]
     patch.setattr(fence_parts, "reset_connections", reset_connections)
     for name in ("fsync", "fdatasync", "sync"):
         patch.setattr(os, name, sync)
-    patch.setattr(trio, "run_process", _run_in_one_step)
     replace_haproxy(patch)
     _replace_clocks(patch, loop)
     _fix_metrics(patch)
     _sort_directories(patch)
     _guard_backup_targets(patch)
-
-
-async def _run_in_one_step(
-    command: Sequence[str], *, stdin: bytes | int = b"", check: bool = True, **options: Any
-) -> subprocess.CompletedProcess[bytes]:
-    """Block the loop for a real program. Its pipes would wake their tasks in an order that no seed controls."""
-    await trio.lowlevel.checkpoint()
-    options["input" if isinstance(stdin, bytes) else "stdin"] = stdin
-    for stream in ("stdout", "stderr"):
-        if options.pop(f"capture_{stream}", False):
-            options[stream] = subprocess.PIPE
-    return subprocess.run(command, check=check, **options)  # noqa: ASYNC221
 
 
 def _replace_clocks(patch: pytest.MonkeyPatch, loop: LockstepLoop) -> None:

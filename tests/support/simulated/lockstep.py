@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import contextvars
 import hashlib
+import subprocess
 import threading
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
@@ -138,6 +139,21 @@ class LockstepLoop(SimulatedLoop):
         # A transfer's thread polls its socket for a while, before it leaves the waiting to the loop.
         patch.setattr(bulk, "_is_ready", lambda waits: False)
         patch.setattr(transport, "sleep", lambda seconds: time.sleep(seconds))
+
+    def _replace_processes(self, patch: pytest.MonkeyPatch) -> None:
+        patch.setattr(trio, "run_process", _run_in_one_step)
+
+
+async def _run_in_one_step(
+    command: Sequence[str], *, stdin: bytes | int = b"", check: bool = True, **options: Any
+) -> subprocess.CompletedProcess[bytes]:
+    """Block the loop for a real program. Its pipes would wake their tasks in an order that no seed controls."""
+    await trio.lowlevel.checkpoint()
+    options["input" if isinstance(stdin, bytes) else "stdin"] = stdin
+    for stream in ("stdout", "stderr"):
+        if options.pop(f"capture_{stream}", False):
+            options[stream] = subprocess.PIPE
+    return subprocess.run(command, check=check, **options)  # noqa: ASYNC221
 
 
 async def _sleep_shielded(seconds: float) -> None:

@@ -203,6 +203,9 @@ class SimulatedLoop:
         patch.setattr(trio.to_thread, "run_sync", run_worker)
         patch.setattr(trio.from_thread, "run", call_back)
 
+    def _replace_processes(self, patch: pytest.MonkeyPatch) -> None:
+        patch.setattr(trio, "run_process", partial(self._work, trio.run_process))
+
     def _replace_sleep(self, patch: pytest.MonkeyPatch) -> None:
         sleep = trio.sleep
 
@@ -320,7 +323,7 @@ def open_loop(
         for module in (trio._path, anyio_backend):
             patch.setattr(module, "run_sync", trio.to_thread.run_sync)
         loop._replace_sleep(patch)
-        patch.setattr(trio, "run_process", partial(loop._work, trio.run_process))
+        loop._replace_processes(patch)
         loop._simulate_waits(patch, addresses)
         try:
             yield loop
