@@ -14,6 +14,7 @@ from runtime.volumes.pool import btrfs, image, loop
 from runtime.volumes.pool.growth import Growth
 from runtime.volumes.pool.pool import StoragePool
 from tests.support.reaper import reap_after_exit
+from tests.support.waiting import wait_until
 
 MIB = 1 << 20
 SMALL = Growth(headroom_bytes=64 * MIB, reserve_bytes=64 * MIB, max_bytes=1024 * MIB)
@@ -78,7 +79,13 @@ class PoolMaker:
 
 def unmount_pool(directory: Path) -> None:
     """Unmount the pool in `directory` with all of its writes, so that its file can be copied or replaced."""
-    subprocess.run(["umount", StoragePool(directory).root], check=True)
+    pool = StoragePool(directory)
+    subprocess.run(["umount", pool.root], check=True)
+    # Each mount namespace that another test has created meanwhile has a copy of the mount, which keeps the file system
+    # and its cache alive. Removing the mount point detaches those copies.
+    pool.root.rmdir()
+    pool.root.mkdir()
+    wait_until(lambda: loop.find_device(pool.file) is None, 60, f"the release of {pool.file}")
 
 
 def damage_block(pool: StoragePool, *contents: bytes) -> None:

@@ -55,11 +55,6 @@ def mount(file: Path, target: Path) -> None:
         _run("mount", "-t", "btrfs", "-o", MOUNT_OPTIONS, str(device), str(target))
 
 
-def unmount(target: Path) -> None:
-    """Unmount the file at `target`. Its loop device is released with its last mount."""
-    _run("umount", str(target))
-
-
 def grow(file: Path, target: Path, size_bytes: int) -> None:
     """Grow the file, which is mounted at `target`, to at least `size_bytes`, and fill its holes.
 

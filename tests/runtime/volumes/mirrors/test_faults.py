@@ -22,7 +22,7 @@ from runtime.volumes.mirrors.wire import SERVICE, Follow, Reply, Wire
 from runtime.volumes.pool import btrfs
 from tests.runtime.peer_net import FakeStream
 from tests.runtime.volumes.mirrors.machines import PATIENCE_S, open_site, read_tree, until
-from tests.support.pools import SMALL
+from tests.support.pools import SMALL, unmount_pool
 
 MIB = 1 << 20
 FIXED = replace(SMALL, max_bytes=256 * MIB)
@@ -124,7 +124,7 @@ async def test_a_power_cut_after_any_step_leaves_one_whole_round(tmp_path, btrfs
         await trio.run_process(["cp", "--sparse=always", disks[1], early])
         for disk in [*disks, early]:
             await b.stop()
-            await trio.run_process(["umount", b.root])
+            unmount_pool(b.host.pool.directory)
             os.replace(disk, b.host.pool.file)
             await b.start()
             found.append([old, new].index(await read_reported(b)))

@@ -16,7 +16,7 @@ from runtime.volumes.pool import btrfs, image, place, support
 from runtime.volumes.pool import pool as pool_module
 from runtime.volumes.pool.growth import Growth
 from runtime.volumes.pool.pool import PoolUnavailable, StoragePool
-from tests.support.pools import MIB, SMALL
+from tests.support.pools import MIB, SMALL, unmount_pool
 from tests.support.small_disk import small_disk
 
 sizes = st.integers(0, 1 << 26).map(lambda mib: mib * MIB)
@@ -70,7 +70,7 @@ async def test_on_btrfs_the_pool_is_a_directory(btrfs_pool):
 async def test_a_running_pool_grows_with_its_data_fills_holes_and_returns_after_an_unmount(btrfs_pool, monkeypatch):
     monkeypatch.setattr(pool_module, "CHECK_S", 0.02)
     earlier = await btrfs_pool()
-    image.unmount(earlier.root)
+    unmount_pool(earlier.directory)
     await trio.run_process(["fallocate", "--dig-holes", earlier.file])
     os.truncate(earlier.file, earlier.file.stat().st_size + 32 * MIB)
     assert image.has_holes(earlier.file)
@@ -119,7 +119,7 @@ async def test_a_node_without_a_pool_can_have_one_again_when_the_cause_is_gone(b
 
 async def test_an_existing_pool_opens_without_the_programs_of_btrfs(btrfs_pool, monkeypatch):
     earlier = await btrfs_pool()
-    image.unmount(earlier.root)
+    unmount_pool(earlier.directory)
     monkeypatch.setattr(image, "MKFS", "removed")
     pool = StoragePool(earlier.directory, growth=SMALL)
     await pool.open()

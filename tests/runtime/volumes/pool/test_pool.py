@@ -3,6 +3,7 @@
 import errno
 import os
 import shutil
+import subprocess
 from types import SimpleNamespace
 
 import pytest
@@ -12,14 +13,19 @@ from runtime.node import disks
 from runtime.node.disks import Disk
 from runtime.volumes.pool import btrfs, image, loop
 from runtime.volumes.pool.pool import StoragePool
-from tests.support.pools import MIB, SMALL
+from tests.support.pools import MIB, SMALL, unmount_pool
 
 
 async def test_a_pool_is_mounted_again_with_its_data_and_without_its_temporary_files(btrfs_pool):
     pool = await btrfs_pool()
     (pool.root / "volumes/file").write_text("data")
     btrfs.create_subvolume(pool.root / "tmp/half")
-    image.unmount(pool.root)
+    # Other tests create mount namespaces at any time. Their copy of the mount must not keep the file system alive.
+    argv = ["unshare", "--mount", "sh", "-c", "echo; exec cat"]
+    with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as other:  # noqa: ASYNC220
+        other.stdout.readline()
+        unmount_pool(pool.directory)
+        assert loop.find_device(pool.file) is None
 
     await StoragePool(pool.directory, growth=SMALL).open()
 

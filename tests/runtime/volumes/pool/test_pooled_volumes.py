@@ -16,12 +16,12 @@ from consensus.queries.copy_records import find_live_copy
 from hivemind.node.volume_watch import plan
 from runtime.engine.base import ContainerSpec, Mount
 from runtime.engine.errors import EngineError, PathNotFound
-from runtime.volumes.pool import btrfs, image, quotas
+from runtime.volumes.pool import btrfs, quotas
 from runtime.volumes.pool.pool import StoragePool
 from runtime.volumes.results import VolumeBusy, VolumeNotHere, VolumeStorageFull
 from runtime.volumes.space import VolumeSpace
 from tests.runtime.volumes.hosts import Host, World
-from tests.support.pools import MIB, SMALL
+from tests.support.pools import MIB, SMALL, unmount_pool
 from tests.support.waiting import wait_until
 
 
@@ -82,7 +82,7 @@ async def test_data_survives_a_reboot_and_the_loss_of_the_engine_and_goes_only_b
     subvolume = await host.mount("data")
     assert btrfs.is_subvolume(subvolume)
 
-    image.unmount(host.pool.root)
+    unmount_pool(host.pool.directory)
     shutil.rmtree(host.disk)
     host = world.bring_back(host)
     await host.clean()
@@ -103,7 +103,7 @@ async def test_missing_data_is_never_replaced_by_an_empty_volume(world, host, lo
     await host.write("data", "row")
     subvolume = await host.mount("data")
     if lost == "pool":
-        image.unmount(host.pool.root)
+        unmount_pool(host.pool.directory)
         host.pool.file.unlink()
     else:
         shutil.rmtree(subvolume if lost == "subvolume" else subvolume.parent)
@@ -124,7 +124,7 @@ async def test_a_pool_that_cannot_be_mounted_stops_only_its_volumes_and_changes_
         await host.write(name, "row")
     await host.write("plain", "row")
     world.feed.accepted(c.DeleteVolume("old"))
-    image.unmount(host.pool.root)
+    unmount_pool(host.pool.directory)
     aside = host.pool.file.rename(host.pool.file.with_name("aside"))
     host.pool.file.write_bytes(bytes(MIB))
 
@@ -147,7 +147,7 @@ async def test_a_volume_follows_its_data_directory_and_is_not_hidden_by_one_of_t
     create(world)
     await host.write("data", "row")
     name = (await host.mount("data")).parent.name
-    image.unmount(host.pool.root)
+    unmount_pool(host.pool.directory)
     moved = host.pool.directory.rename(btrfs_pool.closed().directory)
     host = Host(world, "a", host.disk, StoragePool(moved, growth=SMALL))
     subvolume = await host.mount("data")
