@@ -106,7 +106,7 @@ def test_a_node_is_lost(tmp_path: Path) -> None:
         # Who takes the path for databases without an archive is told of it, and gets the rest.
         count = take_orders(shop)
         with without_its_node(shop):
-            steps = read_guide("volume-backups", "The running database loads the dump", "Check the data before")
+            steps = read_guide("database-dumps", "The running database loads the dump", "Check the data before")
             start = "hivemind start web -n shop"
             printed = follow(shop, steps)
             assert shop.count_orders() == 20

@@ -140,7 +140,7 @@ def test_a_database_is_backed_up_lost_and_restored(site: Site, tmp_path: Path) -
     with serve_s3(site.cluster.lab.place.observer) as store:
         # The address is in a file, because the reader types no URL that is not on loopback.
         (file := tmp_path / "store").write_text(store)
-        example = Example(site, "volume-backups", tmp_path, {"https://s3.example.com": f"$(cat {file})"})
+        example = Example(site, "database-dumps", tmp_path, {"https://s3.example.com": f"$(cat {file})"})
         example.follow(3, "echo secret > key.txt")
         query(site, "INSERT INTO orders VALUES (1043)")
         site.cut_power(3)

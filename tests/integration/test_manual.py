@@ -43,6 +43,10 @@ GIVEN = {
         mkdir -p configs
         echo '{apiVersion: v1, kind: ConfigMap, metadata: {name: page}, data: {title: Shop}}' > configs/page.yaml
     """,
+    "database-dumps": """
+        hivemind run --name db -n shop -v data:/data hivemind/whoami
+        hivemind volume backup-schedule create nightly -n shop --volume data --schedule "0 3 * * *" --directory "$PWD"
+    """,
     "machines": "hivemind run --name db -n shop hivemind/whoami",
     "owners": "hivemind pipeline create web --repository https://git.invalid/ann/web",
     "secrets": "echo DEBUG=1 > .env; echo 'local all all trust' > pg_hba.conf; echo DB_PASSWORD=word > staging.env",

@@ -12,6 +12,7 @@ PROCESS = (
     "alerts",
     "api",
     "apps",
+    "database-dumps",
     "debugging",
     "domains",
     "exports",
@@ -82,7 +83,7 @@ GUIDE = [
 EXAMPLES = {
     "domains": "### Example: three A records",
     "machines": "### Example: rebooting a database node",
-    "volume-backups": "## Example: dumping and restoring a database",
+    "database-dumps": "## Example: dumping and restoring a database",
 }
 """Sections in which a machine goes down. `tests/e2e/test_worked_examples.py` follows them, in place of their group."""
 MACHINES = ("README", "install", "recovery", "upgrading")
