@@ -165,10 +165,10 @@ def _explain_result(state: State, row: Restore, *, can_undo: bool) -> str:
         if later.is_automatic and later.source.undoes == row.number:
             return f"{row.message}; restore {later.number} automatically returns the stack to its previous state"
     advice = f"; `hivemind backup undo {row.stack}` returns to the state before the restore" * can_undo
-    if row.source.point and _has_failed_migration(state, row):
-        advice += (
-            f"; `hivemind backup restore {row.stack} --point {row.source.point} --skip-migrations` skips the migration"
-        )
+    if _has_failed_migration(state, row):
+        advice += f"; `hivemind stack start {row.stack}` runs the migration again"
+        if row.source.point and row.source.stack == row.stack and state.feature_level >= STACK_STATES:
+            advice += f"; `hivemind backup restore {row.stack} --point {row.source.point} --skip-migrations` skips it"
     return f"the data was restored, but {row.message}{advice}" if row.failures else row.message + advice
 
 
@@ -179,5 +179,4 @@ def _join(names: list[str]) -> str:
 
 def _has_failed_migration(state: State, row: Restore) -> bool:
     apps = (find_row(state, "apps", row.stack, each.name) for each in row.failures)
-    is_possible = state.feature_level >= STACK_STATES and row.source.stack == row.stack
-    return is_possible and any(app is not None and is_migration(state, app) for app in apps)
+    return any(app is not None and is_migration(state, app) for app in apps)

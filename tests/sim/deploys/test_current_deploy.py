@@ -138,6 +138,7 @@ async def test_a_rejected_migration_in_an_old_recovery_point_can_be_skipped(cloc
         await restores.reach("failed")
         message = (await world.admin.get(f"/stacks/{STACK}/restores/1"))["message"]
         assert "`hivemind backup restore shop --point point-1 --skip-migrations`" in message
+        assert "`hivemind stack start shop` runs the migration again" in message
         call = make_author_call(restores.services, Restore(stack=STACK, source=source, author=restores.row.author))
         row = make_restore(call, kind="restore", source=source, contents=saved, volumes=())
         await begin_restore(call, skip_migrations(row, saved))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from tests.sim.cluster.histories.project import STACK
 from tests.sim.cluster.histories.record import Container, Effect, Operation, Record
 from tests.sim.cluster.histories.versions import list_possible_versions
 
@@ -46,6 +47,16 @@ def check_backup(record: Record, backup: Operation) -> None:
         if is_deploying and migration.started_s < backup.began_s:
             message = f"{backup} has succeeded during {migration}"
             record.fail("backup-awaits-migration", message)
+
+
+def has_lost_database(record: Record) -> bool:
+    """Return whether the newest migration has failed after a fault had ended its database."""
+    runs = [each for each in record.containers if each.namespace == STACK]
+    last = next((each for each in reversed(runs) if each.role == "migrate"), None)
+    if last is None or not last.exit_code:
+        return False
+    hit = {each.node for each in record.list_operations(Effect.LOSES_NODE, last.started_s, last.ended_s)}
+    return any(db.role == "db" and db.node in hit and last.started_s <= db.ended_s <= last.ended_s for db in runs)
 
 
 def _is_awaited(record: Record, last: Container, migration: Container) -> bool:

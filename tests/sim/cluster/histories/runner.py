@@ -18,6 +18,7 @@ from runtime.backups.repository.repository import Repository
 from tests.sim.cluster.histories.commands import CLONE, COMMANDS, DEPLOY_OPTIONS, ROLES, SCHEDULE, run_command
 from tests.sim.cluster.histories.faults import FAULTS, begin_fault, heal_faults
 from tests.sim.cluster.histories.left_rows import find_left_row
+from tests.sim.cluster.histories.migrations import has_lost_database
 from tests.sim.cluster.histories.notation import History, Step, parse_steps
 from tests.sim.cluster.histories.phases import PHASES
 from tests.sim.cluster.histories.project import EDITS, SLOW_MIGRATION_S, STACK
@@ -128,8 +129,15 @@ class Run:
     def _send(self, step: Step) -> Operation:
         operation = Operation(step, COMMANDS[step[0]].effect, trio.current_time())
         self._record.operations.append(operation)
-        self._nursery.start_soon(run_command, self._user, operation)
+        self._nursery.start_soon(self._run_command, operation)
         return operation
+
+    async def _run_command(self, operation: Operation) -> None:
+        """Only a person repeats a failed migration. This one follows that advice if a fault has hit a restore's."""
+        await run_command(self._user, operation)
+        is_advised = operation.effect & Effect.RESTORES and f"`hivemind stack start {STACK}`" in operation.message
+        if is_advised and has_lost_database(self._record):
+            self._send(("start",))
 
     async def _expect(self, invariant: str, text: str) -> None:
         """Run commands that must succeed, one after the other."""

@@ -132,6 +132,16 @@ def test_a_migration_that_loses_power_with_its_database_runs_again():
     assert (result.record.violation, result.record.operations[-2].status) == (None, "succeeded"), describe(result)
 
 
+@pytest.mark.soak
+@pytest.mark.parametrize("outage_s", [2, 30])
+def test_the_advice_repairs_a_restore_whose_migration_lost_its_database(outage_s):
+    text = f"3 copies+ seed=22038; restore; until migrating; power-off data; wait {outage_s}"
+    result = run_history(parse_history(text), closes=False)
+    check_invariants(result)
+    restore, _, start = result.record.operations[-3:]
+    assert (restore.status, start.name) == ("failed", "start"), describe(result)
+
+
 @pytest.mark.parametrize("seed", SEEDS)
 def test_random_history(seed):
     check_invariants(run_history(draw_history(seed)))
