@@ -60,7 +60,7 @@ from consensus.queries.endings import is_stopped, list_ended_replicas
 from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.queries.stack_deploys import find_open_deploy
 from consensus.queries.stack_property import list_copied
-from consensus.queries.stack_state import list_tracked_runs
+from consensus.queries.stack_state import list_tracked_runs, returns_to_stop
 from consensus.rights.access import SEE_ENV, Access, Need
 from consensus.store import lookups
 from consensus.store.state import State
@@ -285,10 +285,10 @@ def _choose_restart(state: State, app: App) -> str:
 
 
 def _may_resume(state: State, app: App) -> bool:
-    """Return whether the app was stopped. One that its file gives no replicas stays without."""
+    """Return whether the app was stopped, or is about to be. One that its file gives no replicas stays without."""
     stopped = state.stopped_apps.get(app.name)
     is_disabled = not state.specs[app.name, app.revision].replicas if stopped is None else stopped.by_spec
-    return is_stopped(state, app) and not is_disabled
+    return not is_disabled if is_stopped(state, app) else returns_to_stop(state, app)
 
 
 async def _change_apps(

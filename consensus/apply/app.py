@@ -37,6 +37,7 @@ from consensus.queries.confinement import confines
 from consensus.queries.endings import count_replicas_at_start, is_stopped, list_ended_replicas
 from consensus.queries.followed_apps import record_followed
 from consensus.queries.operations import explain_upgrade_refusal
+from consensus.queries.stack_state import returns_to_stop
 from consensus.queries.stop_order import has_dependents
 from consensus.store.anonymous_volumes import list_slots_with_data
 
@@ -287,6 +288,10 @@ def start(draft: Draft, command: StartApp) -> AnyOutcome:
             return scale(draft, ScaleApp(name=app.name, replicas=replicas))
         draft.delete(StoppedApp, app.name)
         draft.put_app(replace(app, updated_at_s=draft.time_s))
+    elif app.spec.replicas and returns_to_stop(draft.state, app):
+        # The rollback has yet to stop this app, and the others that start now may depend on it.
+        draft.put_app(app := replace(app, updated_at_s=draft.time_s))
+        scale_deployment(draft, app, app.spec.replicas)
     ended = list_ended_replicas(draft.state, app)
     if len(ended) > TASKS_AT_ONCE:
         restart(draft, RestartApp(app.name))

@@ -44,7 +44,7 @@ from consensus.queries.stack_deploys import (
     is_down,
     list_deploys,
 )
-from consensus.queries.stack_state import find_current_deploy
+from consensus.queries.stack_state import find_current_deploy, returns_to_stop
 from consensus.store import lookups
 from consensus.store.state import State
 from consensus.store.tables import find_namespace
@@ -331,5 +331,8 @@ def _was_updated(draft: Draft, before: Any, after: Any) -> bool:
 
 
 def _was_scaled(draft: Draft, before: App, after: App) -> bool:
+    if returns_to_stop(draft.before, before) and before.updated_at_s != after.updated_at_s:
+        # A start keeps the number that the app still has.
+        return True
     is_stopped_now = is_stopped(draft.state, after)
     return before.spec.replicas != after.spec.replicas or is_stopped(draft.before, before) != is_stopped_now

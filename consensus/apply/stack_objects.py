@@ -98,8 +98,11 @@ def _add_manual_changes(baseline: ReplacedObjects, deploy: StackDeploy, present:
         if (old := baseline.apps.get(name)) is not None and (new := present.apps.get(name)) is not None:
             apps[name] = replace(old, replicas=new.replicas)
     completed = {*baseline.completed}.difference(deploy.overridden) | {*present.completed} & {*deploy.overridden}
+    stopped = {name: count for name, count in baseline.stopped.items() if name not in apps}
+    stopped |= {name: count for name, count in present.stopped.items() if name in apps}
     return replace(
         baseline,
+        stopped=stopped,
         apps=_overlay(baseline.apps, apps),
         jobs=_overlay(baseline.jobs, {name: present.jobs.get(name) for name in deploy.overridden}),
         completed=sorted(completed),

@@ -40,6 +40,9 @@ REGRESSIONS = [
     "1 plain+; deploy bad-migration now; settle; drain data; wait 1; activate data; wait 1",
 ]
 SLOW_REGRESSIONS = [
+    "1 pooled+; stop; settle; deploy second-volume bad-migration; until rolling-back; start",
+    "1 pooled+; stop; settle; deploy second-volume broken; until rolling-back; restart",
+    "1 pooled+; deploy; until migrating; stop; deploy second-volume bad-migration; until rolling-back; start",
     "1 plain+; deploy slow-migration; until migrating; stop; wait 3; start",
     "1 plain+; cordon data; rm volumes; wait 8; deploy; settle; set variable",
     "1 plain+; deploy rename; until migrating; deploy rename-db broken now; settle; rollback; settle; rollback",
