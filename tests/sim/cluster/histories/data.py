@@ -115,7 +115,8 @@ def check_writers(record: Record, writers: list[Container]) -> None:
     for position, db in enumerate(writers):
         for other in writers[:position]:
             has_same_name = (db.namespace, db.volume) == (other.namespace, other.volume)
-            is_same_volume = has_same_name and not _is_left_behind(record, other)
+            is_recreated = _is_deleted(record, other) and not _is_deleted(record, db)
+            is_same_volume = has_same_name and not (is_recreated or _is_left_behind(record, other))
             if is_same_volume or db.process.volumes["/data"] == other.process.volumes["/data"]:
                 message = f"{other} and {db} both write to volume {db.volume}"
                 record.fail("one-writer", message)

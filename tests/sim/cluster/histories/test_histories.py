@@ -40,6 +40,7 @@ REGRESSIONS = [
     "1 plain+; deploy bad-migration now; settle; drain data; wait 1; activate data; wait 1",
 ]
 SLOW_REGRESSIONS = [
+    "3 plain; volume-rm force; mute data; wait 15",
     "1 pooled+; stop; settle; deploy second-volume bad-migration; until rolling-back; start",
     "1 pooled+; stop; settle; deploy second-volume broken; until rolling-back; restart",
     "1 pooled+; deploy; until migrating; stop; deploy second-volume bad-migration; until rolling-back; start",
