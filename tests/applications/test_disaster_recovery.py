@@ -148,10 +148,11 @@ def test_by_default_a_database_gets_its_last_commits_and_the_code_that_matches_t
 @pytest.mark.parametrize("option", ["--pull", "--image"])
 def test_the_advice_for_a_dropped_image_that_the_backup_lacks_keeps_the_last_commits(option, tmp_path):
     with open_platform(Hivemind, tmp_path) as platform, open_directory(platform) as location:
-        kept = start_backups(platform, location)
         miniflux = platform.install(Miniflux)
         miniflux.set_up()
+        # Before the policy: a restore would find the image in the database's automatic first backup.
         platform.run("backup", "set", "miniflux", "--no-images")
+        kept = start_backups(platform, location)
         assert "postgres:18 (excluded)" in platform.run("backup", "run")
         miniflux.write()
         wait_until(partial(is_saved, platform, datetime.now(UTC)), WAIT_S, "the upload of the WAL", poll_s=3)
