@@ -136,7 +136,11 @@ async def _deploy(call: Call) -> None:
     operation.version, operation.is_atomic = project.version, "now" not in call.arguments
     read = await call.send(project.make_files())
     body = {"compose": read["compose"], "source": read["source"], "atomic": operation.is_atomic}
-    await call.follow_deploy(await call.send(body | ({"prune": True} if "prune" in call.arguments else {})))
+    # Files that share nothing with the stack may be another project's, so the manual asks for `--prune`.
+    present = {name for each in user.record.list_running() for name in (each.service, each.volume)}
+    is_unrelated = bool(present) and present.isdisjoint((project.db, project.web, project.volume))
+    prunes = "prune" in call.arguments or is_unrelated
+    await call.follow_deploy(await call.send(body | ({"prune": True} if prunes else {})))
 
 
 @_command("rollback", f"POST {_STACK}/revert", effect=Effect.DEPLOYS)
