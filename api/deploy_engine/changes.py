@@ -32,6 +32,7 @@ from consensus.model.volume_group import PolicyRequest
 from consensus.model.workload import WorkloadSpec
 from consensus.queries import data_uses
 from consensus.queries.endings import count_replicas_at_start, is_stopped, list_ended_replicas
+from consensus.queries.migrations import needs_request
 from consensus.queries.namespaces import map_namespaces
 from consensus.queries.new_versions import awaits_version
 from consensus.queries.volume_groups import find_policy
@@ -230,7 +231,9 @@ def _plan_app(state: State, app: App, wanted: Wanted, *, is_renewed: bool) -> Pl
         return Planned("app", name, "none", deployment_id=None if deployment is None else deployment.id)
     if not resumes and deployment is not None and is_wanted(app.spec):
         rollback = _make_operation("POST", f"/deployments/{deployment.id}/rollback", namespace)
-        return Planned("app", name, "update", rollback, before=coming, after=as_written(state, app.spec))
+        retries = (start,) if wanted.starts and spec.replicas and needs_request(state, app) else ()
+        after = as_written(state, app.spec)
+        return Planned("app", name, "update", rollback, before=coming, after=after, follow_ups=retries)
     if is_unsized and not spec.is_global:
         spec = replace(spec, replicas=replicas)
     update = _make_operation("PUT", f"/apps/{name}", namespace)

@@ -16,7 +16,7 @@ from consensus.apply.data_pins import pinned, without_live_pins
 from consensus.apply.draft import Draft
 from consensus.apply.hook import begin_hook, stop_hooks
 from consensus.apply.service import end_unused, serve_app
-from consensus.apply.task import restore_completion, retire
+from consensus.apply.task import restore_completion, restore_failure, retire
 from consensus.apply.volume import provide_volumes
 from consensus.log.features import (
     ENDING_APPS,
@@ -37,7 +37,7 @@ from consensus.model.strategy import ABTesting, BaseStrategy, BlueGreen, Canary,
 from consensus.queries.awaited_ports import moves_route
 from consensus.queries.endings import is_one_shot
 from consensus.queries.followed_apps import record_followed
-from consensus.queries.migrations import keeps_result
+from consensus.queries.migrations import needs_request, keeps_result
 from consensus.queries.operations import find_rollout_conflict
 from consensus.queries.singletons import is_singleton
 from consensus.queries.stack_state import has_succeeded
@@ -390,8 +390,11 @@ def turn_back(draft: Draft, app: App, deployment: Deployment, reason: str) -> De
             app = replace(app, standby=Standby(app.standby.revision, 0, 0.0))
         draft.put_app(replace(app, rollout=deployment.id))
         is_recorded = draft.state.feature_level >= STACK_STATES and app.spec.namespace in draft.state.stack_states
-        if is_recorded and not deployment.in_place and has_succeeded(draft.state, app):
-            restore_completion(draft, app)
+        if is_recorded and not deployment.in_place:
+            if has_succeeded(draft.state, app):
+                restore_completion(draft, app)
+            elif deployment.one_shot and needs_request(draft.state, app):
+                restore_failure(draft, app)
         return _put_rolling_back(draft, deployment, reason)
     old = deployment.old_revision
     standby = Standby(deployment.new_revision, 0, 0.0) if _stands_by(draft, app, deployment) else None

@@ -52,14 +52,25 @@ def _make_task(draft: Draft, app: App, slot: int, revision: int) -> Task:
 
 def restore_completion(draft: Draft, app: App) -> None:
     """Give a one-shot the replicas of its earlier success. Like those of a removed node, they have no container."""
+    status = TaskStatus(state=TaskState.COMPLETED, exit_code=0, final=True, message="completed earlier; not run again")
+    _restore_result(draft, app, status)
+
+
+def restore_failure(draft: Draft, app: App) -> None:
+    """Give a migration failed replicas, so that only a start or a deploy runs it again."""
+    message = "this version has not succeeded; the next start or deploy runs it"
+    _restore_result(draft, app, TaskStatus(state=TaskState.FAILED, final=True, message=message))
+
+
+def _restore_result(draft: Draft, app: App, status: TaskStatus) -> None:
     kept = set()
     for task in draft.state.list_app_tasks(app.name):
+        has_result = task.status.final and task.status.state is status.state
         is_present = task.wanted and (task.revision, task.generation) == (app.revision, app.generation)
-        if is_present and (task.has_completed or (task.node_id is not None and not has_ended(task))):
+        if is_present and (has_result or task.has_completed or (task.node_id is not None and not has_ended(task))):
             kept.add(task.slot)
         else:
             retire(draft, task)
-    status = TaskStatus(state=TaskState.COMPLETED, exit_code=0, final=True, message="completed earlier; not run again")
     slots = (
         sorted(app.places.keys() - kept) if app.spec.is_global else free_slots(kept, app.spec.replicas - len(kept), ())
     )

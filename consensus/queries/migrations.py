@@ -7,10 +7,11 @@ from consensus.model.app import App
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.namespace import short
 from consensus.model.node import Node, NodeStatus
+from consensus.model.stack_deploy import MigrationStatus, StackDeployStatus
 from consensus.model.task import Task, TaskState
 from consensus.queries.endings import has_ended
 from consensus.queries.stack_deploys import is_migration, list_deploys, list_replicas
-from consensus.queries.stack_state import has_completed
+from consensus.queries.stack_state import has_completed, has_succeeded
 from consensus.queries.volume_groups import list_task_groups
 from consensus.store.state import State
 from consensus.store.tables import list_labelled
@@ -52,6 +53,21 @@ def list_running_migrations(state: State, stack: str) -> list[Task]:
         for task in list_replicas(state, app)
         if task.node_id is not None and not has_ended(task)
     ]
+
+
+def needs_request(state: State, app: App) -> bool:
+    """Return whether the app is a migration whose present revision must not run just because its update is aborted.
+
+    That is so if its last run has failed or was lost, or if a queued deploy supersedes it.
+    """
+    if has_succeeded(state, app):
+        return False
+    name, rows = short(app.name), list_deploys(state, app.spec.namespace)
+    statuses = [row.migrations[name].status for row in rows if name in row.migrations]
+    if statuses and rows[-1].status is StackDeployStatus.QUEUED:
+        return True
+    last = next((each for each in reversed(statuses) if each is not MigrationStatus.PENDING), None)
+    return last in (MigrationStatus.FAILED, MigrationStatus.UNKNOWN)
 
 
 def keeps_result(state: State, app: App) -> bool:

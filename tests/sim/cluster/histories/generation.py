@@ -49,6 +49,7 @@ SITUATIONS: Mapping[str, str] = {
     "migrating": "3 copies+; deploy; until migrating",
     "long-migration": "3 plain+; deploy slow-migration; until migrating",
     "first-migration": "1 plain; deploy migration secret; until migrating",
+    "superseding": "1 plain; deploy db migration; deploy; wait 1",
     "rolling-back": "1 pooled+; deploy broken db; until rolling-back",
     "fetching": "3 copies+; restore; until fetching",
     "stopping": "3 copies+; restore; until stopping",
