@@ -37,7 +37,7 @@ from consensus.model.strategy import ABTesting, BaseStrategy, BlueGreen, Canary,
 from consensus.queries.awaited_ports import moves_route
 from consensus.queries.endings import is_one_shot
 from consensus.queries.followed_apps import record_followed
-from consensus.queries.migrations import needs_request, keeps_result
+from consensus.queries.migrations import keeps_result, needs_request
 from consensus.queries.operations import find_rollout_conflict
 from consensus.queries.singletons import is_singleton
 from consensus.queries.stack_state import has_succeeded
