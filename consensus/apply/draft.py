@@ -34,7 +34,7 @@ from consensus.model.task import Task
 from consensus.model.tenant import NOTHING, Tenant
 from consensus.model.user import RevokedToken
 from consensus.model.volume_group import VolumeGroup
-from consensus.queries.databases import is_unobserved, may_commit_alone
+from consensus.queries.databases import ends_confirmation, may_commit_alone
 from consensus.queries.stack_state import returns_to_stop
 from consensus.steps import Steps
 from consensus.store import lookups
@@ -215,7 +215,7 @@ class Draft:
             return
         if may_commit_alone(self.state, database, task):
             self.put(msgspec.structs.replace(database, stream=None))
-        elif stream.is_confirmed and is_unobserved(self.state, database, task):
+        elif stream.is_confirmed and ends_confirmation(self.state, database, task):
             self.put(msgspec.structs.replace(database, stream=msgspec.structs.replace(stream, is_confirmed=False)))
 
     def _unindex_place(self, task: Task) -> dict[str, Any]:

@@ -430,6 +430,8 @@ SAFE_RESTARTS = 7
 """From this level on, no move stops a replica that is initializing its data, and such replicas keep their hostname."""
 STANDARD_TERMS = 7
 """Refusals and stored alerts have the wording of `STANDARD` in consensus/apply/wording.py."""
+ANNOUNCED_SERVERS = 7
+"""A node ends a WAL stream's confirmation before it starts another server, so placing one need not."""
 SYNC_INTERVALS = 7
 VERIFIED_POOLS = 7
 COMMANDS_SINCE: Mapping[type[Struct], int] = {

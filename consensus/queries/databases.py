@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from consensus.log.features import ANNOUNCED_SERVERS
 from consensus.model.app_spec import AppSpec
 from consensus.model.backup import BackupSchedule
 from consensus.model.backup_policy import POLICY_ARCHIVE
@@ -12,7 +13,7 @@ from consensus.model.image import image_fields
 from consensus.model.mounts import VolumeMount
 from consensus.model.namespace import in_command, short
 from consensus.model.server_options import forbids_slots, read_options
-from consensus.model.task import Task, TaskState
+from consensus.model.task import Task, TaskState, TaskStatus
 from consensus.model.volume_group import Mirror, VolumeGroup
 from consensus.queries.copy_records import find_live_copy
 from consensus.queries.stack_backups import archives_wal
@@ -53,6 +54,24 @@ def is_unobserved(state: State, database: Database, task: Task) -> bool:
     """
     is_other = database.stream is not None and database.stream.task_id not in ("", task.id)
     return is_other and _is_at_data(state, database, task)
+
+
+def ends_confirmation(state: State, database: Database, task: Task) -> bool:
+    """Return whether the task is such a server, and has come as far as its start.
+
+    Until then a failover stays automatic: the image may take minutes, or the node may have been dead at the placement.
+    """
+    is_starting = state.feature_level < ANNOUNCED_SERVERS or task.status.state >= TaskState.STARTING
+    return is_starting and is_unobserved(state, database, task)
+
+
+def must_announce_start(state: State, task: Task) -> bool:
+    """Return whether the task's node has to end the confirmation of another server's stream before it starts."""
+    database = state.databases.get(task.app)
+    if database is None or database.stream is None or not database.stream.is_confirmed:
+        return False
+    # The log may still have the failure of an earlier attempt.
+    return is_unobserved(state, database, replace(task, status=TaskStatus(state=TaskState.STARTING)))
 
 
 def may_confirm(state: State, database: Database) -> bool:

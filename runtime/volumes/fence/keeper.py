@@ -10,10 +10,11 @@ from typing import Protocol
 import structlog
 import trio
 
-from consensus.commands import ExtendLease, ReportFence
+from consensus.commands import ExtendLease, ReportFence, UnconfirmWalStream
 from consensus.model.app_spec import AppSpec
 from consensus.model.task import HOLDER
 from consensus.model.volume_group import LEASE_S, LONGEST_LEASE_S, RENEW_S, SYNC_INTERVAL_S, VolumeGroup
+from consensus.queries.databases import must_announce_start
 from consensus.queries.durable_responses import find_sync_interval_s
 from consensus.queries.volume_groups import explain_unfenceable, find_group, merge_policies
 from consensus.replica.attempts import try_command
@@ -348,6 +349,8 @@ class FenceKeeper(Fences):
     @asynccontextmanager
     async def starting(self, task_id: str, engine_id: str, spec: AppSpec) -> AsyncIterator[None]:
         replica, volumes = labels.replica_of(task_id), frozenset(mount.name for mount in spec.all_volumes)
+        if labels.name_beside(task_id) != HOLDER:
+            await self._announce_server(replica)
         if labels.name_beside(task_id) == HOLDER and replica in map(labels.replica_of, self._starts):
             raise NetworkNotReady("waits for a container that is still in the previous network")
         if not volumes:
@@ -364,6 +367,14 @@ class FenceKeeper(Fences):
         finally:
             self._starts.pop(task_id, None)
             self._unfenced_starts.pop(task_id, None)
+
+    async def _announce_server(self, replica: str) -> None:
+        """Record that a database's new server may commit without its standby. Raises NetworkNotReady."""
+        task = self._fsm.state.tasks.get(replica)
+        if task is not None and must_announce_start(self._fsm.state, task):
+            attempt = await try_command(self._proposer, UnconfirmWalStream(task.app, self._node_id))
+            if not attempt.is_accepted:
+                raise NetworkNotReady(f"waits for the leader to record the database's new server: {attempt.problem}")
 
     async def _admit(self, engine_id: str, spec: AppSpec, volumes: frozenset[str]) -> bool:
         """Return whether the container starts behind an open fence. Raises NetworkNotReady if it must, but cannot."""

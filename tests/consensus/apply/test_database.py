@@ -22,7 +22,7 @@ from consensus.model.volume import Volume
 from consensus.model.volume_group import Promotion, StoragePoolReport, VolumePolicy
 from consensus.outcomes import Refusal
 from consensus.queries.copy_records import find_live_copy
-from consensus.queries.databases import find_confirmer, find_present_data, find_stream
+from consensus.queries.databases import find_confirmer, find_present_data, find_stream, must_announce_start
 from consensus.queries.followed_apps import awaits_restart
 from consensus.queries.undo import find_undo
 from consensus.queries.volume_groups import find_group
@@ -290,12 +290,27 @@ def test_a_confirmation_ends_before_another_replica_starts(site):
     site.accepted(c.ScaleApp("db", 1))
     [task] = [each for each in site.tasks("db") if each.wanted]
     site.accepted(c.PlaceTasks([c.Placement(task.id, "n1")]))
+    assert must_announce_start(site.state, site.state.tasks[task.id])
+    site.report(TaskStatus(state=TaskState.STARTING), task.id)
     assert not site.confirmer
+    assert not must_announce_start(site.state, site.state.tasks[task.id])
     site.accepted(c.OpenWalStream("db", "n1", "n2"))
     site.report(running(), task.id)
     assert "another replica" in site.refused(c.ConfirmWalStream("db", site.row.stream.id))
     site.confirm()
     assert site.confirmer == "n2"
+
+
+@pytest.mark.parametrize("reached", [TaskState.ASSIGNED, TaskState.PREPARING])
+def test_a_successor_that_has_not_begun_to_start_prevents_no_failover(site, reached):
+    site.confirm()
+    site.accepted(c.RestartApp("db"), c.CreateTasks("db", [1]))
+    [task] = [each for each in site.tasks("db") if each.node_id is None]
+    site.accepted(c.PlaceTasks([c.Placement(task.id, "n1")]))
+    site.report(TaskStatus(state=reached), task.id)
+    site.lose_writer()
+    site.accepted(site.make_failover("n2"))
+    assert site.group.lossless_databases == ("db",)
 
 
 def test_a_stream_can_outlast_its_confirmation_until_the_writer_is_lost(site):

@@ -250,7 +250,8 @@ def release_before_the_record(monkeypatch):
 
 
 def trust_a_new_replica(monkeypatch):
-    monkeypatch.setattr(draft, "is_unobserved", lambda *_: False)
+    monkeypatch.setattr(draft, "ends_confirmation", lambda *_: False)
+    monkeypatch.setattr("runtime.volumes.fence.keeper.must_announce_start", lambda *_: False)
 
 
 def confirm_without_a_round(monkeypatch):
