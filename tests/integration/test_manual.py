@@ -44,8 +44,8 @@ GIVEN = {
         echo '{apiVersion: v1, kind: ConfigMap, metadata: {name: page}, data: {title: Shop}}' > configs/page.yaml
     """,
     "database-dumps": """
-        hivemind run --name db -n shop -v data:/data hivemind/whoami
-        hivemind volume backup-schedule create nightly -n shop --volume data --schedule "0 3 * * *" --directory "$PWD"
+        hivemind run --name db -n shop -v sqlite:/data hivemind/whoami
+        hivemind volume backup-schedule create dumps -n shop --volume sqlite --schedule "0 3 * * *" --directory "$PWD"
     """,
     "machines": "hivemind run --name db -n shop hivemind/whoami",
     "owners": "hivemind pipeline create web --repository https://git.invalid/ann/web",
@@ -100,6 +100,11 @@ def test_a_page(page: Path, reader: Reader, three: Cluster, tmp_path: Path) -> N
     (followed := tmp_path / page.name).write_text(split_example(page)[0])
     with lost_node(three) if page.stem == "alerts" else nullcontext():
         reader.follow(followed, GIVEN.get(page.stem, ""))
+    if page.stem == "database-dumps":
+        # Its schedule goes with the volume, and would otherwise fail during a later page.
+        reader.clean_up()
+        with three.client(1) as client:
+            client.delete("/api/volumes/sqlite", params={"namespace": "shop"}).raise_for_status()
 
 
 @contextmanager
