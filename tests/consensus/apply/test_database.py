@@ -10,6 +10,7 @@ from consensus.apply.database import confirm_stream, open_stream
 from consensus.apply.draft import Draft
 from consensus.commands.volume_group import GroupPlan
 from consensus.log.entry import CommandId
+from consensus.log.features import ANNOUNCED_SERVERS, LEVEL
 from consensus.model.alert import Alert, AlertKind, Severity
 from consensus.model.copy_record import CopyName, copy_id, unique_name
 from consensus.model.database import Database, DataFacts, ServerImage, guess_major
@@ -37,8 +38,8 @@ SPEC = replace(spec("db", database="postgres", volumes=[VolumeMount("data", OLD_
 class Site(Feed):
     """Plays the users, the leader and the nodes of a cluster whose nodes have pools."""
 
-    def __init__(self, nodes=3):
-        super().__init__()
+    def __init__(self, nodes=3, level=LEVEL):
+        super().__init__(level=level)
         for name in self.add_nodes(nodes):
             self.accepted(c.ReportPool(StoragePoolReport(node_id=name, kind="file")))
 
@@ -142,9 +143,9 @@ class Site(Feed):
         return copy_id(engine_name)
 
 
-def make_site():
+def make_site(level=LEVEL):
     """A database of version 15 runs on n1, with current mirrors on n2 and n3, and without a stream."""
-    site = Site()
+    site = Site(level=level)
     site.accepted(c.CreateVolume(Volume(name="data", created_at_s=1.0), policy=VolumePolicy(volume="", copies=3)))
     [task_id] = site.accepted(c.DeployApp(SPEC)).task_ids
     site.accepted(c.PlaceTasks([c.Placement(task_id, "n1")]))
@@ -311,6 +312,16 @@ def test_a_successor_that_has_not_begun_to_start_prevents_no_failover(site, reac
     site.lose_writer()
     site.accepted(site.make_failover("n2"))
     assert site.group.lossless_databases == ("db",)
+
+
+@pytest.mark.parametrize(("level", "is_confirmed"), [(ANNOUNCED_SERVERS - 1, False), (ANNOUNCED_SERVERS, True)])
+def test_placing_a_successor_ends_the_confirmation_while_nodes_may_not_announce_starts(level, is_confirmed):
+    site = make_site(level)
+    site.confirm()
+    site.accepted(c.RestartApp("db"), c.CreateTasks("db", [1]))
+    [task] = [each for each in site.tasks("db") if each.node_id is None]
+    site.accepted(c.PlaceTasks([c.Placement(task.id, "n1")]))
+    assert site.row.stream.is_confirmed is is_confirmed
 
 
 def test_a_stream_can_outlast_its_confirmation_until_the_writer_is_lost(site):
