@@ -113,7 +113,7 @@ def test_a_shop_is_kept_backed_up_and_restored(walk: Walk) -> None:
     walk.type("hivemind backup run")
     walk.follow(backing, "## Restoring", "The stack keeps serving", f"{IN_WEB} 'touch {UPLOADS}/later'")
     walk.type(f"{IN_WEB} '[ ! -e {UPLOADS}/later ]'")
-    walk.follow(backing, "The stack keeps serving", "## Point-in-time")
+    walk.type("hivemind backup undo shop && hivemind backup verify")
     walk.type(f"{IN_WEB} '[ -e {UPLOADS}/later ]'")
 
     walk.type("hivemind backup run")
