@@ -93,6 +93,12 @@ class Site(Feed):
         self.accepted(c.OpenWalStream("db", "n1", node_id))
         self.accepted(c.ConfirmWalStream("db", self.row.stream.id))
 
+    def place_successor(self):
+        self.accepted(c.RestartApp("db"), c.CreateTasks("db", [1]))
+        [task] = [each for each in self.tasks("db") if each.node_id is None]
+        self.accepted(c.PlaceTasks([c.Placement(task.id, "n1")]))
+        return task.id
+
     def lose_writer(self):
         self.accepted(c.SetNodeStatus(node_id="n1", expected=NodeStatus.READY, status=NodeStatus.LOST))
         self.accepted(c.BeginFailover(self.group.id, self.group.epoch))
@@ -305,10 +311,7 @@ def test_a_confirmation_ends_before_another_replica_starts(site):
 @pytest.mark.parametrize("reached", [TaskState.ASSIGNED, TaskState.PREPARING])
 def test_a_successor_that_has_not_begun_to_start_prevents_no_failover(site, reached):
     site.confirm()
-    site.accepted(c.RestartApp("db"), c.CreateTasks("db", [1]))
-    [task] = [each for each in site.tasks("db") if each.node_id is None]
-    site.accepted(c.PlaceTasks([c.Placement(task.id, "n1")]))
-    site.report(TaskStatus(state=reached), task.id)
+    site.report(TaskStatus(state=reached), site.place_successor())
     site.lose_writer()
     site.accepted(site.make_failover("n2"))
     assert site.group.lossless_databases == ("db",)
@@ -318,9 +321,7 @@ def test_a_successor_that_has_not_begun_to_start_prevents_no_failover(site, reac
 def test_placing_a_successor_ends_the_confirmation_while_nodes_may_not_announce_starts(level, is_confirmed):
     site = make_site(level)
     site.confirm()
-    site.accepted(c.RestartApp("db"), c.CreateTasks("db", [1]))
-    [task] = [each for each in site.tasks("db") if each.node_id is None]
-    site.accepted(c.PlaceTasks([c.Placement(task.id, "n1")]))
+    site.place_successor()
     assert site.row.stream.is_confirmed is is_confirmed
 
 
