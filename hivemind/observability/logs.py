@@ -98,6 +98,13 @@ class StandardError:
     debug = info = warning = error = critical = _write
 
 
+def rename_stack(_: object, __: str, event: structlog.typing.EventDict) -> structlog.typing.EventDict:
+    """The console format takes a field named `stack` for a stack trace, and prints it on a line of its own."""
+    if "stack" in event:
+        event["stack_name"] = event.pop("stack")
+    return event
+
+
 def configure(*, level: str, fmt: str) -> Threshold:
     """Configures structlog, and shows records of the standard library's loggers from `warning` on."""
     threshold, output = Threshold(level), StandardError()
@@ -118,8 +125,7 @@ def configure(*, level: str, fmt: str) -> Threshold:
         structlog.processors.TimeStamper(fmt="iso", utc=True),
         own_lines,
     ]
-    if fmt == "json":
-        processors.append(structlog.processors.format_exc_info)
+    processors.append(structlog.processors.format_exc_info if fmt == "json" else rename_stack)
     structlog.configure(
         processors=[*processors, renderer],
         wrapper_class=structlog.make_filtering_bound_logger(logging.DEBUG),

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import structlog
 
-from hivemind.observability.logs import StandardError, Threshold
+from hivemind.observability.logs import StandardError, Threshold, rename_stack
 
 
 def test_the_level_can_change() -> None:
@@ -31,3 +31,9 @@ def test_a_full_disk_raises_no_error_in_the_code_that_logs(tmp_path: Path) -> No
     output.info("four \udcff")
     os.close(full)
     assert file.read_text() == "(2 lines could not be written)\nthree\nfour \\udcff\n"
+
+
+def test_the_name_of_a_stack_stays_on_the_line_of_its_event() -> None:
+    render = structlog.dev.ConsoleRenderer(colors=False, pad_event_to=0)
+    event = rename_stack(None, "info", {"event": "deploy_step_failed", "stack": "shop"})
+    assert render(None, "info", event) == "deploy_step_failed stack_name=shop"
