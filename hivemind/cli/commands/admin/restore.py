@@ -191,7 +191,8 @@ def _show_state(done: Restoration) -> None:
     from consensus.encoding.timestamp import format_utc
     from consensus.model.quantity import duration_text
 
-    click.echo(f"Restored {done.apps} apps and {done.users} users from index {done.index} as cluster {done.cluster}.")
+    counts = f"{done.apps} app{'s' * (done.apps != 1)} and {done.users} user{'s' * (done.users != 1)}"
+    click.echo(f"Restored {counts} from index {done.index} as cluster {done.cluster}.")
     date, age_s = format_utc(done.date_s)[:16].replace("T", " "), time.time() - done.date_s
     age = f"{duration_text(max(1.0, age_s))} ago"
     if age_s < -TOLERANCE_S:
