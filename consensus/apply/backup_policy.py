@@ -70,7 +70,7 @@ def _forget_results(draft: Draft) -> None:
 def forget_cluster(draft: Draft) -> None:
     """Drop the work of the cluster from whose state a new one is restored."""
     for _, row in sorted(draft.state.stack_backups.items()):
-        draft.put(replace(row, running=None, is_requested=False, tests=replace(row.tests, is_requested=False)))
+        draft.put(replace(row, running=None, is_requested=False))
 
 
 def set_settings(draft: Draft, command: commands.SetStackBackupSettings) -> AnyOutcome:

@@ -6,7 +6,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from consensus.apply import alert, preview, restore
+from consensus.apply import alert, preview, restore, stack_state
 from consensus.apply.draft import Draft
 from consensus.commands import BeginRestoreTest, CreateClone, DeleteTestClone, EndRestoreTest, RequestRestoreTests
 from consensus.log.features import GUARDED_BACKUPS, RESTIC_FORMAT
@@ -133,3 +133,16 @@ def delete_test(draft: Draft, command: DeleteTestClone) -> AnyOutcome:
     if not (is_occupied(draft.state, name) or has_objects(draft.state, name)):
         draft.delete(Clone, name)
     return Done()
+
+
+def forget_cluster(draft: Draft) -> None:
+    """End the restore tests of the cluster from whose state a new one is restored, and delete their clones."""
+    skipped = RestoreTestResult("skipped", "the cluster was restored from a backup")
+    for stack, row in sorted(draft.state.stack_backups.items()):
+        _update_tests(draft, stack, is_requested=False)
+        if row.tests.namespace:
+            end_test(draft, EndRestoreTest(stack, row.tests.namespace, skipped))
+    for name in sorted(filter(draft.state.is_restore_test, draft.state.clones)):
+        # After a refusal, the new leader deletes the rest.
+        delete_test(draft, DeleteTestClone(name))
+        stack_state.forget(draft, name)

@@ -6,7 +6,17 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from consensus.apply import address, backup_policy, copy_record, reboot, restore, second_factor, volume_group
+from consensus.apply import (
+    address,
+    backup_policy,
+    clone,
+    copy_record,
+    ownership,
+    reboot,
+    restore,
+    second_factor,
+    volume_group,
+)
 from consensus.apply import node as nodes
 from consensus.apply import user as users
 from consensus.apply.draft import Draft
@@ -78,6 +88,7 @@ def restore_image(
     # Only the old node could have ended these, and until then no container would mount the volume.
     for volume in image.state.volume_adoptions:
         draft.delete(VolumeAdoption, volume)
+    clone.forget_cluster(draft)
     copy_record.forget_cluster(draft, before.id)
     volume_group.forget_cluster(draft)
     restore.forget_cluster(draft)
@@ -96,6 +107,7 @@ def restore_image(
         users.revoke_keys(draft, users.find_keys(draft.state, admin.id))
     if prepare is not None:
         prepare(draft)
+    ownership.track(draft)
     newest = image.history.events[-1].position if image.history.events else image.history.forgotten
     return Image(
         index=index,

@@ -55,6 +55,6 @@ def restore_cluster(
     lost = [
         *lacks.list_unrestored(new.image.state, first_state.list_restored_volumes(plan), plan.blobs),
         *lacks.list_included_paths(new.image.state, {each.host_path for own in plan.stacks for each in own.host_paths}),
-        *lacks.list_unplaceable(before, {**labels, "node.id": node_id}),
+        *lacks.list_unplaceable(new.image.state, {**labels, "node.id": node_id}),
     ]
     return restoring.summarize(new, plan.saved_at_s, lost)

@@ -6,6 +6,7 @@ import shlex
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
+from typing import TypeVar
 
 from msgspec import Struct
 from nacl.exceptions import CryptoError
@@ -14,6 +15,7 @@ from consensus.model.affinity import Term, parse_affinity
 from consensus.model.cloud_machine import MachinePhase
 from consensus.model.cluster_image import ClusterImage, ImageVersion
 from consensus.model.namespace import DEFAULT, short
+from consensus.model.secret import Secret
 from consensus.model.versions import version_id
 from consensus.model.volume import FOLDER_IMAGES, Volume
 from consensus.queries import sealed
@@ -21,6 +23,8 @@ from consensus.queries.recovery import find_recovery, format_archive_restore
 from consensus.queries.stack_backups import list_stacks, list_uncovered
 from consensus.store.state import State
 from hivemind.credentials.sealing import unseal
+
+_Row = TypeVar("_Row", Volume, ClusterImage, Secret)
 
 
 class Lack(Struct, frozen=True):
@@ -32,10 +36,10 @@ class Lack(Struct, frozen=True):
 
 def list_lost_with_nodes(state: State, remaining: Collection[str]) -> Iterator[Lack]:
     """List what was only on the nodes of `state` other than `remaining`: data, images, labels and taints."""
-    for _, volume in sorted(state.volumes.items()):
+    for _, volume in _list_lasting(state, state.volumes):
         if volume.is_bound and volume.node_id is not None and volume.node_id not in remaining:
             yield _describe_volume(state, volume)
-    for _, image in sorted(state.cluster_images.items()):
+    for _, image in _list_lasting(state, state.cluster_images):
         version = image.current
         if version is not None and not any(holder in remaining for holder in version.holders):
             lack = _describe_image(image, version)
@@ -146,7 +150,7 @@ def list_lost_with_identity(state: State) -> Iterator[Lack]:
 def list_unreadable(state: State, member_keys: Sequence[bytes]) -> Iterator[Lack]:
     """List the values in `state` that `member_keys` cannot decrypt, and that the cluster cannot obtain by itself."""
     lost = {key for key, row in state.data_keys.items() if not _opens(row.key_sealed, member_keys)}
-    for name, secret in sorted(state.secrets.items()):
+    for name, secret in _list_lasting(state, state.secrets):
         if state.secret_versions[version_id(name, secret.version)].data_key in lost:
             command = _command("secret update", short(name), "FILE", namespace=secret.namespace)
             yield Lack(f"the value of secret {name}", command)
@@ -177,6 +181,11 @@ def list_unreadable(state: State, member_keys: Sequence[bytes]) -> Iterator[Lack
             namespace = DEFAULT if volume is None else volume.namespace
             command = _command("volume backup-schedule update", short(name), *options, namespace=namespace)
             yield Lack(f"the keys of backup schedule {name}", command)
+
+
+def _list_lasting(state: State, rows: Mapping[str, _Row]) -> list[tuple[str, _Row]]:
+    """Return the sorted rows, without the temporary copies that a restore test makes."""
+    return [(key, row) for key, row in sorted(rows.items()) if not state.is_restore_test(row.namespace)]
 
 
 def _opens(value: bytes, member_keys: Sequence[bytes]) -> bool:

@@ -4,19 +4,26 @@ from __future__ import annotations
 
 import random
 import shutil
+import time
 
 import pytest
 from msgspec.structs import replace
 
+from consensus.apply import clone
+from consensus.replica import snapshot
+from consensus.replica.restoring import restore_image
+from consensus.store.tables import TABLES
+from hivemind.recovery import lacks
 from hivemind.recovery.state_backups import WATCH_S
 from runtime.backups.repository.restic import packs
+from tests.consensus.making import CLUSTER
 from tests.sim.cluster import test_clones
 from tests.sim.cluster.test_backup_policy import Owner
 from tests.sim.cluster.test_clones import ROOMY
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
-shop = test_clones.shop
+shop, overlay = test_clones.shop, test_clones.overlay
 
 
 def damage(path):
@@ -92,3 +99,28 @@ def test_the_status_shows_backups_that_have_left_the_repository(simulate, tmp_pa
     assert "shop: no backup of uploads" in owner.run("status")
     owner.run("backup", "run", "shop")
     assert not owner.list_alerts()
+
+
+@pytest.mark.usefixtures("overlay")
+def test_a_restored_cluster_has_nothing_of_a_test_whenever_its_state_was_saved(shop, monkeypatch):
+    shop.back_up()
+    states, track = [], clone.track
+
+    def record(draft):
+        track(draft)
+        states.append(draft.state)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(clone, "track", record)
+        shop.run("backup", "verify")
+        shop.wait_for_cleanup()
+    assert any("verify-" in task.app for state in states for task in state.tasks.values())
+
+    image = snapshot.decode(b"".join(shop.cluster.loop.call(shop.replicas[-1].image)()))
+    for state in states:
+        new = restore_image(replace(image, state=state), CLUSTER, admin=None, time_s=time.time()).state
+        assert [(table, key) for table in TABLES for key in getattr(new, table) if "verify-" in str(key)] == []
+        assert (set(new.apps), set(new.volumes)) == ({"shop/db", "shop/web"}, {"shop/rows"})
+        assert not new.stack_backups["shop"].tests.namespace
+        for lost in (lacks.list_lost_with_nodes(state, ()), lacks.list_unreadable(state, ())):
+            assert "verify-" not in str(list(lost))
