@@ -21,6 +21,7 @@ from consensus.queries.domain_health import (
     list_blaming_troubles,
     map_running_deployments,
 )
+from consensus.queries.drain import map_staying
 from consensus.queries.endings import describe_failed_dependency, find_failed_dependency
 from consensus.queries.operations import find_rollout_conflict
 from consensus.queries.progress import (
@@ -226,6 +227,9 @@ def _decide_back(state: State, app: App, deployment: Deployment, wall_s: float) 
     """
     strategy, patience_s = deployment.strategy, deployment.strategy.progress_deadline_s
     wanted = [task for task in state.list_app_tasks(app.name) if task.wanted and not state.is_on_standby(task)]
+    # A blocked drain may last for ever, and its replicas serve meanwhile.
+    successors = set(map_staying(state, app, wanted).values())
+    wanted = [task for task in wanted if task.id not in successors]
     old = [task for task in wanted if task.revision == app.revision]
     since_s = deployment.step_at_s
     deadline_s = find_deadline_s(state, app, app.revision, strategy, tasks=old, since_s=since_s, wall_s=wall_s)

@@ -6,16 +6,18 @@ from consensus import commands as c
 from consensus.model.deployment import Change, Move
 from consensus.model.strategy import RollingUpdate
 from consensus.model.task import TaskState, TaskStatus
-from hivemind.orchestrator import rollout
+from hivemind.orchestrator import rolling, rollout
 from tests.consensus.making import Feed, spec
 from tests.hivemind.orchestrator.test_reconcilers import cluster, place_all, serve_all
 
 
-def _turned_back() -> Feed:
+def _turned_back(*, drained: bool = False) -> Feed:
     """An app with two replicas whose update has just failed."""
     feed = cluster(2)
     feed.accepted(c.DeployApp(spec("web", 2)))
     serve_all(feed)
+    if drained:
+        feed.accepted(*(c.SetMaintenance(node_id, enable=True, drain=True) for node_id in feed.state.nodes))
     feed.accepted(c.CreateDeployment("web", Change(image="bad"), RollingUpdate(), execute=True))
     (deployment,) = feed.state.deployments.values()
     feed.accepted(c.AdvanceDeployment(deployment.id, deployment.version, Move.FAIL, "2 of 2 fail"))
@@ -38,3 +40,13 @@ def test_a_rollback_does_not_wait_for_old_replicas_that_fail() -> None:
     assert isinstance(command, c.AdvanceDeployment)
     assert command.move is Move.ROLLED_BACK
     assert command.message == "2 of 2 fail; 1 of 2 old replicas fail, too"
+
+
+def test_a_rollback_does_not_wait_for_a_blocked_drain() -> None:
+    feed = _turned_back(drained=True)
+    feed.accepted(*rolling.plan(feed.state, ["web"]))
+    place_all(feed)
+    assert any(task.lacks_place for task in feed.tasks())
+    (command,) = rollout.plan(feed.state, 1000.0)
+    assert isinstance(command, c.AdvanceDeployment)
+    assert (command.move, command.message) == (Move.ROLLED_BACK, "2 of 2 fail")

@@ -40,6 +40,7 @@ REGRESSIONS = [
     "1 plain+; deploy bad-migration now; settle; drain data; wait 1; activate data; wait 1",
 ]
 SLOW_REGRESSIONS = [
+    "1 plain; deploy secret; redeploy first; drain migration",
     "1 plain; deploy db migration; deploy migration; wait 1; deploy migration",
     "1 plain+; deploy bad-migration now; settle; deploy db migration; wait 1; deploy migration",
     "3 plain; volume-rm force; mute data; wait 15",
