@@ -49,6 +49,7 @@ stack.py           the checkpoints of stacks; stack_deploy.py: their deploys
 stack_state.py     the current deploy of a stack; git_commit.py: the commit that it reports
 stack_objects.py   the members of a stack, as they are and as one version
 stack_migrations.py  the migrations of a deploy, and their results
+superseded_migrations.py  cancels the pending migrations that a newer deploy does not have
 stack_upgrade.py   derives the rows of stacks from those of feature level 6
 adoption.py        the adoption of a compose project by a deploy; adopted_volumes.py: its volumes
 stack_rollouts.py  the rollouts and migrations that a change of a stack must wait for

@@ -7,7 +7,14 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from consensus.apply import adopted_volumes, deploy_point, deployment, released_conflicts, stack_state
+from consensus.apply import (
+    adopted_volumes,
+    deploy_point,
+    deployment,
+    released_conflicts,
+    stack_state,
+    superseded_migrations,
+)
 from consensus.apply.data_pins import newest_versions
 from consensus.apply.draft import Draft
 from consensus.apply.stack_migrations import attach_migrations, skip_one_shots, track_migrations, wake_migrations
@@ -96,6 +103,9 @@ def begin(draft: Draft, command: BeginStackDeploy) -> AnyOutcome:
         row = replace(row, adoption=adopted_volumes.name_copies(draft, row, row.adoption))
     if previous is not None and is_continuation(draft.state, previous, row):
         row = replace(row, continues=previous.first_attempt)
+        if warnings := superseded_migrations.cancel_dropped(draft, previous, row):
+            objects = capture(draft.state, row.stack, command.pending)
+            row = replace(row, objects=objects, warnings=(*row.warnings, *warnings))
     if deploy_point.needs_point(draft.state, row):
         row = replace(row, point=_make_point(draft, row, previous))
     draft.put(row := attach_migrations(draft.state, row))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from itertools import product
 
 import pytest
 
@@ -40,6 +41,11 @@ REGRESSIONS = [
     "1 plain+; deploy bad-migration now; settle; drain data; wait 1; activate data; wait 1",
 ]
 SLOW_REGRESSIONS = [
+    "1 plain+; deploy db rename; wait 1; deploy no-migration",
+    "1 plain; deploy db rename migration; wait 1; deploy no-migration",
+    "1 plain; deploy db bad-migration; wait 1; redeploy first",
+    "1 plain; deploy db migration; wait 1; deploy no-migration; settle; deploy migration; settle; rollback",
+    "1 plain; power-off leader; deploy other-volume; wait 1; deploy bad-migration",
     "1 plain; deploy secret; redeploy first; drain migration",
     "1 plain; deploy db migration; deploy migration; wait 1; deploy migration",
     "1 plain+; deploy bad-migration now; settle; deploy db migration; wait 1; deploy migration",
@@ -104,6 +110,27 @@ def check_invariants(result: Result) -> None:
 def test_regression(text):
     result = run_history(parse_history(text), closes=False)
     assert (result.record.violation, result.missed) == (None, []), describe(result)
+
+
+DROPPED_MIGRATIONS = [
+    f"1 {stack}; deploy db migration{first}; wait 1; deploy no-migration{second}"
+    for stack, first, second in product(
+        ("plain+", "plain"), ("", " now", "; deploy"), (" rename prune", "", " prune", " broken", "; cancel")
+    )
+    # An immediate deploy whose rollouts are not aborted counts as the previous version, which needs its migration.
+    if (first, second) != (" now", " rename prune")
+]
+
+
+@pytest.mark.parametrize(
+    "text", [DROPPED_MIGRATIONS[0], *(pytest.param(each, marks=pytest.mark.soak) for each in DROPPED_MIGRATIONS[1:])]
+)
+def test_neither_a_dropped_migration_nor_its_version_starts(text):
+    """The migration still waits for the new database when a deploy without it arrives."""
+    result = run_history(parse_history(text), closes=False)
+    check_invariants(result)
+    versions = {each.version for each in result.record.containers if each.role != "db"}
+    assert versions <= {1, max(result.record.projects)}, describe(result)
 
 
 @pytest.mark.soak

@@ -1,0 +1,65 @@
+"""Cancels the pending migrations of a superseded deploy. They would change the data for a version that never serves."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from consensus.apply import app as apps
+from consensus.apply import deployment
+from consensus.apply.draft import Draft
+from consensus.apply.stack_migrations import list_migrations
+from consensus.apply.stack_objects import list_rows
+from consensus.apply.stack_rollouts import find_coming_spec, find_running_deployment
+from consensus.commands import DeleteApp
+from consensus.log.features import STACK_STATES
+from consensus.model.app import App
+from consensus.model.app_spec import AppSpec
+from consensus.model.namespace import short
+from consensus.model.stack_deploy import StackDeploy
+from consensus.outcomes import Refusal
+from consensus.queries.endings import has_ended
+from consensus.queries.stack_deploys import find_checkpoint, find_row, list_replicas
+
+
+def cancel_dropped(draft: Draft, previous: StackDeploy, row: StackDeploy) -> list[str]:
+    """Cancel the migrations of `previous` that its successor `row` does not have. Return the warnings for the user."""
+    checkpoint = find_checkpoint(draft.state, row)
+    if draft.state.feature_level < STACK_STATES or previous.status.is_final or checkpoint is None:
+        return []
+    replaced = checkpoint.before.apps
+    created = {name for name, spec in replaced.items() if spec is None}
+    declared = (each.name for each in row.changes if each.kind == "app" and each.change != "delete")
+    dropped = previous.migrations.keys() - {*declared, *list_migrations(row.objects), *previous.overridden}
+    warnings = []
+    for name in sorted(dropped.intersection(replaced)):
+        app = find_row(draft.state, "apps", row.stack, name)
+        if app is not None and (result := _cancel(draft, row, app, created)):
+            warnings.append(f"the pending migration {name} of deploy {previous.number} {result}")
+    return warnings
+
+
+def _cancel(draft: Draft, row: StackDeploy, migration: App, created: Collection[str]) -> str:
+    """Return the result in words; "" if no run is pending. `created`: the apps that the working version lacks."""
+    state, name = draft.state, short(migration.name)
+    started = {task.revision for task in list_replicas(state, migration) if task.node_id or has_ended(task)}
+    update, is_new = find_running_deployment(state, migration), name in created and not started
+    if not is_new and (update is None or update.new_revision in started):
+        return ""
+    # What waits for the migration must not start without it, on the result of an older run.
+    members = sorted(list_rows(state, "apps", row.stack), key=lambda app: app.name)
+    added = (app for app in members if short(app.name) in created and _awaits(app.spec, name))
+    if not is_new and (first := next(added, None)) is not None:
+        return f"still runs, because the new service {short(first.name)} waits for it"
+    waiting = [find_running_deployment(state, app) for app in members if _awaits(find_coming_spec(state, app), name)]
+    for each in filter(None, (*waiting, None if is_new else update)):
+        outcome = deployment.abort(draft, each.id, f"deploy {row.number} of the stack supersedes it")
+        if isinstance(outcome, Refusal):
+            return f"could not be cancelled: {outcome.message}"
+    if is_new:
+        apps.delete(draft, DeleteApp(migration.name))
+    return "was cancelled"
+
+
+def _awaits(spec: AppSpec, name: str) -> bool:
+    needs = (each for each in spec.depends_on if each.condition == "completed")
+    return any(each.app.removeprefix(f"{spec.namespace}/") == name for each in needs)
