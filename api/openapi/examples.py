@@ -104,7 +104,7 @@ _BY_NAME: dict[str, Any] = {
     "effect": "NoSchedule",
     "token": "eyJhbGciOiJFZERTQSJ9.eyJzdWIiOiJhZG1pbiJ9.c2lnbmF0dXJl",
     "key": "hmk_3f9c1b2a7e11_c2VjcmV0",
-    "version": "0.7.0",
+    "version": "0.8.0",
     "logs": "Log line 1\nLog line 2\n",
     "severity": "warning",
     "max_severity": "Medium",

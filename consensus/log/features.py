@@ -272,8 +272,8 @@ from consensus.model.volume_group import Failover, PolicyRequest, StoragePoolRep
 from consensus.model.wait import AwaitsDevice, AwaitsMove, AwaitsOperation
 from consensus.store.tables import TABLES, find_command_table
 
-LEVEL = 7
-"""The latest release supports level 6. Changes before the next release belong to level 7."""
+LEVEL = 8
+"""The latest release supports level 7. Changes before the next release belong to level 8."""
 RESTIC_FORMAT = 7
 """From this level on, backups store volumes and dumps in restic's format, and restores resume and salvage them."""
 NAMES_PER_NAMESPACE = 3
