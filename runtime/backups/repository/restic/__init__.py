@@ -5,6 +5,7 @@ packs       the formats of packs and of index files
 trees       the format of directories
 store       the objects of one restic repository
 index       where each blob is, in a temporary database
+catalog     lists the objects, and loads the index files
 blobs       reads, checks and copies blobs
 walk        turns a directory into blobs
 backup      stores volumes and dumps

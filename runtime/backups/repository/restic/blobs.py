@@ -10,21 +10,19 @@ import structlog
 import trio
 import zstandard
 
+from runtime.backups.repository.restic.catalog import Catalog
 from runtime.backups.repository.restic.crypto import Corrupt, compute_id
 from runtime.backups.repository.restic.index import Index, Pack, Place, Survey, run_blocking
 from runtime.backups.repository.restic.packs import (
-    LENGTH_BYTES,
     IndexFile,
     NewPack,
     PackBuilder,
     PackList,
     check_id,
-    decode_header,
     expand,
     make_key,
-    measure_pack,
 )
-from runtime.backups.repository.restic.store import DATA, INDEX, MARKS, PARALLEL_REQUESTS, ResticStore, run_each
+from runtime.backups.repository.restic.store import DATA, INDEX, PARALLEL_REQUESTS, ResticStore, run_each
 from runtime.backups.repository.restic.trees import Node, decode_tree
 from runtime.volumes.backups.store import ObjectMissing, StoreError
 
@@ -33,88 +31,26 @@ log = structlog.get_logger()
 BATCH_BYTES = 4 << 20
 _GAP_BYTES = 256 << 10
 """Reading over a gap of this size is faster than another request."""
-_MAX_HEADER_BYTES = 32 << 20
 _SMALL_TREE_BYTES = 1 << 20
 _REQUIRED_KEYS = 1000
 
 
-class Blobs:
+class Blobs(Catalog):
     """Async methods raise StoreError. The others block, and must run in `run_blocking`.
 
     Attributes:
-        marks, pack_sizes, index_files: what `refresh` has listed. Each index file has its packs; none if it is damaged.
-        damaged: the objects that could not be read, as their paths.
         doubtful: the packs that a backup must read back before it reuses any of their blobs.
         uses_cached_trees: not in a backup. It would inherit a damaged tree, which costs all the files below it.
     """
 
     def __init__(self, store: ResticStore, index: Index) -> None:
-        self.store, self.index, self.added_bytes = store, index, 0
-        self.marks, self.pack_sizes, self.index_files = set[str](), dict[str, int](), dict[str, list[Pack]]()
-        self.damaged: dict[str, str] = {}
+        super().__init__(store, index)
+        self.added_bytes = 0
         self.doubtful: set[Pack] = set()
         self.uses_cached_trees = False
-        self._unreadable: set[str] = set()
         self._spooled: dict[Pack, int] = {}
         self._requests, self._refreshing = trio.CapacityLimiter(PARALLEL_REQUESTS), trio.Lock()
         self._has_looked_again = False
-
-    async def refresh(self) -> None:
-        """Reconcile the index with the listings.
-
-        Their order matters. An index file is written after its pack, and a mark is deleted after it. So a listed index
-        file without a pack shows a loss, and a listed pack without a mark had none when the marks were listed.
-        """
-        index_sizes = await self.store.list_sizes(INDEX)
-        marks = set(await self.store.list_sizes(MARKS))
-        sizes = await self.store.list_sizes(DATA)
-        files = {name: [] if name in marks else self.index_files.get(name, []) for name in index_sizes}
-
-        async def load_index(name: str) -> None:
-            try:
-                sealed = await self.store.read_cached(INDEX, name, index_sizes[name])
-                files[name] = await run_blocking(self._add_index, name, sealed)
-            except ObjectMissing:
-                del files[name]
-            except Corrupt:
-                await self.note_damage(INDEX, name)
-
-        await run_each(load_index, [name for name in files if name not in self.index_files and name not in marks])
-        unknown = [name for name in sizes if name not in self.index.packs and name not in self._unreadable]
-        await run_each(lambda name: self._load_header(name, sizes[name]), unknown)
-        self.marks, self.pack_sizes, self.index_files = marks, sizes, files
-        listed: dict[Pack, set[str]] = {}
-        for name, packs in files.items():
-            for pack in packs:
-                listed.setdefault(pack, set()).add(name)
-        for pack in self.index.list_packs():
-            pack.stored_bytes, pack.index_files = sizes.get(pack.id), listed.get(pack, set())
-            pack.is_marked = pack.id in marks or pack.id in self.damaged
-
-    def _add_index(self, name: str, sealed: bytes) -> list[Pack]:
-        check_id(name, [sealed])
-        file = self.store.key.open_json(sealed, IndexFile)
-        return [self.index.add(each, file.run) for each in file.packs]
-
-    async def read_header(self, name: str, size: int) -> PackList:
-        """Also raises Corrupt."""
-        end = max(0, size - LENGTH_BYTES)
-        length = int.from_bytes(await self.store.read(DATA, name, end, LENGTH_BYTES), "little")
-        if length > min(end, _MAX_HEADER_BYTES):
-            raise Corrupt
-        blobs = await run_blocking(
-            decode_header, self.store.key, await self.store.read(DATA, name, end - length, length)
-        )
-        if measure_pack(blobs) != size:
-            raise Corrupt
-        return PackList(name, blobs)
-
-    async def _load_header(self, name: str, size: int) -> None:
-        """Its index file is damaged, or was never written."""
-        try:
-            await run_blocking(self.index.add, await self.read_header(name, size), "")
-        except (ObjectMissing, Corrupt):
-            self._unreadable.add(name)
 
     async def adopt(self, run: str) -> None:
         """Write the index files that intact packs lack, as if the backup `run` had uploaded them."""
