@@ -11,7 +11,7 @@ from tests.support.addresses import free_addresses
 from tests.support.cluster import API_PORT, PEER_PORT, PROGRAM, Cluster, Node
 from tests.support.leaders import NOT_YET, followers, wait_all_voting
 from tests.support.machine_clones import open_clone
-from tests.support.released import LAST_RELEASE, released_program
+from tests.support.released import RELEASES, released_program
 from tests.support.waiting import wait_until
 
 
@@ -71,7 +71,7 @@ def test_the_members_find_each_other_after_all_addresses_have_changed(cluster: C
 
 @pytest.mark.soak
 def test_both_work_during_an_upgrade(tmp_path: Path) -> None:
-    program = released_program(tmp_path / "released", LAST_RELEASE)
+    program = released_program(tmp_path / "released", RELEASES[6])
     with Cluster(data_dir=tmp_path / "cluster", program=program, executed=True) as cluster:
         wait_all_voting(cluster)
         for node in cluster.nodes[1:]:

@@ -12,12 +12,12 @@ from runtime.volumes.pool.pool import StoragePool
 from tests.support.apps import deploy, wait_running
 from tests.support.cluster import Cluster
 from tests.support.pools import damage_block
-from tests.support.released import LAST_RELEASE, released_program
+from tests.support.released import RELEASES, released_program
 from tests.support.waiting import wait_until
 
 
 @pytest.mark.btrfs
-@pytest.mark.parametrize("release", ["", pytest.param(LAST_RELEASE, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("release", ["", pytest.param(RELEASES[6], marks=pytest.mark.soak)])
 def test_a_scrub_finds_a_damaged_replica_and_it_is_rebuilt(tmp_path, release):
     program = released_program(tmp_path / "released", release) if release else ()
     settings = {"program": program, "executed": True} if release else {}

@@ -16,7 +16,7 @@ from hivemind.recovery import offline
 from runtime.volumes.backups.names import parse_name
 from tests.support.cluster import PROGRAM, Cluster, Node
 from tests.support.leaders import NOT_YET, followers, leader, wait_all_voting
-from tests.support.released import LAST_RELEASE, released_program
+from tests.support.released import RELEASES, released_program
 from tests.support.waiting import wait_until
 from tests.sweep.stand_ins import archive
 
@@ -121,9 +121,9 @@ def test_nothing_is_lost_and_all_works_again(site: Site, role: str, offset: str,
     assert max(parse_name(name).began_s for name in site.list_backups()) < time.time() + 60
 
 
-@pytest.mark.parametrize("release", [None, pytest.param(LAST_RELEASE, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("release", [None, pytest.param(RELEASES[6], marks=pytest.mark.soak)])
 def test_a_single_node_boots_much_later_and_is_then_restored(tmp_path: Path, release: str | None) -> None:
-    """A year later, its certificate has expired. The last release would refuse to start then, so it gets 30 days."""
+    """A year later, its certificate has expired. Version 0.6.0 would refuse to start then, so it gets 30 days."""
     program = PROGRAM if release is None else released_program(tmp_path / "released", release)
     (tmp_path / "passphrase").write_text("correct horse battery")
     (tmp_path / "repository").mkdir()
