@@ -35,6 +35,7 @@ from hivemind.backups.presets import find_dump
 from hivemind.backups.retention import list_protected, warn_of_drop
 from runtime.backups.capture.services import CHECK_PATH
 from runtime.backups.opening import Repositories
+from runtime.backups.repository.findings import Findings
 from runtime.backups.repository.repository import Repository
 from runtime.peers.nodes import Nodes
 from runtime.volumes.backups.store import StoreError
@@ -58,9 +59,15 @@ class RunDeps(Struct, frozen=True, kw_only=True):
 
 
 class StackRun:
-    """A backup that the cluster has recorded as running."""
+    """A backup that the cluster has recorded as running.
+
+    Attributes:
+        findings: what `prune` has found in the repository, even if nothing may be deleted; None if it was not checked.
+            `make` calls `prune` once the recovery point is stored.
+    """
 
     def __init__(self, deps: RunDeps, stack: str, run: PointRun) -> None:
+        self.findings: Findings | None = None
         self._deps = deps
         self._stack = stack
         self._run = run

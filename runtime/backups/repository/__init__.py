@@ -13,5 +13,6 @@ files          the format of volumes below feature level 7
 image_blobs    the blobs of images, in parts of bounded size
 wal            the folder of WAL, and which recovery points are its base backups
 names          the names of image blobs and base backups
+findings       the damaged points and the orphaned data that a survey reports
 errors         what can be wrong with a repository
 """
