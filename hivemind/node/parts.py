@@ -52,13 +52,13 @@ from hivemind.orchestrator.volumes.growth import ReplicaGrowth
 from hivemind.orchestrator.volumes.keeper import VolumeKeeper
 from hivemind.reboots.keeper import RebootKeeper
 from hivemind.reboots.machine import Machine
-from hivemind.recovery.saved_states import check_newest
 from hivemind.stack_drivers.deploys import DeployDriver
 from hivemind.stack_drivers.restores import RestoreDriver
 from hivemind.upgrade.upgrader import Upgrader
 from membership import Membership
 from runtime.addresses.listeners import AddressChanges
 from runtime.agent_config import AgentConfig, starts_for
+from runtime.backups.clusters.saved_states import check_newest
 from runtime.backups.images import load_images, store_images
 from runtime.engine.docker.engine import DockerEngine
 from runtime.gateway.client import ContainerGateway

@@ -9,10 +9,8 @@ lacks.py      lists what is missing after a restore or a recovery, and the comma
 
 The whole cluster in a backup repository:
 
-saved_states.py       the format and retention of states; portable_settings.py: the daemon settings in them
-state_order.py        the order of saved states, if a clock was wrong
+portable_settings.py  the daemon settings in a saved state
 state_backups.py      uploads states and images; declared.py, pure: which changes need an upload
-incarnations.py       pure: which cluster to restore, and whether two copies of it run
 cluster_plan.py       chooses the state and the recovery points; first_state.py, pure: turns them into restores
 pruning.py            prunes a repository from outside its cluster
 unused_node.py        replaces the empty cluster of a plain install

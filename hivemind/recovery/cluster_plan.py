@@ -25,9 +25,9 @@ from consensus.queries.stack_backups import list_captured_volumes, list_stacks, 
 from consensus.replica.snapshot import Image
 from consensus.store.state import State
 from consensus.store.tables import list_keys
-from hivemind.recovery import saved_states
-from hivemind.recovery.incarnations import choose_cluster, drop_empty, format_time, list_history
-from hivemind.recovery.saved_states import Incarnation, SavedState
+from runtime.backups.clusters import saved_states
+from runtime.backups.clusters.incarnations import choose_cluster, drop_empty, format_time, list_history
+from runtime.backups.clusters.saved_states import Incarnation, SavedState
 from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.image_blobs import ImageBlobs
 from runtime.backups.repository.repository import Repository

@@ -14,7 +14,7 @@ from consensus.model.restore import Restore
 from consensus.queries.restores import explain_restoring, find_newest_restore
 from consensus.store.state import State
 from hivemind.cluster.own_daemon import call_own_daemon
-from hivemind.recovery.incarnations import format_time
+from runtime.backups.clusters.incarnations import format_time
 
 SERVICE = "recovery.progress"
 

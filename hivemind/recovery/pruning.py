@@ -20,8 +20,8 @@ from consensus.queries.restores import may_prune
 from consensus.queries.stack_backups import get_stack_backup, is_covered, list_points_in_use, list_workloads
 from consensus.store.state import State
 from hivemind.backups.retention import list_protected
-from hivemind.recovery import saved_states
-from hivemind.recovery.incarnations import ALIVE_S, format_time
+from runtime.backups.clusters import saved_states
+from runtime.backups.clusters.incarnations import ALIVE_S, format_time
 from runtime.backups.repository.errors import PointPinned, RepositoryDamaged
 from runtime.backups.repository.image_blobs import BlobFolder
 from runtime.backups.repository.manifests import PointListing

@@ -28,9 +28,10 @@ from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from hivemind.credentials.sealing import MemberKeys
-from hivemind.recovery import declared, saved_states
-from hivemind.recovery.incarnations import SAVE_INTERVAL_S, describe_duplicate
-from hivemind.recovery.saved_states import Incarnation, Lineage, SavedState
+from hivemind.recovery import declared
+from runtime.backups.clusters import saved_states
+from runtime.backups.clusters.incarnations import SAVE_INTERVAL_S, describe_duplicate
+from runtime.backups.clusters.saved_states import Incarnation, Lineage, SavedState
 from runtime.backups.images import prune_images, store_images
 from runtime.backups.presence import check_presence
 from runtime.backups.repository.repository import Repository

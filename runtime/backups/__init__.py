@@ -4,6 +4,7 @@ images.py     copies the cluster's own images to and from a repository, and prun
 engine_images.py    stores the images of this node's engine, and loads them
 image_archives.py   converts between an engine's image archives and a repository's blobs
 repository/   the encrypted repository of recovery points
+clusters/     the clusters of a repository, and their saved states
 opening.py   opens repositories with the cluster's keys
 presence.py  whether a repository still has the points that the cluster remembers
 capture/     captures this node's volumes for a recovery point

@@ -37,7 +37,7 @@ OUTSIDE_THE_STATE = {
     "hivemind/installation/unpack.py": "copies the times of files",
     "hivemind/node/crashes.py": "starts that are far away in either direction are dropped",
     "hivemind/peer/identity.py": "renewed if it is early or old; by an unconfirmed clock, its validity only grows",
-    "hivemind/recovery/saved_states.py": "the order is recorded, and retention does not read the clock",
+    "runtime/backups/clusters/saved_states.py": "the order is recorded, and retention does not read the clock",
     "runtime/backups/repository/repository.py": "points have sequence numbers, and retention does not read the clock",
     "runtime/backups/repository/restic/store.py": "snapshots repeat the times of points; locks expire as in restic",
     "runtime/engine/process/task_files.py": "the engine's times, which `trust_time_s` checks",

@@ -10,7 +10,7 @@ from consensus.model.pipeline_run import PipelineRunStatus
 from hivemind.machine.cluster_restore import restore_cluster
 from hivemind.recovery.cluster_plan import ClusterPlan
 from hivemind.recovery.offline import replay
-from hivemind.recovery.saved_states import SavedState
+from runtime.backups.clusters.saved_states import SavedState
 from tests import stored
 
 

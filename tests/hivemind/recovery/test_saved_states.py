@@ -9,10 +9,10 @@ from hypothesis import strategies as st
 from consensus.store.tables import TABLES
 from hivemind.config import load
 from hivemind.recovery import declared, portable_settings
-from hivemind.recovery.incarnations import choose_cluster, describe_duplicate, list_history
-from hivemind.recovery.saved_states import Incarnation, Lineage, select_expired, select_time_s
-from hivemind.recovery.state_order import Position, sort_states
 from hivemind.settings import SETTINGS
+from runtime.backups.clusters.incarnations import choose_cluster, describe_duplicate, list_history
+from runtime.backups.clusters.saved_states import Incarnation, Lineage, select_expired, select_time_s
+from runtime.backups.clusters.state_order import Position, sort_states
 from tests.hivemind.test_config import _VALUES
 
 DAY_S = 86400.0

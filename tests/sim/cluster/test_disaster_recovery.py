@@ -12,8 +12,9 @@ from msgspec.structs import replace
 
 from hivemind.alerting.senders import Senders
 from hivemind.node.parts import Parts
-from hivemind.recovery import incarnations, state_backups
+from hivemind.recovery import state_backups
 from hivemind.terminal.remarks import Exit
+from runtime.backups.clusters import incarnations
 from tests.support.simulated.cluster import SimulatedCluster, current_node
 from tests.support.waiting import wait_until
 

@@ -203,7 +203,7 @@ def _show_state(done: Restoration) -> None:
 
 
 def _show_stacks(plan: ClusterPlan) -> None:
-    from hivemind.recovery.incarnations import format_time
+    from runtime.backups.clusters.incarnations import format_time
 
     for stack in plan.stacks:
         what = "data" if stack.contents is None else "code, secrets and data"

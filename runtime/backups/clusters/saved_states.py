@@ -19,7 +19,7 @@ from msgspec import Struct
 
 from consensus.model.cluster import Cluster
 from consensus.replica import snapshot
-from hivemind.recovery.state_order import Position, sort_states
+from runtime.backups.clusters.state_order import Position, sort_states
 from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.repository import Repository
 from runtime.volumes.backups.store import StoreError

@@ -8,7 +8,7 @@ from collections.abc import Container, Iterable, Sequence
 from consensus.encoding.timestamp import format_utc
 from consensus.model.alert import Severity
 from consensus.queries.alerts import Problem
-from hivemind.recovery.saved_states import Incarnation, Lineage
+from runtime.backups.clusters.saved_states import Incarnation, Lineage
 
 SAVE_INTERVAL_S = 3600.0
 """A running cluster saves its state at least this often, which also shows other clusters that it is alive."""

@@ -1,0 +1,6 @@
+"""The clusters that write to a backup repository. Each disaster recovery adds one, called an incarnation.
+
+saved_states.py   the format and retention of cluster states
+state_order.py    pure: the order of saved states, if a clock was wrong
+incarnations.py   pure: which clusters are current, and whether two copies of one are running
+"""
