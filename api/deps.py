@@ -91,8 +91,14 @@ class ClusterView(Protocol):
         """Return which voters this node cannot reach and what to do; "" if it has a leader or reaches a majority."""
         ...
 
-    async def catch_up(self) -> None:
+    async def wait_for_leader_change(self, leader_id: str | None) -> None:
+        """Return once the leader that this node knows is not `leader_id`."""
+        ...
+
+    async def catch_up(self, *, confirmed: bool = False) -> None:
         """Return when this replica has applied all that the leader has committed.
+
+        With `confirmed`, a quorum first confirms that the leader has not been deposed.
 
         Raises:
             consensus.errors.Unavailable: there is no leader, or it does not respond.

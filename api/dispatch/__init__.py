@@ -7,6 +7,7 @@ call.py            a request as handlers see it
 dispatcher.py      the steps from request to reply
 audit_objects.py   names the objects of a command for the audit log
 idempotency.py     replays the first successful response for a retry with the same Idempotency-Key
+leaderless.py      the requests that work without a leader
 noun_routes.py     the generic list and get routes of a resource type
 repositories.py    the backup repository, for handlers
 plain_noun.py      resource types whose rows are created, replaced and deleted as a whole

@@ -86,6 +86,8 @@ MAX_KEY_LENGTH = 255
 KEYED_FINGERPRINTS = 3
 """The feature level from which on all nodes use the same secret for the fingerprints of requests."""
 MAX_TARGET_LENGTH = 500
+MAX_OPERATIONS = 100
+"""The size limit of a client's batch."""
 
 
 class Services(Struct, frozen=True):

@@ -19,6 +19,7 @@ from api.auth.rate_limits import FREE_READER, Use, enforce, make_limit_headers, 
 from api.auth.revocable import RevocableBody, RevocablePieces
 from api.dispatch.call import Call, Services
 from api.dispatch.idempotency import REPLAYED, KeyedWrite, is_keyed
+from api.dispatch.leaderless import LEADERLESS_ROUTES, is_exempt
 from api.http import compression, versions
 from api.http.byte_body import ByteBody
 from api.http.errors import Conflict, InvalidRequest, NotFound, PermissionDenied
@@ -95,12 +96,23 @@ class Dispatcher(Struct, frozen=True):
         `free`: whether the request counts for no rate limit of its user.
         """
         if not route.reads:
-            await self.services.catch_up.prepare_write()
+            await self._prepare_write(request, route, caller.address)
         elif not route.probe:
             await self.services.catch_up.prepare_read()
         while True:
             with suppress(_AccessChanged), self._mark_unconfirmed(), self._explain_quorum_loss():
                 return await self._dispatch_once(request, caller, route, path, free=free)
+
+    async def _prepare_write(self, request: Request, route: Route[Call], address: str) -> None:
+        """Confirm the replica before anything is decided on it, including authentication. Raises Unavailable."""
+        if route.name in LEADERLESS_ROUTES:
+            await self.services.catch_up.prepare_leaderless()
+            return
+        with self._explain_quorum_loss():
+            self.require_fit()
+            # A request without credentials gets 401 in any state.
+            if route.access is Access.PUBLIC or request.headers.get("authorization"):
+                await self.services.catch_up.prepare_write(partial(is_exempt, self.services, route, request, address))
 
     @contextmanager
     def _mark_unconfirmed(self) -> Iterator[None]:

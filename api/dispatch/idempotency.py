@@ -12,15 +12,14 @@ from __future__ import annotations
 import hashlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 
-import msgspec
 import structlog
 import trio
-from msgspec import Struct
 from msgspec.structs import replace
 
 from api import repeatable
 from api.dispatch.attempt import Attempt
 from api.dispatch.call import INLINE_BODY_BYTES, Call
+from api.dispatch.leaderless import is_dry_run
 from api.dispatch.request_context import OTHER_REQUEST, RequestContext, make_context, open_context, seal_context
 from api.http.errors import (
     Conflict,
@@ -51,10 +50,6 @@ RESPONSE_WAIT_S = 1.0
 CLAIM_WAIT_S = 20.0
 """How long a retry waits for an attempt at another node; less than the timeout of the clients."""
 LEADER_WAIT_S = 2.0
-
-
-class _DryRun(Struct, frozen=True):
-    dry_run: bool = False
 
 
 def is_keyed(route: Route[Call], headers: Mapping[str, str], state: State) -> bool:
@@ -118,7 +113,7 @@ class KeyedWrite:
             if not self._is_external:
                 return None if await self._wait_for_row(row) else await self._rebuild(first, committed)
         self._authorise()
-        if await self._is_dry_run():
+        if await is_dry_run(self._call.route, self._call.query, self._call.read_raw_body):
             return await self._run_handler()
         context = make_context(self._call, self._fingerprint)
         attempt = self._call.attempt = Attempt(seal_context(self._deps, context))
@@ -251,17 +246,6 @@ class KeyedWrite:
         committed = self._find_commit()
         is_foreign = committed is not None and committed.context != attempt.context
         return is_foreign or self._store.find(self._key) is not None
-
-    async def _is_dry_run(self) -> bool:
-        call = self._call
-        if call.query.boolean("dry_run"):
-            return True
-        if "dry_run" not in getattr(call.route.body, "__struct_fields__", ()):
-            return False
-        try:
-            return msgspec.json.decode(await call.read_raw_body(), type=_DryRun).dry_run
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-            return False  # The handler reports what is wrong with the body.
 
     async def _confirm_state(self) -> None:
         """Raise Unavailable if this node may have missed the first attempt, which a refusal would report as failed."""

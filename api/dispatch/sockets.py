@@ -94,7 +94,7 @@ async def serve_socket(
     services = dispatcher.services
     address = caller.address
     dispatcher.require_fit()
-    await services.catch_up.prepare_write()
+    await services.catch_up.prepare_leaderless()
     query = Query(websocket.args.items(multi=True))
     query.refuse_unknown((*route.parameters, NAMESPACE, TOKEN))
     authorization = websocket.headers.get("Authorization")

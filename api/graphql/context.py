@@ -42,7 +42,10 @@ class FrozenCluster:
     def explain_quorum_loss(self) -> str:
         return self._quorum_loss
 
-    async def catch_up(self) -> None:
+    async def wait_for_leader_change(self, leader_id: str | None) -> None:
+        raise RuntimeError("the leader does not change during a query")
+
+    async def catch_up(self, *, confirmed: bool = False) -> None:
         raise RuntimeError("call catch_up before the query begins")
 
     async def read_barrier(self) -> None:

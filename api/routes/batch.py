@@ -8,12 +8,10 @@ from msgspec import Meta, Struct
 
 from api.auth.rate_limits import Use, enforce
 from api.dispatch.batch import Operation, Result, run, run_atomically
-from api.dispatch.call import Call
+from api.dispatch.call import MAX_OPERATIONS, Call
 from api.http.responses import Response
 from api.resources.route import Route
 from consensus.rights.access import Access
-
-MAX_OPERATIONS = 100
 
 
 class BatchBody(Struct, frozen=True, forbid_unknown_fields=True):

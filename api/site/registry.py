@@ -70,15 +70,18 @@ async def serve(dispatcher: Dispatcher, request: RegistryRequest, caller: Caller
 async def _authenticate_and_serve(dispatcher: Dispatcher, request: RegistryRequest, caller: Caller) -> RegistryAnswer:
     registry = dispatcher.services.deps.registry
     dispatcher.require_fit()
-    if request.method != "PATCH":
-        # Reads too: a pull that fails is not tried again, and one more round trip is little beside an image.
+    is_manifest_push = request.method == "PUT" and "/manifests/" in request.path
+    if is_manifest_push:
         await dispatcher.services.catch_up.prepare_write()
+    elif request.method != "PATCH":
+        # Reads too: a pull that fails is not tried again, and one more round trip is little beside an image.
+        await dispatcher.services.catch_up.prepare_leaderless()
     authorization = _convert_token_login(request.headers.get("authorization"))
     identity = await dispatcher.services.authenticator.identify(authorization, caller.address)
     authorise_request(identity, "the registry")
     identity.require_enrolled()
     # A push sends several requests for each layer, so that only the last one, with the manifest, counts.
-    cost = int(request.method == "PUT" and "/manifests/" in request.path)
+    cost = int(is_manifest_push)
     dispatcher.admit(caller, "writes", cost=cost)
     dispatcher.charge(caller, identity, "writes", cost=cost)
     return await registry(

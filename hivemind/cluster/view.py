@@ -10,9 +10,10 @@ import trio
 
 from api.deps import MemberView
 from consensus import clock
-from consensus.log.errors import Unavailable
+from consensus.log.errors import StorageFull, Unavailable
 from consensus.model.cluster import Cluster
 from consensus.raft import RaftError, RaftNode
+from consensus.raft import StorageFull as LogStorageFull
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
 from hivemind.cluster.leader_calls import LeaderCalls, LeaderReplaced
@@ -147,25 +148,34 @@ class ClusterView:
             raise Unavailable(f"no leader confirmed a consistent read: {error}") from error
 
     async def _confirm_index(self) -> int:
-        if self._raft.is_leader:
+        if self._raft.is_leader or (leader_id := self._raft.leader_id) is None:
+            # Without a leader this fails, and the error says whether this node's full disk is the cause.
             return await self._raft.read_barrier(timeout_s=BARRIER_TIMEOUT_S)
-        if (leader_id := self._raft.leader_id) is None:
-            raise Unavailable("no leader can confirm a consistent read now")
         return int(await self._calls.call(leader_id, BARRIER_SERVICE, None, timeout_s=BARRIER_TIMEOUT_S))
 
     @property
     def is_behind(self) -> bool:
         return self._raft.is_behind
 
-    async def catch_up(self) -> None:
+    async def wait_for_leader_change(self, leader_id: str | None) -> None:
+        """Return once the leader that this node knows is not `leader_id`."""
+        seen = self._raft.leadership
+        while seen.leader_id == leader_id:
+            seen = await self._raft.wait_leadership(seen)
+
+    async def catch_up(self, *, confirmed: bool = False) -> None:
         """Return when this replica has applied all that the leader has committed. Raises Unavailable.
 
-        This takes one round trip less than `read_barrier`, because the leader does not confirm its leadership.
+        With `confirmed`, the leader first confirms its leadership, which takes one more round trip. Unlike
+        `read_barrier`, this sets no time limit for applying the entries.
         """
+        ask = self._confirm_index if confirmed else self._fetch_index
         try:
-            await self._raft.wait_applied(await _ask_newest_leader(self._fetch_index))
+            await self._raft.wait_applied(await _ask_newest_leader(ask))
+        except LogStorageFull as error:
+            raise StorageFull(f"nothing can be written now: {error}") from error
         except (RaftError, PeerError) as error:
-            raise Unavailable(f"the leader did not send its log index: {error}") from error
+            raise Unavailable(f"the cluster has no leader now: {error}") from error
 
     async def _fetch_index(self) -> int:
         if self._raft.is_leader:
@@ -224,6 +234,8 @@ class ClusterView:
     async def serve_barrier(self, peer: str, body: object) -> int:
         """The leader's side of `read_barrier`; registered as `BARRIER_SERVICE`. Raises PeerRefusal."""
         try:
-            return await self._raft.read_barrier(timeout_s=BARRIER_TIMEOUT_S)
+            index = await self._raft.read_barrier(timeout_s=BARRIER_TIMEOUT_S)
         except RaftError as error:
             raise PeerRefusal("not_leader", str(error)) from error
+        self._raft.send_commit(peer)
+        return index

@@ -124,7 +124,11 @@ class FakeCluster:
         """Make this node a follower that calls `apply_missing` when it first catches up."""
         self.leader_id, self.is_behind, self._apply_missing = "node-2", has_received, apply_missing
 
-    async def catch_up(self) -> None:
+    async def wait_for_leader_change(self, leader_id: str | None) -> None:
+        if self.leader_id == leader_id:
+            await trio.sleep_forever()
+
+    async def catch_up(self, *, confirmed: bool = False) -> None:
         self.catch_ups += 1
         if self.leader_id is None:
             raise Unavailable("no leader", retry_after_s=2.5)

@@ -128,13 +128,13 @@ async def test_only_writes_and_refused_reads_at_a_follower_call_the_leader(
     ):
         before = world.cluster.catch_ups
         await admin.request(method, path)
-        assert world.cluster.catch_ups - before == (0 if leader_id == "node-1" else calls), path
+        assert world.cluster.catch_ups - before == (0 if (leader_id, method) == ("node-1", "GET") else calls), path
 
 
 async def test_a_write_does_not_rely_on_a_call_that_began_before_it(world: Any) -> None:
     release, begun, ended = trio.Event(), [], []
 
-    async def ask() -> None:
+    async def ask(confirmed: bool) -> None:
         begun.append(len(begun))
         await release.wait()
         ended.append(len(begun))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -97,7 +98,7 @@ def test_requests_that_wait_for_a_paused_leader_turn_to_its_successor(
 ) -> None:
     """A machine without power closes no connection, so a call to it ends only by a timeout, long after the election."""
     if waiting_for == "proposal":
-        monkeypatch.setattr(CatchUp, "_may_lag", lambda self: False)
+        monkeypatch.setattr(CatchUp, "prepare_write", AsyncMock())
     # These would leave no time for a second round of the election.
     monkeypatch.setattr("api.catch_up.TIMEOUT_S", 30.0)
     monkeypatch.setattr("hivemind.cluster.view.BARRIER_TIMEOUT_S", 30.0)
