@@ -422,6 +422,8 @@ STARTABLE_SUCCESSORS = 7
 """From this level on, no operation stops a serving replica whose successor could not start."""
 GUARDED_BACKUPS = 7
 """From this level on, a policy keeps all recent points, and restore tests that prove nothing raise an alert."""
+PROJECT_SNAPSHOTS = 8
+"""Recovery points have a restic snapshot of their compose project, which an older leader would prune."""
 SELECTED_FILES = 7
 """From this level on, backups can include host paths, and exclude files by patterns."""
 CORRECTED_TIMES = 7

@@ -170,6 +170,7 @@ class RecoveryPoint(Struct, frozen=True, kw_only=True, omit_defaults=True):
         complete: False if a volume is missing or unreliable. Such a point is restored only by its id.
         sequence: orders the points of a stack in one incarnation, even if a clock was wrong. The repository sets it.
         contents: the object with the specs and secrets. The repository sets it.
+        project: the snapshot with the compose project, from feature level 8. Only a restore with restic needs it.
     """
 
     id: Annotated[str, Meta(pattern=f"^{POINT_ID}$")]
@@ -186,6 +187,7 @@ class RecoveryPoint(Struct, frozen=True, kw_only=True, omit_defaults=True):
     tenant: str = ""
     sequence: int = 0
     contents: StoredData | None = None
+    project: StoredData | None = None
 
     @property
     def size_bytes(self) -> int:
@@ -212,8 +214,9 @@ class RecoveryPoint(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def snapshots(self) -> dict[str, StoredData]:
-        """The volumes and dumps in its stack's restic repository, by the id of their snapshot."""
-        return {each.data.name.removeprefix(SNAPSHOT_PREFIX): each.data for each in self.volumes if each.data.tree}
+        """The volumes, dumps and compose project in its stack's restic repository, by the id of their snapshot."""
+        parts = [*(each.data for each in self.volumes), self.project]
+        return {each.name.removeprefix(SNAPSHOT_PREFIX): each for each in parts if each is not None and each.tree}
 
     @property
     def stored_bytes(self) -> int:

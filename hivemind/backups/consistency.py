@@ -18,7 +18,7 @@ from consensus.model.backup import Dump
 from consensus.model.namespace import in_command, short
 from consensus.model.recovery_point import VolumeEntry
 from runtime.backups.capture import services
-from runtime.backups.capture.services import Dumping, Freezing, Opening, Step, VolumeFacts
+from runtime.backups.capture.services import Dumping, Finishing, Freezing, Opening, Step, VolumeFacts
 from runtime.peers.nodes import Nodes, Service
 from runtime.volumes.results import DumpFailed, VolumeError
 
@@ -80,7 +80,8 @@ class StackCapture:
                 await self._call(services.READ_LIVE, [name], Step)
 
     async def finish(self) -> list[VolumeEntry]:
-        entries = (entry for own in await self._call(services.FINISH, self._homes, Step) for entry in own)
+        by_node = await self._call(services.FINISH, self._homes, Finishing, is_incomplete=bool(self.flaws))
+        entries = (entry for own in by_node for entry in own)
         return [
             replace(entry, warning="; ".join(filter(None, (entry.warning, self._warn_of_dump(entry), self.warning))))
             for entry in sorted(entries, key=lambda entry: entry.name)

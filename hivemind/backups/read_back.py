@@ -100,10 +100,10 @@ class ReadBack:
         """Read those of these objects that have the point's volumes."""
         await self._repository.read_objects(self._point, [each for each in self._data if each in names])
 
-    async def read_host_paths(self) -> None:
-        """A test never restores them."""
-        if entries := tuple(each for each in self._point.volumes if each.host_path):
-            point = replace(self._point, volumes=entries)
+    async def read_unrestored(self) -> None:
+        """Read the host paths and the compose project, which a test never restores."""
+        point = replace(self._point, volumes=tuple(each for each in self._point.volumes if each.host_path))
+        if point.snapshots:
             await self._repository.read_objects(point, list(await self._repository.list_objects(point)))
 
     async def read_rest(self, names: Collection[str]) -> None:

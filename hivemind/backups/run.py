@@ -9,7 +9,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus import clock
-from consensus.log.features import SELECTED_FILES
+from consensus.log.features import PROJECT_SNAPSHOTS, SELECTED_FILES
 from consensus.model.backup import Dump
 from consensus.model.backup_policy import PointReport, PointRun
 from consensus.model.backup_selection import list_patterns
@@ -32,6 +32,7 @@ from consensus.store.tables import list_keys
 from hivemind.backups.consistency import StackCapture
 from hivemind.backups.images import StackImages
 from hivemind.backups.presets import find_dump
+from hivemind.backups.project import add_project
 from hivemind.backups.retention import list_protected, warn_of_drop
 from runtime.backups.capture.services import CHECK_PATH
 from runtime.backups.opening import Repositories
@@ -130,9 +131,12 @@ class StackRun:
         images = (*_list_own_images(contents, by_name=repository.writes_restic), *outside.saved)
         point = replace(point, uncovered=point.uncovered | outside.gaps, covers_images=repository.writes_restic)
         point = replace(point, volumes=volumes, images=images, tenant=contents.tenant, complete=not flaws)
-        point = await repository.write_point(point, await trio.to_thread.run_sync(encode_contents, contents))
+        encoded, project_warning = await trio.to_thread.run_sync(encode_contents, contents), ""
+        if repository.writes_restic and fsm.state.feature_level >= PROJECT_SNAPSHOTS:
+            point, project_warning = await add_project(repository, point, encoded)
+        point = await repository.write_point(point, encoded)
         warnings = [*(text for each in volumes for text in (each.warning, each.data.warning)), await self.prune()]
-        warnings += contents.warnings
+        warnings += [*contents.warnings, project_warning]
         return PointReport(
             # The point stays complete without a host path, so that a restore of the volumes chooses it.
             error="; ".join([*flaws, *(f"host path {path} was not backed up: {why}" for path, why in unread.items())]),

@@ -103,7 +103,7 @@ class VerifyRun:
         else:
             try:
                 result = await self._judge_while_safe(await self._begin(found))
-                await reader.read_host_paths()
+                await reader.read_unrestored()
             except NoRoom as error:
                 await reader.read_data(chosen.names)
                 result = RestoreTestResult("data_verified", f"read as a stream, and not started: {error}")

@@ -9,6 +9,7 @@ volumes.py     archives of volumes, incremental backups and dumps
 wal.py         a base backup of PostgreSQL with the WAL that follows it
 stacks.py      the recovery point of a stack as the files of a compose project
 compose.py     translates a stack's apps and jobs into a compose file
+restic_script.py  the script that completes a project which restic has restored
 images.py      built images and project folders
 outputs.py     creates files and directories only once they are complete
 """

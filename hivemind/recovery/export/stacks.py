@@ -12,8 +12,10 @@ from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
 
+import trio
 import yaml
 from msgspec import Struct
+from msgspec.structs import replace
 
 from consensus.model.architecture import architecture
 from consensus.model.cluster_image import tagged
@@ -26,6 +28,7 @@ from hivemind.recovery.export.images import StoredImages, list_blobs
 from hivemind.recovery.export.location import reading
 from hivemind.recovery.export.outputs import create_directory, create_file
 from hivemind.recovery.export.point import ExportError, FileFacts, Point, Summary, Write
+from hivemind.recovery.export.restic_script import SCRIPT, build_script
 from hivemind.recovery.export.volumes import DumpPoint, FilesPoint, normalize_path
 from runtime.backups.repository.errors import FilesDamaged, RepositoryDamaged
 from runtime.backups.repository.repository import Repository
@@ -112,6 +115,9 @@ class StackPoint(Point):
             for digest in sorted(self._point.image_blobs):
                 await self._images.copy(digest, lambda _: None)
             await self._repository.check_for_restic(self._point)
+            if self._point.project is not None:
+                project = replace(self._point, volumes=())
+                await self._repository.read_objects(project, await self._repository.list_objects(project))
 
     async def list_files(self, show: Callable[[str], object]) -> None:
         plan = await self._plan()
@@ -168,6 +174,17 @@ class StackPoint(Point):
         steps = [f"cd {shlex.quote(str(destination))}", *[f"./{_LOAD}"] * (_LOAD in plan.files), "docker compose up -d"]
         return [*plan.notes, f"The project contains secrets in plain text. To start it: {' && '.join(steps)}"]
 
+    async def build_restic_project(self, contents: bytes) -> dict[str, bytes]:
+        """Return the files of the project snapshot by path, for a point whose manifest is not written yet."""
+        plan, entries = await self._plan(contents, loads_images=False), self._map_entries()
+        notes = [f"restic does not have the image {tag}: build it again with this tag." for tag in plan.images]
+        folders = sorted(plan.parts.keys() - entries.keys())
+        notes += (f"restic does not have the folder {path}: copy it from the stack's source." for path in folders)
+        steps = [*[f"./{_LOAD}"] * (_LOAD in plan.files), "docker compose up -d"]
+        notes.append(f"To start the project, run this in its directory: {' && '.join(steps)}")
+        script = build_script(self._point.id, entries, plan.files, plan.sub_paths, [*plan.notes, *notes])
+        return {path: file.content for path, file in plan.files.items()} | {SCRIPT: script}
+
     def _list_engine_images(self) -> list[SavedImage]:
         """Those for this machine come last."""
         return sorted(self._point.engine_images, key=lambda each: each.architecture == architecture(platform.machine()))
@@ -185,7 +202,8 @@ class StackPoint(Point):
     def _open_volumes(self) -> dict[str, FilesPoint | DumpPoint]:
         return {path: self.open_volume(entry) for path, entry in self._map_entries().items()}
 
-    async def _plan(self) -> _Plan:
+    async def _plan(self, data: bytes | None = None, *, loads_images: bool = True) -> _Plan:
+        """Plan the export. `data` has the encoded specs and secrets; by default they are read from the repository."""
         point = self._point
         # With the stack's own name, it could take over the containers and volumes of the original compose project.
         name = f"{re.sub('[^a-z0-9]+', '-', point.name)}-{point.id.partition('-')[2]}"
@@ -197,17 +215,18 @@ class StackPoint(Point):
                 notes.append(f"The project mounts the host path {each.host_path}: copy it there from {path}.")
         plan = _Plan(self._open_volumes(), notes)
         with reading(point.id):
-            data = await self._repository.read_contents(point)
-            contents = decode_contents(data)
+            data = data or await self._repository.read_contents(point)
+            contents = await trio.to_thread.run_sync(decode_contents, data)
             tags = await self._add_images(plan, contents, name)
             filled = [path.removeprefix(f"{VOLUMES}/") for path in plan.parts if path.startswith(f"{VOLUMES}/")]
-            project = ComposeProject(name, contents, filled, tags)
+            project = await trio.to_thread.run_sync(ComposeProject, name, contents, filled, tags)
         plan.notes = [each if each.isprintable() else ascii(each) for each in (*plan.notes, *project.notes)]
         text = "".join(f"# {line}\n" for line in (f"Stack {point.name}, recovery point {point.id}.", *plan.notes))
-        text += yaml.dump(project.document, Dumper=_Dumper, sort_keys=False, allow_unicode=True, width=1 << 30)
+        text += await trio.to_thread.run_sync(_format_yaml, project.document)
         plan.files = {"compose.yaml": ProjectFile(text.encode()), "stack.json": ProjectFile(data), **project.files}
         plan.sub_paths = project.sub_paths
-        if steps := list(self._add_load_steps(plan, contents)):
+        steps = [f"tar -C {_IMAGES} -cf - . | docker load"] if plan.images and loads_images else []
+        if steps := [*steps, *self._add_load_steps(plan, contents)]:
             plan.files[_LOAD] = ProjectFile("\n".join([_LOAD_START, *steps, "touch .loaded\n"]).encode(), 0o700)
         return plan
 
@@ -235,9 +254,7 @@ class StackPoint(Point):
         return tags
 
     def _add_load_steps(self, plan: _Plan, contents: StackContents) -> Iterator[str]:
-        """Yield the commands of the script, and add the files that they read."""
-        if plan.images:
-            yield f"tar -C {_IMAGES} -cf - . | docker load"
+        """Yield the commands that load the dumps, and add the files that they read."""
         loaded = set()
         for path, entry in sorted(self._map_entries().items()):
             if entry.dump not in _SUFFIXES or entry.app not in contents.apps or entry.app in loaded:
@@ -250,6 +267,10 @@ class StackPoint(Point):
             flags = shlex.join(["-T", *(f"--env={key}={value}" for key, value in variables.items())])
             yield f"docker compose up -d {app}"
             yield f'docker compose exec {flags} {app} sh -c "$(cat {script})" <{shlex.quote(path)}'
+
+
+def _format_yaml(document: object) -> str:
+    return yaml.dump(document, Dumper=_Dumper, sort_keys=False, allow_unicode=True, width=1 << 30)
 
 
 def _write_file(path: Path, file: ProjectFile) -> None:

@@ -46,6 +46,12 @@ class Dumping(Step, frozen=True, kw_only=True):
     dump: Dump
 
 
+class Finishing(Step, frozen=True, kw_only=True):
+    """The last step. With `is_incomplete`, the snapshots are labelled as part of an incomplete recovery point."""
+
+    is_incomplete: bool = False
+
+
 class VolumeFacts(Struct, frozen=True):
     """`database` is the path of a database's file in the volume, or ""."""
 
@@ -66,7 +72,7 @@ CAPTURE = Service("capture.capture", Step, str, _LONG_S, VOLUME_ERRORS)
 """Also thaws the containers. Returns why the volumes were not captured at one instant; "" if they were."""
 DUMP = Service("capture.dump", Dumping, NOTHING, _LONG_S, VOLUME_ERRORS)
 READ_LIVE = Service("capture.read_live", Step, NOTHING, _LONG_S, VOLUME_ERRORS)
-FINISH = Service("capture.finish", Step, list[VolumeEntry], _LONG_S, VOLUME_ERRORS)
+FINISH = Service("capture.finish", Finishing, list[VolumeEntry], _LONG_S, VOLUME_ERRORS)
 PROGRESS = Service("capture.progress", Step, Progress, 2.0, VOLUME_ERRORS)
 CHECK_PATH = Service("capture.check_path", str, NOTHING, 60.0, VOLUME_ERRORS)
 """Tests whether the node can back up a host path."""

@@ -23,7 +23,7 @@ from consensus.model.backup_selection import FileFilter, make_filter, overlaps
 from consensus.model.namespace import name_from, short
 from consensus.model.recovery_point import Consistency, StoredData, VolumeEntry
 from runtime.backups.capture.scan import Scan, scan_directory
-from runtime.backups.capture.services import Dumping, Freezing, Opening, Progress, Step, VolumeFacts
+from runtime.backups.capture.services import Dumping, Finishing, Freezing, Opening, Progress, Step, VolumeFacts
 from runtime.backups.capture.writers import Freeze, list_writers
 from runtime.backups.host_paths.access import HostPathAccess, hide_work, path_errors
 from runtime.backups.opening import Repositories
@@ -288,17 +288,20 @@ class Session:
             if not volume.is_quiet:
                 await self._upload(step, volume, volume.directory, time.time())
 
-    async def finish(self, step: Step) -> list[VolumeEntry]:
+    async def finish(self, step: Finishing) -> list[VolumeEntry]:
         return [await self._finish_volume(step, volume) for volume in self._select(step)]
 
-    async def _finish_volume(self, step: Step, volume: _Volume) -> VolumeEntry:
+    async def _finish_volume(self, step: Finishing, volume: _Volume) -> VolumeEntry:
         if volume.dump is not None:
             dump, data = volume.dump
         else:
             if volume.snapshot is not None:
                 await self._upload(step, volume, *volume.snapshot)
             with disk_errors(volume.name):
-                dump, data = Dump(), await (await self._open_files(step, volume)).finish()
+                files = await self._open_files(step, volume)
+                if isinstance(files, SnapshotBackup):
+                    files.is_incomplete = step.is_incomplete
+                dump, data = Dump(), await files.finish()
         # Files that vanish are left out, so the archive of a deleted volume would look complete.
         if not volume.host_path and (await self._deps.data.locate(volume.name)).name not in volume.sources:
             raise VolumeBusy(f"the data of volume {short(volume.name)} was replaced meanwhile")

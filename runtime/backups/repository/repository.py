@@ -10,7 +10,7 @@ import io
 import re
 import secrets
 import tempfile
-from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, aclosing, asynccontextmanager, contextmanager
 from functools import partial
 from pathlib import Path
@@ -44,6 +44,7 @@ from runtime.backups.repository.restic import reading
 from runtime.backups.repository.restic.backup import SnapshotBackup
 from runtime.backups.repository.restic.blobs import Blobs, open_blobs
 from runtime.backups.repository.restic.index import run_blocking
+from runtime.backups.repository.restic.labels import PROJECT_TAG
 from runtime.backups.repository.restic.pruning import Pruner
 from runtime.backups.repository.restic.restoring import restore_snapshot
 from runtime.backups.repository.restic.store import SNAPSHOTS
@@ -249,6 +250,14 @@ class Repository:
         dump = name_object(point_id, "dump")
         size = await self.open_folder(_DATA, name, expected_bytes=expected_bytes).write(dump, pieces)
         return StoredData(name=dump, stored_bytes=size, size_bytes=size, added_bytes=size)
+
+    async def write_project(self, point: RecoveryPoint, files: Mapping[str, bytes]) -> StoredData:
+        """Store a point's compose project for restic. `files` has the contents by relative path."""
+        await self._restic.refuse_other_keys(point.incarnation, point.name)
+        async with self.begin_files(point.name, point.id, None, volume=PROJECT_TAG) as backup:
+            assert isinstance(backup, SnapshotBackup)
+            backup.is_incomplete = not point.complete
+            return await backup.write_project(files)
 
     async def write_record(self, name: str, point_id: str, kind: str, data: bytes) -> StoredData:
         """Store up to MOST_BYTES for a recovery point."""

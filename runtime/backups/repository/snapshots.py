@@ -15,6 +15,7 @@ from runtime.backups.repository.restic.crypto import Passkey, derive_passkey
 from runtime.backups.repository.restic.store import ResticStore, run_each
 from runtime.backups.repository.sealed_store import CLUSTERS, SealedStore, check_name
 from runtime.volumes.backups.location import Location
+from runtime.volumes.backups.store import StoreError
 
 _RESTIC, _PASSKEY = "restic", "passkey"
 
@@ -60,6 +61,18 @@ class ResticStores:
         except (RepositoryDamaged, msgspec.DecodeError):
             return None
         return stored.passkey if stored.checksum == (await key_file.read_key_file(self._location)).checksum else None
+
+    async def refuse_other_keys(self, incarnation: str, stack: str) -> None:
+        """Raise StoreError if another password may open a stack's restic repository, as after `restic key add`.
+
+        Such a password gives access to the volumes, but only the repository's passphrase may give access to secrets.
+        """
+        store = self.open(incarnation, stack, is_writable=False)
+        if others := await store.list_other_keys(await self.read_passkey()):
+            raise StoreError(
+                f"restic key {min(others)[:8]} may open {store} with another password, so no secrets are stored there."
+                " `hivemind backup passphrase` removes such keys"
+            )
 
     async def set_passkey(self, passkey: Passkey) -> None:
         """Let the passphrase of the repository's key file, and no other, open all restic repositories."""

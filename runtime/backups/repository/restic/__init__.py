@@ -3,11 +3,13 @@
 crypto      encrypts blobs and files, and writes key files
 packs       the formats of packs and of index files
 trees       the format of directories
+labels      the time, host, paths and tags of snapshots
 store       the objects of one restic repository
 index       where each blob is, in a temporary database
 catalog     lists the objects, and loads the index files
 blobs       reads, checks and copies blobs
 walk        turns a directory into blobs
+project     turns a compose project into blobs
 backup      stores volumes and dumps
 reading     reads a snapshot in order, as entries, a tar or a dump
 restoring   writes a snapshot to a directory, and resumes that

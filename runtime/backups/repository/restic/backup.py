@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import secrets
 import time
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Mapping
 from functools import partial
 from pathlib import Path
 from typing import IO, TypeVar, cast
@@ -17,6 +17,7 @@ from consensus.model.recovery_point import SNAPSHOT_PREFIX, StoredData, parse_id
 from runtime.backups.repository.restic.blobs import Blobs
 from runtime.backups.repository.restic.index import run_blocking
 from runtime.backups.repository.restic.packs import Blob, NewPack, make_key
+from runtime.backups.repository.restic.project import write_project
 from runtime.backups.repository.restic.store import SNAPSHOTS
 from runtime.backups.repository.restic.trees import DUMP, Node, TreeBuilder, format_time
 from runtime.backups.repository.restic.walk import BLOCK_BYTES, BlobWriter, DirectoryWriter, Pass
@@ -44,6 +45,9 @@ class _Staged(Struct, frozen=True):
 class SnapshotBackup:
     """The backup of one volume while it is made. Methods raise StoreError, and OSError or ArchiveError for local files.
 
+    Attributes:
+        is_incomplete: whether to label the snapshot as part of an incomplete recovery point.
+
     Args:
         volume: its bare name, by which restic's users find the snapshot.
         open_scratch: returns a temporary file, which the caller closes in the end.
@@ -66,6 +70,7 @@ class SnapshotBackup:
         self._uploaded: Pass | None = None
         self._staged: tuple[Pass, IO[bytes], list[_Staged]] | None = None
         self._has_repaired = False
+        self.is_incomplete = False
 
     def build_on(self, previous: StoredData) -> None:
         """Skip the files that are unchanged since `previous`."""
@@ -130,6 +135,10 @@ class SnapshotBackup:
         done = await self._upload_from(write)
         return await self._commit(replace(done, size_bytes=source.received_bytes), is_dump=True)
 
+    async def write_project(self, files: Mapping[str, bytes]) -> StoredData:
+        """Store a compose project. `files` has the contents by relative path."""
+        return await self._commit(await self._upload_from(partial(write_project, self._point_id, files)), is_dump=False)
+
     def _read(self, root: Path, began_s: float, writer: BlobWriter, *, is_frozen: bool) -> Pass:
         with require_same_directory(root):
             return DirectoryWriter(
@@ -167,7 +176,9 @@ class SnapshotBackup:
     async def _commit(self, done: Pass, *, is_dump: bool) -> StoredData:
         """From the snapshot on, every prune keeps the data. What a prune has marked before that is copied."""
         blobs, store, backoff = self._blobs, self._blobs.store, Backoff()
-        sealed = store.encode_snapshot(self._stack, self._point_id, self._volume, done.tree, is_dump=is_dump)
+        sealed = store.encode_snapshot(
+            self._stack, self._point_id, self._volume, done.tree, is_dump=is_dump, is_incomplete=self.is_incomplete
+        )
         snapshot = await store.add(SNAPSHOTS, sealed)
         while problem := await store.explain_lock(exclusive_only=True):
             await backoff.pause(StoreUnavailable(problem))

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import hashlib
-import math
 import re
 import secrets
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
@@ -17,10 +16,10 @@ import trio
 from msgspec import Struct
 
 from consensus import clock
-from consensus.model.recovery_point import POINT_ID, SNAPSHOT_PREFIX, RecoveryPoint, parse_id_time
+from consensus.model.recovery_point import POINT_ID, SNAPSHOT_PREFIX, RecoveryPoint
 from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.restic.crypto import Corrupt, Id, Key, Passkey, compute_id
-from runtime.backups.repository.restic.trees import DUMP, VOLUME, format_time
+from runtime.backups.repository.restic.labels import describe_snapshot, list_candidates
 from runtime.volumes.backups.location import Location
 from runtime.volumes.backups.retries import StoreUnavailable
 from runtime.volumes.backups.store import ObjectMissing, StoreError
@@ -198,26 +197,27 @@ class ResticStore:
 
     async def replace_keys(self, passkey: Passkey) -> None:
         await self.initialize(passkey)
-        current = compute_id(self.key.encode_key_file(passkey))
-        await self.remove_many(_KEYS, [name for name in await self.list_sizes(_KEYS) if name != current])
+        await self.remove_many(_KEYS, await self.list_other_keys(passkey))
 
-    def encode_snapshot(self, stack: str, point_id: str, volume: str, tree: str, *, is_dump: bool) -> bytes:
-        """The result is always the same, so a lost snapshot can be written again from its manifest."""
-        at_s = parse_id_time(point_id)
-        time = format_time(int(at_s if math.isfinite(at_s) else 0) * 10**9)
-        origin = {"paths": [f"/{DUMP if is_dump else VOLUME}"], "hostname": stack, "username": "hivemind"}
-        return self.key.seal_repeatably({"time": time, "tree": tree, **origin, "tags": [point_id, volume]})
+    async def list_other_keys(self, passkey: Passkey | None) -> list[str]:
+        """Return the key files that are not known to belong to the repository's passphrase."""
+        current = None if passkey is None else compute_id(self.key.encode_key_file(passkey))
+        return [name for name in await self.list_sizes(_KEYS) if name != current]
+
+    def encode_snapshot(
+        self, stack: str, point_id: str, volume: str, tree: str, *, is_dump: bool, is_incomplete: bool = False
+    ) -> bytes:
+        """Return a snapshot file. It is deterministic, so a lost snapshot can be written again from its manifest."""
+        document = describe_snapshot(stack, point_id, volume, tree, is_dump=is_dump, is_incomplete=is_incomplete)
+        return self.key.seal_repeatably(document)
 
     async def provide_snapshots(self, points: Iterable[RecoveryPoint], stored: Collection[str]) -> None:
         """Write the snapshots of these points that are not among `stored`."""
         for point in points:
-            for entry in point.volumes:
-                if entry.data.tree and (name := entry.data.name.removeprefix(SNAPSHOT_PREFIX)) not in stored:
-                    data = self.encode_snapshot(
-                        point.name, point.id, entry.name, entry.data.tree, is_dump=bool(entry.dump)
-                    )
-                    if compute_id(data) == name:
-                        await self.add(SNAPSHOTS, data)
+            for data, document in list_candidates(point):
+                name = data.name.removeprefix(SNAPSHOT_PREFIX)
+                if name not in stored and compute_id(sealed := self.key.seal_repeatably(document)) == name:
+                    await self.add(SNAPSHOTS, sealed)
 
     async def read_snapshot(self, name: str) -> Snapshot | None:
         """Return None for one that is gone or damaged."""

@@ -1,0 +1,26 @@
+"""Adds the stack's compose project to a recovery point, so that restic alone can restore the application."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from consensus.model.recovery_point import RecoveryPoint
+from hivemind.recovery.export.point import ExportError
+from hivemind.recovery.export.stacks import StackPoint
+from runtime.backups.repository.repository import Repository
+from runtime.volumes.backups.retries import StoreUnavailable
+from runtime.volumes.backups.store import StoreError
+
+
+async def add_project(repository: Repository, point: RecoveryPoint, contents: bytes) -> tuple[RecoveryPoint, str]:
+    """Return the point with its project snapshot, and a warning or "". Raises StoreUnavailable.
+
+    Hivemind's own restores do not need the snapshot, so the backup succeeds without it.
+    """
+    try:
+        files = await StackPoint(repository, point).build_restic_project(contents)
+        return replace(point, project=await repository.write_project(point, files)), ""
+    except StoreUnavailable:
+        raise
+    except (ExportError, StoreError) as error:
+        return point, f"restic cannot restore the compose file and secrets of this recovery point: {error}"

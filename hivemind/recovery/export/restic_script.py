@@ -1,0 +1,56 @@
+"""The script that completes a compose project which restic has restored."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from shlex import join
+
+from consensus.model.recovery_point import VolumeEntry
+from hivemind.recovery.export.compose import VOLUMES, ProjectFile
+
+SCRIPT = "restore.sh"
+_START = r"""#!/bin/sh
+# Restores the volumes and dumps of this recovery point to where compose.yaml expects them.
+# Run it as root, with restic's repository and password in the environment. It skips those that already exist.
+set -eu
+project=$(realpath "$(dirname "$0")")
+# Containers need their secrets' original modes, so this directory keeps other users out.
+chmod 700 "$project"
+
+restore() {
+  [ ! -e "$project/$2" ] || return 0
+  work=$(mktemp -d "$project/.unfinished-XXXXXX")
+  restic --no-lock restore latest --tag "$1" --target "$work"
+  mkdir -p "$(dirname "$project/$2")"
+  mv "$work"/* "$project/$2"
+  rmdir "$work"
+}
+
+set_access() {
+  [ "$(id -u)" != 0 ] || chown "$2" "$project/$3"
+  chmod "$1" "$project/$3"
+}
+
+# Docker follows links in the source of a bind mount, and a container may have created one.
+prepare_mount() {
+  case "$(realpath -m "$project/$1/$2")/" in
+    "$project/$1"/*) [ -e "$project/$1/$2" ] || mkdir -p "$project/$1/$2" ;;
+    *) printf 'The mounted path %s leads out of %s. Do not start the project.\n' "$2" "$1" >&2; exit 1 ;;
+  esac
+}
+"""
+
+
+def build_script(
+    point_id: str,
+    entries: Mapping[str, VolumeEntry],
+    files: Mapping[str, ProjectFile],
+    sub_paths: Iterable[tuple[str, str]],
+    notes: Iterable[str],
+) -> bytes:
+    """Return the script, which prints `notes` at its end. `entries` and `files` are by their paths in the project."""
+    steps = [["restore", f"{point_id},{entry.name}", path] for path, entry in entries.items()]
+    steps += (["set_access", f"{file.mode:o}", f"{file.uid}:{file.gid}", path] for path, file in files.items())
+    steps += (["prepare_mount", root, path] for name, path in sub_paths if (root := f"{VOLUMES}/{name}") in entries)
+    steps += (["printf", r"%s\n", each] for each in notes)
+    return "\n".join([_START, *map(join, steps), ""]).encode()

@@ -1,0 +1,62 @@
+"""The time, host, paths and tags of snapshots, by which restic selects and groups them.
+
+`restic forget` applies its policy to each combination of host and paths. So each volume has its own path, and
+incomplete recovery points have their own host. Paths are only labels: a restore creates the entries of the root tree.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+
+from consensus.model.recovery_point import RecoveryPoint, StoredData, parse_id_time
+from runtime.backups.repository.restic.trees import DUMP, VOLUME, format_time
+
+PROJECT = "project"
+"""The directory in the snapshot of a stack's compose project."""
+PROJECT_TAG, INCOMPLETE_TAG = "hivemind:project", "hivemind:incomplete"
+"""Volume names cannot contain a colon."""
+_PROJECT_OFFSET_NS, _VOLUME_OFFSET_NS = 100_000_000, 200_000_000
+"""The project comes first, so that `latest` is a volume. Both are in one second, and so in one period of `forget`."""
+
+
+def describe_snapshot(
+    stack: str, point_id: str, name: str, tree: str, *, is_dump: bool, is_incomplete: bool
+) -> dict[str, object]:
+    """Return the JSON document of a snapshot. `name` is a volume's name, or PROJECT_TAG."""
+    if name == PROJECT_TAG:
+        paths, offset_ns = [f"/{PROJECT}"], _PROJECT_OFFSET_NS
+    else:
+        # With the first path, `--path /volume` selects the snapshots of all versions.
+        root = DUMP if is_dump else VOLUME
+        paths, offset_ns = [f"/{root}", f"/{root}s/{name}"], _VOLUME_OFFSET_NS
+    return {
+        "time": format_point_time(point_id, offset_ns),
+        "tree": tree,
+        "paths": paths,
+        "hostname": f"{stack}:incomplete" if is_incomplete else stack,
+        "username": "hivemind",
+        "tags": [point_id, name, INCOMPLETE_TAG] if is_incomplete else [point_id, name],
+    }
+
+
+def list_candidates(point: RecoveryPoint) -> Iterator[tuple[StoredData, dict[str, object]]]:
+    """Yield every document that a release may have written for each of a point's snapshots.
+
+    The manifest has the snapshot's checksum, which identifies the right one.
+    """
+    parts = [(each.name, each.data, bool(each.dump)) for each in point.volumes if each.data.tree]
+    if point.project is not None:
+        parts.append((PROJECT_TAG, point.project, False))
+    for name, data, is_dump in parts:
+        complete, incomplete = (
+            describe_snapshot(point.name, point.id, name, data.tree, is_dump=is_dump, is_incomplete=each)
+            for each in (False, True)
+        )
+        version_0_7 = complete | {"time": format_point_time(point.id), "paths": [f"/{DUMP if is_dump else VOLUME}"]}
+        yield from ((data, each) for each in (complete, incomplete, version_0_7))
+
+
+def format_point_time(point_id: str, offset_ns: int = 0) -> str:
+    at_s = parse_id_time(point_id)
+    return format_time(int(at_s if math.isfinite(at_s) else 0) * 10**9 + offset_ns)
