@@ -48,9 +48,8 @@ class Core(Elections, LogMatching, FanOut, Commitment, Transfer, Applying, Membe
             return
         self._inbox.append((node_id, body))
 
-    def link_down(self, node_id: str) -> None:
-        """Note that the link to a node has ended."""
-        self.transport.link_down(node_id)
+    def link_refused(self, node_id: str) -> None:
+        """Note that a node has refused the redial of a link, so its process has probably ended."""
         if Node(node_id) == self._getLeader():
             self.suspect_leader()
 

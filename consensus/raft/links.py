@@ -14,7 +14,11 @@ class LinkReceiver(Protocol):
     def up(self, node_id: str) -> None:
         """The outgoing link to `node_id` works."""
 
-    def down(self, node_id: str) -> None: ...
+    def down(self, node_id: str) -> None:
+        """The link has ended. That says nothing about the node, because a firewall may have reset the connection."""
+
+    def refused(self, node_id: str) -> None:
+        """The node's port was closed when the link was redialled. Called at most once after each `down`."""
 
 
 class RaftLinks(Protocol):

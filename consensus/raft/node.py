@@ -245,7 +245,12 @@ class RaftNode(StateTransfer):
 
     def down(self, node_id: str) -> None:
         if self._core is not None:
-            self._core.link_down(node_id)
+            self._core.transport.link_down(node_id)
+            self._core.pump_soon()
+
+    def refused(self, node_id: str) -> None:
+        if self._core is not None:
+            self._core.link_refused(node_id)
             self._core.pump_soon()
 
     # Waiting.

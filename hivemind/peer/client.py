@@ -18,7 +18,14 @@ from hivemind.peer.removal_notices import RemovalNotices
 from hivemind.peer.tls import TlsFailed, TlsRefused, handshake, tune
 from hivemind.peer.tls_stream import TlsStream
 from hivemind.peer.trust import Trust
-from runtime.peers.errors import CertificateInvalid, PeerRefusal, PeerTimeout, PeerUnreachable, PeerUntrusted
+from runtime.peers.errors import (
+    CertificateInvalid,
+    PeerRefusal,
+    PeerTimeout,
+    PeerUnreachable,
+    PeerUntrusted,
+    PortClosed,
+)
 
 Resolver = Callable[[str], tuple[str, int] | None]
 
@@ -163,6 +170,7 @@ async def connect_tcp(node_id: str, address: tuple[str, int]) -> trio.SocketStre
         cause = cause if isinstance(cause, OSError) else error
         # Trio puts the address into `strerror` of a refused connection.
         reason = os.strerror(cause.errno) if cause.errno and cause.errno > 0 else cause.strerror or cause
-        raise PeerUnreachable(node_id, f"cannot connect to {host}:{port}: {reason}") from error
+        kind = PortClosed if isinstance(cause, ConnectionRefusedError) else PeerUnreachable
+        raise kind(node_id, f"cannot connect to {host}:{port}: {reason}") from error
     tune(stream)
     return stream

@@ -15,7 +15,7 @@ from hivemind.peer.messages import LinkMessage, Ping, Pong, Refused
 from hivemind.peer.metrics import Counters
 from hivemind.peer.outbox import Outbox
 from hivemind.peer.services import Services
-from runtime.peers.errors import PeerError
+from runtime.peers.errors import PeerError, PortClosed
 
 log = structlog.get_logger()
 
@@ -25,10 +25,12 @@ _POSTPONEMENTS_PER_INTERVAL = 8
 """How often in a ping interval messages may postpone the ping. It can be early by one such part."""
 _PINGS_UNTIL_UNUSED = 3
 """A link counts as unused after this many pings without a message between them."""
+_IMMEDIATE_REDIALS = 2
+"""Dials without a pause after a connection ends. A dying process may still accept the first one, and then reset it."""
 
 
 class Link:
-    """The link to one peer. Its task dials, reports `up` and `down` to the receiver, and dials again."""
+    """The link to one peer. Its task dials, reports `up`, `down` and `refused` to the receiver, and dials again."""
 
     def __init__(
         self,
@@ -98,18 +100,30 @@ class Link:
             self.ended.set()
 
     async def _keep(self) -> None:
-        delay_s = self._config.redial_min_s
+        connection = await self._connect(was_up=False)
+        while True:
+            since_s = trio.current_time()
+            await self._carry(connection)
+            # A peer that closes each new connection must not cause a busy loop.
+            await trio.sleep_until(since_s + self._config.redial_min_s)
+            connection = await self._connect(was_up=True)
+
+    async def _connect(self, *, was_up: bool) -> Connection:
+        """Dial with backoff until it succeeds. If the link `was_up`, report the first refusal to the receiver."""
+        delay_s, failures = self._config.redial_min_s, 0
         while True:
             self._peer_seen = trio.Event()
             try:
-                connection = await self._dialler.dial(self.node_id, "link")
+                return await self._dialler.dial(self.node_id, "link")
             except PeerError as error:
                 self._report(str(error))
-            else:
-                since_s = trio.current_time()
-                await self._carry(connection)
-                if trio.current_time() - since_s > self._config.redial_max_s:
-                    delay_s = self._config.redial_min_s
+                if was_up and isinstance(error, PortClosed):
+                    was_up = False
+                    if self._services.receiver is not None:
+                        self._services.receiver.refused(self.node_id)
+            failures += 1
+            if was_up and failures < _IMMEDIATE_REDIALS:
+                continue
             pause_s = delay_s * self._rng.uniform(0.5, 1.0)
             delay_s = min(delay_s * 2, self._config.redial_max_s)
             with trio.move_on_after(pause_s):

@@ -4,6 +4,7 @@
 
     PeerError
     ├── PeerUnreachable        no connection, or it was lost            (temporary)
+    │   ├── PortClosed         nothing listens at the address
     │   ├── PeerUntrusted      a certificate or a fingerprint is wrong
     │   ├── NameInUse          another daemon may have this node's identity
     │   │   └── NodeDuplicated  that daemon has responded
@@ -36,6 +37,10 @@ class PeerUnreachable(PeerError):
         self.node_id = node_id
         self.reason = reason
         self.ambiguous = ambiguous
+
+
+class PortClosed(PeerUnreachable):
+    """The machine refused the TCP connection. Unlike a lost connection, this suggests that the daemon has ended."""
 
 
 class PeerUntrusted(PeerUnreachable):

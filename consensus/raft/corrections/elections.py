@@ -38,7 +38,7 @@ class Elections(Library):
         """The voters that would vote for this node; None while it does not ask."""
         self._votes: set[str] = set()
         self._suspicion_s: float | None = None
-        """When to ask for votes because the link to the leader has ended; infinite once this node has asked."""
+        """When to ask for votes because the leader has refused a redial; infinite once this node has asked."""
         self._syncing: object | None = None
         """Identifies the term and vote of an election, while they are being synced."""
         self._undisturbed_until_s = 0.0
@@ -72,7 +72,7 @@ class Elections(Library):
             self._ask_pre_votes()
 
     def suspect_leader(self) -> None:
-        """Ask for votes before the timeout, because the link to the leader has ended, as when its process is killed.
+        """Ask for votes before the timeout, because the leader has refused a redial, as when its process is killed.
 
         Voters that still have their link refuse. The others ask in turn, so that they do not split the vote.
         """

@@ -89,6 +89,7 @@ class Links:
             elif not works and peer in self.working:
                 self.working.discard(peer)
                 self.receiver.down(peer)
+                self.receiver.refused(peer)
 
     def send(self, node_id: str, body: Any) -> bool:
         if node_id not in self.working:

@@ -26,6 +26,7 @@ class Recorder:
     def __init__(self) -> None:
         self.messages: list[tuple[str, Any]] = []
         self.changes: list[tuple[str, str]] = []
+        self.refusals: list[str] = []
         self._news = trio.Event()
 
     def message(self, node_id: str, body: Any) -> None:
@@ -38,6 +39,10 @@ class Recorder:
 
     def down(self, node_id: str) -> None:
         self.changes.append(("down", node_id))
+        self._tell()
+
+    def refused(self, node_id: str) -> None:
+        self.refusals.append(node_id)
         self._tell()
 
     async def until(self, condition: Callable[[Recorder], bool], timeout_s: float = 30) -> None:

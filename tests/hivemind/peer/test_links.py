@@ -62,6 +62,7 @@ async def test_up_and_down_alternate_while_the_other_side_is_killed_and_restarte
         await b.aclose()
         await at_a.until(lambda r, n=round_number: len(r.changes) == 2 * n + 2)
         assert not a.send("b", 0)
+        await at_a.until(lambda r, n=round_number: r.refusals == ["b"] * (n + 1))
     assert at_a.changes == [("up", "b"), ("down", "b")] * 3
 
 
@@ -218,6 +219,14 @@ async def test_a_link_is_only_pinged_after_an_interval_without_messages_and_then
     assert config.unused_ping_interval_s + config.link_silence_s < 4 * config.link_silence_s, "the peer's limit"
 
 
+async def test_a_peer_that_closes_each_connection_is_dialled_at_a_steady_rate(wired, autojump_clock):
+    link, wire = wired
+    wire.receive = trio.lowlevel.checkpoint
+    assert link.send({})
+    await trio.sleep(20.5 * PeerConfig().redial_min_s)
+    assert wire.dials == 21
+
+
 @pytest.mark.parametrize("idle_s", [0.1, 1, 2.5, 3, 7, 30])
 @pytest.mark.parametrize("is_used", [True, False])
 async def test_a_message_restores_the_short_timeout_of_an_unused_link(wired, autojump_clock, idle_s, is_used):
@@ -227,7 +236,7 @@ async def test_a_message_restores_the_short_timeout_of_an_unused_link(wired, aut
     if is_used:
         assert link.send({})
     with trio.fail_after(config.link_silence_s + (0.02 if is_used else config.unused_ping_interval_s)):
-        while link.is_up:  # noqa: ASYNC110
+        while wire.dials == 1:  # noqa: ASYNC110
             await trio.sleep(0.01)
 
 

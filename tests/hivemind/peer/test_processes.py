@@ -25,6 +25,7 @@ class Nothing:
     def message(self, node_id, body): pass
     def up(self, node_id): pass
     def down(self, node_id): pass
+    def refused(self, node_id): pass
 
 async def main(data_dir, host, port):
     channel = PeerChannel(

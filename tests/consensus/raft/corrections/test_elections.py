@@ -152,9 +152,12 @@ def test_timeouts_grow_with_terms_that_have_no_leader_and_shrink_with_one(bench)
     assert bench.take("pre_vote")
 
 
-def test_a_closed_link_to_the_leader_starts_an_election_before_the_timeout(bench):
+def test_only_a_refused_redial_of_the_leader_starts_an_election_before_the_timeout(bench):
     bench.append("b", 1, (1, 0), [])
-    bench.core.link_down("b")
+    bench.core.transport.link_down("b")
+    bench.tick(bench.settings.heartbeat_s / 2)
+    assert not bench.take("pre_vote")
+    bench.core.link_refused("b")
     bench.tick(bench.settings.heartbeat_s / 2)
     assert bench.take("pre_vote")
     assert bench.core._getLeader().id == "b", "the link alone may have failed"

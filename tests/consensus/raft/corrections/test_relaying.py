@@ -14,7 +14,7 @@ def list_requests(bench):
 
 
 def test_a_route_is_used_until_its_offer_expires(bench):
-    bench.core.link_down("b")
+    bench.core.transport.link_down("b")
     assert list_requests(bench) == [("c", ["b"])]
     bench.receive("c", "relay_offer", targets=["b"])
     bench.receive("c", "relayed", sender="b", body=HEARTBEAT)
@@ -26,7 +26,7 @@ def test_a_route_is_used_until_its_offer_expires(bench):
 
 def test_nodes_of_older_versions_are_not_asked(bench):
     bench.core.may_relay = lambda: False
-    bench.core.link_down("b")
+    bench.core.transport.link_down("b")
     assert not list_requests(bench)
 
 

@@ -208,7 +208,8 @@ class SimulatedNode:
 
     def peer_crashed(self, name: str) -> None:
         if self.up and name in self.linked:
-            self.core.link_down(name)
+            self.core.transport.link_down(name)
+            self.core.link_refused(name)
 
     def send(self, node_id: str, body: Any) -> bool:
         if node_id not in self.linked:
