@@ -90,6 +90,12 @@ class OpenFolder:
                 self._name, self._descriptor = inner
         return f"/proc/self/fd/{self._descriptor}"
 
+    def lstat(self, folder: str, name: bytes) -> os.stat_result:
+        """Return the status of an entry of a directory, faster than through `locate`."""
+        if folder == self._name:
+            return os.lstat(name, dir_fd=self._descriptor)
+        return os.lstat(os.path.join(self.enter(folder), os.fsdecode(name)))
+
     def locate(self, name: str) -> str:
         """Return the path of an entry, which may itself be a link."""
         if len(os.fsencode(self._root + name)) > _PATH_MAX:
@@ -129,19 +135,28 @@ class TreeWalker(ABC):
 
         Raises OSError with the name of the file, and the errors of `_visit`.
         """
-        waiting = ["."]
+        waiting: list[Iterator[str]] = [iter(["."])]
         with closing(self._folder):
             while waiting:
-                name = waiting.pop()
-                if self._is_excluded is not None and name != "." and self._is_excluded(name[2:]):
+                if (name := next(waiting[-1], None)) is None:
+                    waiting.pop()
                     continue
                 try:
                     below = self._add(name)
                 except OSError as error:
                     raise OSError(error.errno, error.strerror, name.removeprefix("./")) from error
                 if below:
-                    waiting.extend(f"{name}/{each}" for each in reversed(below))
+                    waiting.append(self._list_paths(name, below))
         return self._describe_shrunk()
+
+    def _list_paths(self, parent: str, names: list[str]) -> Iterator[str]:
+        if self._is_excluded is not None:
+            names = [each for each in names if not self._is_excluded(f"{parent}/{each}"[2:])]
+        return (f"{parent}/{each}" for each in self._select(parent, names))
+
+    def _select(self, parent: str, names: list[str]) -> Iterator[str]:
+        """Yield the entries of a directory to visit. Each is visited, with all below it, before the next is taken."""
+        return iter(names)
 
     def _describe_shrunk(self) -> str:
         if not self._shrunk:
@@ -290,9 +305,11 @@ def _encode_file(name: str, status: os.stat_result, given: Mapping[str, bytes]) 
 
 def find_parts(descriptor: int, status: os.stat_result) -> Parts:
     """Return the parts of a sparse file; none if it is to be read as a whole."""
-    if status.st_size < LEAST_HOLES_BYTES or count_hole_bytes(status) < LEAST_HOLES_BYTES:
-        return []
-    return list(_find_data(descriptor, status.st_size))
+    return list(_find_data(descriptor, status.st_size)) if is_sparse(status) else []
+
+
+def is_sparse(status: os.stat_result) -> bool:
+    return status.st_size >= LEAST_HOLES_BYTES and count_hole_bytes(status) >= LEAST_HOLES_BYTES
 
 
 def _find_data(descriptor: int, size: int) -> Iterator[tuple[int, int]]:

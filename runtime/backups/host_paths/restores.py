@@ -55,7 +55,8 @@ class PathRestorer:
                 raise RepositoryDamaged(f"recovery point {point.id} has changed during the restore")
             new = await trio.to_thread.run_sync(_prepare_download, work, wanted)
             lost: list[str] | None = [] if source.salvages else None
-            await repository.restore_files(point, entry, new, lost=lost)
+            reserve = partial(trio.to_thread.run_sync, _require_space, new)
+            await repository.restore_files(point, entry, new, lost=lost, reserve=reserve)
             if wanted.is_file and len(await trio.to_thread.run_sync(os.listdir, new)) != 1:
                 raise RepositoryDamaged(f"recovery point {point.id} does not have the file {wanted.path}")
             await trio.to_thread.run_sync(btrfs.sync, new)
@@ -86,10 +87,13 @@ def _prepare_download(work: WorkDirectory, wanted: PathRestore) -> Path:
     new = work.path / (NEW + wanted.token)
     work.remove_downloads(but=new.name if is_resumable(new) else "")
     new.mkdir(0o700, exist_ok=True)
-    disk, needed_bytes = disks.measure(new), max(0, wanted.size_bytes - contents(new).size_bytes)
+    return new
+
+
+def _require_space(new: Path, size_bytes: int) -> None:
+    disk, needed_bytes = disks.measure(new), max(0, size_bytes - contents(new).size_bytes)
     if disks.Disk(disk.total, disk.free - needed_bytes).room < 1:
         raise VolumeStorageFull(
             f"the restore needs {size_text(needed_bytes)} and a reserve in addition to the current data, and the file"
             f" system has {disk}"
         )
-    return new

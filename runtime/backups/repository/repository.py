@@ -10,7 +10,7 @@ import io
 import re
 import secrets
 import tempfile
-from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, aclosing, asynccontextmanager, contextmanager
 from functools import partial
 from pathlib import Path
@@ -50,14 +50,12 @@ from runtime.backups.repository.restic.restoring import restore_snapshot
 from runtime.backups.repository.restic.store import SNAPSHOTS
 from runtime.backups.repository.sealed_store import CLUSTERS, MOST_BYTES, SealedStore
 from runtime.backups.repository.snapshots import ResticStores, hash_passphrase
-from runtime.volumes import archive
 from runtime.volumes.archive import PIECE_BYTES, ArchiveError, compress_pieces, unpack_tar
 from runtime.volumes.backups.dump_format import DumpPacker, unpack_dump
 from runtime.volumes.backups.location import Location, open_location
 from runtime.volumes.backups.retries import fail_fast
 from runtime.volumes.backups.s3_addresses import Resolve
 from runtime.volumes.backups.store import DeletionRefused, StoreError, read_start, write_bytes
-from runtime.volumes.results import VolumeContents
 from runtime.volumes.thread_streams import in_turn, join_pieces, open_pieces
 
 _POINTS, _DATA = "points", "data"
@@ -386,20 +384,26 @@ class Repository:
         progress: Progress | None = None,
         *,
         lost: list[str] | None = None,
-    ) -> VolumeContents:
+        reserve: Callable[[int], Awaitable[None]] | None = None,
+    ) -> None:
         """Unpack a volume into an empty directory, or continue in one that `is_resumable`. Also raises OSError.
 
         Args:
             lost: salvage a damaged snapshot, and add the paths of its damaged files here. They have zeros in place of
                 what cannot be read.
+            reserve: gets the size of the files before any is written, and raises if they do not fit.
         """
         with _translate_damage(self._open_data(point), entry.data):
             if entry.data.tree:
                 async with self._open_blobs(point) as blobs:
+                    if reserve is not None:
+                        await reserve(await run_blocking(reading.measure_tree, blobs, entry.data))
                     await restore_snapshot(blobs, entry.data, directory, progress, lost)
-                return await trio.to_thread.run_sync(archive.contents, directory)
+                return
+            if reserve is not None:
+                await reserve(entry.data.size_bytes)
             async with read_tar(self._open_data(point), entry.data, progress) as pieces:
-                return await trio.to_thread.run_sync(unpack_tar, directory, open_pieces(pieces))
+                await trio.to_thread.run_sync(unpack_tar, directory, open_pieces(pieces))
 
     @asynccontextmanager
     async def read_volume(

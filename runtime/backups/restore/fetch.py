@@ -114,10 +114,13 @@ class Fetcher:
             await self._workbench.ensure_image(server)
         if replay is not None and replay.chain.backup != point.id:
             _, point, entry = await self._find_entry(row, volume, replay.chain.backup)
-        present_bytes = (await trio.to_thread.run_sync(contents, Path(copy.path))).size_bytes
-        self._claim_space(copy, max(0, entry.data.size_bytes - present_bytes), tally)
+
+        async def reserve(size_bytes: int) -> None:
+            present_bytes = (await trio.to_thread.run_sync(contents, Path(copy.path))).size_bytes
+            self._claim_space(copy, max(0, size_bytes - present_bytes), tally)
+
         lost: list[str] | None = [] if row.source.salvages else None
-        await repository.restore_files(point, entry, Path(copy.path), tally.add, lost=lost)
+        await repository.restore_files(point, entry, Path(copy.path), tally.add, lost=lost, reserve=reserve)
         if lost:
             tally.warnings.append(f"volume {volume.name}: {describe_paths(lost)} could not be restored: {SALVAGED}")
         if entry.sync_base is not None:

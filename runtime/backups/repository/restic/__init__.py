@@ -6,6 +6,7 @@ trees       the format of directories
 labels      the time, host, paths and tags of snapshots
 store       the objects of one restic repository
 index       where each blob is, in a temporary database
+index_cache keeps the index on the node between operations
 catalog     lists the objects, and loads the index files
 blobs       reads, checks and copies blobs
 walk        turns a directory into blobs

@@ -290,6 +290,6 @@ async def open_blobs(store: ResticStore, scratch: Path | None = None) -> AsyncIt
     """Raises StoreError."""
     with closing(Index(scratch)) as index:
         blobs = Blobs(store, index)
-        await blobs.refresh()
-        await store.trim_cache({*blobs.index_files, *blobs.pack_sizes})
+        await blobs.load()
         yield blobs
+        await blobs.save()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 
+from runtime.backups.repository.restic import index_cache
 from runtime.backups.repository.restic.crypto import Corrupt
 from runtime.backups.repository.restic.index import Index, Pack, run_blocking
 from runtime.backups.repository.restic.packs import (
@@ -33,10 +34,24 @@ class Catalog(ABC):
         self.marks, self.pack_sizes, self.index_files = set[str](), dict[str, int](), dict[str, list[Pack]]()
         self.damaged: dict[str, str] = {}
         self._unreadable: set[str] = set()
+        self._index_sizes: dict[str, int] = {}
 
     @abstractmethod
     async def note_damage(self, folder: str, name: str) -> None:
         """Record that a pack or an index file is damaged."""
+
+    async def load(self) -> None:
+        """Build the index, from the node's cache as far as that has the listed index files."""
+        await run_blocking(self.index.attach, self.store.cache)
+        await self.refresh()
+        await self.save()
+
+    async def save(self) -> None:
+        """Update the node's cache. Nothing else may use the catalog meanwhile."""
+        if self.store.cache is not None:
+            await run_blocking(self.index.save, self.store.cache, self.index_files, self._index_sizes)
+            unsaved = self.index_files.keys() - self.index.saved_files
+            await self.store.trim_cache({index_cache.FOLDER, *unsaved, *self.pack_sizes})
 
     async def refresh(self) -> None:
         """Reconcile the index with the listings.
@@ -47,6 +62,9 @@ class Catalog(ABC):
         index_sizes = await self.store.list_sizes(INDEX)
         marks = set(await self.store.list_sizes(MARKS))
         sizes = await self.store.list_sizes(DATA)
+        if not self.index.packs:
+            unmarked = {name: size for name, size in index_sizes.items() if name not in marks}
+            self.index_files = await run_blocking(self.index.load_saved, unmarked)
         files = {name: [] if name in marks else self.index_files.get(name, []) for name in index_sizes}
 
         async def load_index(name: str) -> None:
@@ -62,12 +80,13 @@ class Catalog(ABC):
         unknown = [name for name in sizes if name not in self.index.packs and name not in self._unreadable]
         await run_each(lambda name: self._load_header(name, sizes[name]), unknown)
         self.marks, self.pack_sizes, self.index_files = marks, sizes, files
-        listed: dict[Pack, set[str]] = {}
+        self._index_sizes = index_sizes
+        listed: dict[Pack, list[str]] = {}
         for name, packs in files.items():
             for pack in packs:
-                listed.setdefault(pack, set()).add(name)
+                listed.setdefault(pack, []).append(name)
         for pack in self.index.list_packs():
-            pack.stored_bytes, pack.index_files = sizes.get(pack.id), listed.get(pack, set())
+            pack.stored_bytes, pack.index_files = sizes.get(pack.id), set(listed.get(pack, ()))
             pack.is_marked = pack.id in marks or pack.id in self.damaged
 
     def _add_index(self, name: str, sealed: bytes) -> list[Pack]:

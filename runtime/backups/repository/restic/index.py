@@ -1,33 +1,66 @@
-"""Where each blob is. A repository may have millions, so they are in a temporary database instead of in memory."""
+"""Where each blob is. A repository may have millions, so they are in SQLite instead of in memory.
+
+The rows are in two tables: `saved.blobs` in the read-only file of `index_cache`, and `main.blobs` in a temporary
+database, for the packs that this file lacks. Saved rows count only if `load_saved` has found their index file listed.
+"""
 
 from __future__ import annotations
 
 import sqlite3
+import sys
 import tempfile
 import threading
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from itertools import groupby
-from operator import itemgetter
 from pathlib import Path
 from typing import NamedTuple, TypeVar
 
+import msgspec
 import trio
 
+from runtime.backups.repository.restic import index_cache
 from runtime.backups.repository.restic.crypto import OVERHEAD_BYTES
-from runtime.backups.repository.restic.packs import PackList, make_key, measure_pack
+from runtime.backups.repository.restic.packs import PackList, join_data_keys, make_key, measure_pack
 from runtime.volumes.backups.store import StoreError
 
 T = TypeVar("T")
 _SPOOLED_BYTES = 1 << 20
-_SCHEMA = """
+_FILE_COST = 50
+"""Loading an index file takes about as long as this many of its rows."""
+_MAX_STALE_SHARE = 1 / 64
+"""Saving rewrites all rows, so it waits until this share of the index has changed."""
+_BLOBS = "blobs (key BLOB, pack INT, offset INT, length INT, size INT, PRIMARY KEY (key, pack)) WITHOUT ROWID"
+_SAVED_SCHEMA = f"""
+PRAGMA {{0}}.journal_mode = OFF;
+PRAGMA {{0}}.synchronous = OFF;
+CREATE TABLE {{0}}.{_BLOBS};
+CREATE TABLE {{0}}.packs (file, file_bytes, id, number INT, is_tree, size_bytes, weight, run, blob_count);
+"""
+_WITH_KEYS = """
+WITH RECURSIVE positions(n) AS (
+    SELECT 0 WHERE length(:keys) UNION ALL SELECT n + 1 FROM positions WHERE (n + 1) * 33 < length(:keys)
+), wanted AS (SELECT n, substr(:keys, n * 33 + 1, 33) AS key FROM positions)
+"""
+"""Splits concatenated keys. Each step of a statement releases the GIL, so batches have one parameter and one row."""
+_COPIES = """
+(SELECT * FROM wanted CROSS JOIN main.blobs USING (key)
+UNION ALL SELECT * FROM wanted CROSS JOIN saved.blobs USING (key))
+"""
+_SURVEY = """
+SELECT needed.key AS key, CASE count(a.pack) + count(b.pack) WHEN 1 THEN ifnull(a.pack, b.pack) END AS pack,
+    ifnull(a.length, b.length) AS length, ifnull(a.size, b.size) AS size
+FROM needed LEFT JOIN main.blobs a ON a.key = needed.key LEFT JOIN saved.blobs b ON b.key = needed.key
+GROUP BY needed.key
+"""
+"""Each needed blob with its pack, or with NULL unless it has exactly one copy."""
+_SCHEMA = f"""
 PRAGMA journal_mode = OFF;
-CREATE TABLE blobs (key BLOB, pack INT, offset INT, length INT, size INT, PRIMARY KEY (key, pack)) WITHOUT ROWID;
+PRAGMA cache_size = -6000;
+CREATE TABLE {_BLOBS};
 CREATE TABLE needed (key BLOB PRIMARY KEY) WITHOUT ROWID;
 CREATE TABLE trees (id TEXT PRIMARY KEY, offset INT, length INT, size INT) WITHOUT ROWID;
 CREATE TABLE seen (digest BLOB PRIMARY KEY, id TEXT) WITHOUT ROWID;
-BEGIN;
 """
 
 
@@ -39,7 +72,7 @@ async def run_blocking(function: Callable[..., T], *arguments: object) -> T:
         raise StoreError(f"the temporary index of the backup repository, in /var/tmp, failed: {error}") from error
 
 
-@dataclass(eq=False)
+@dataclass(eq=False, slots=True)
 class Pack:
     """What is known of a pack.
 
@@ -56,6 +89,7 @@ class Pack:
     size_bytes: int
     weight: int
     run: str
+    blob_count: int
     stored_bytes: int | None = None
     is_marked: bool = False
     index_files: set[str] = field(default_factory=set)
@@ -107,6 +141,10 @@ class Survey:
     endangered: list[Place] = field(default_factory=list)
     unknown: int = 0
 
+    def add(self, pack: Pack, length: int, size: int) -> None:
+        self.stored_bytes += length
+        self.weights[pack] += _weigh(pack.is_tree, length, size)
+
     @property
     def is_safe(self) -> bool:
         return not self.endangered and not self.unknown
@@ -118,13 +156,22 @@ def _rank(place: Place) -> tuple[bool, bool, str, str]:
 
 
 class Index:
-    """The methods block, and may be called from several threads. `scratch` is a directory for a temporary file."""
+    """The methods block, and may be called from several threads.
+
+    Args:
+        scratch: a directory for a temporary file.
+
+    Attributes:
+        saved_files: the index files that the saved index covers.
+    """
 
     def __init__(self, scratch: Path | None) -> None:
         self.packs: dict[str, Pack] = {}
-        self._numbered: list[Pack] = []
-        self._lock = threading.Lock()
-        self._database = sqlite3.connect("", isolation_level=None, check_same_thread=False)
+        self.saved_files: set[str] = set()
+        self._numbered: dict[int, Pack] = {}
+        self._next_number = self._saved_cost = 0
+        self._lock = threading.RLock()
+        self._database = sqlite3.connect("", isolation_level=None, check_same_thread=False, uri=True)
         self._database.executescript(_SCHEMA)
         folder = None if scratch is None else str(scratch)
         self._spool = tempfile.SpooledTemporaryFile(_SPOOLED_BYTES, dir=folder)  # noqa: SIM115
@@ -134,49 +181,127 @@ class Index:
             self._database.close()
             self._spool.close()
 
+    def attach(self, cache: Path | None) -> None:
+        """Open the saved index in the directory `cache`, if it has one. Call this first."""
+        database = self._database
+        if cache is None or not index_cache.load(cache, lambda uri: database.execute("ATTACH ? AS saved", (uri,))):
+            database.executescript("ATTACH ':memory:' AS saved;" + _SAVED_SCHEMA.format("saved"))
+        database.executescript("PRAGMA saved.cache_size = -6000; BEGIN")
+        query = "SELECT ifnull(max(number), 0) + 1, ifnull(sum(blob_count + ?), 0) FROM saved.packs"
+        ((self._next_number, self._saved_cost),) = database.execute(query, (_FILE_COST,))
+
+    def load_saved(self, sizes: Mapping[str, int]) -> dict[str, list[Pack]]:
+        """Add the packs of the index files that were saved with these sizes, and return them by file."""
+        files: dict[str, list[Pack]] = {}
+        with self._lock:
+            for name, size, pack_id, number, is_tree, *rest in self._database.execute("SELECT * FROM saved.packs"):
+                if sizes.get(name) == size:
+                    if (pack := self.packs.get(pack_id)) is None:
+                        pack = Pack(sys.intern(pack_id), number, bool(is_tree), *rest)
+                        self.packs[pack.id] = self._numbered[number] = pack
+                    files.setdefault(sys.intern(name), []).append(pack)
+            self.saved_files.update(files)
+        return files
+
+    def save(self, cache: Path, files: Mapping[str, Sequence[Pack]], sizes: Mapping[str, int]) -> None:
+        """Save the contents of these index files for later operations, unless the saved index is nearly the same."""
+        costs = {False: 0, True: 0}
+        for name in sizes:
+            for pack in files.get(name, ()):
+                costs[name in self.saved_files] += pack.blob_count + _FILE_COST
+        if costs[False] + self._saved_cost - costs[True] <= self._saved_cost * _MAX_STALE_SHARE:
+            return
+        rows = (
+            (name, size, pack.id, pack.number, pack.is_tree, pack.size_bytes, pack.weight, pack.run, pack.blob_count)
+            for name, size in sizes.items()
+            for pack in files.get(name, ())
+        )
+        with self._lock:
+            self._database.commit()
+            if index_cache.save(cache, lambda uri: self._write(uri, rows)):
+                self.saved_files, self._saved_cost = {name for name in sizes if files.get(name)}, sum(costs.values())
+            self._database.execute("BEGIN")
+
+    def _write(self, uri: str, packs: Iterable[tuple[object, ...]]) -> None:
+        database, kept = self._database, "SELECT * FROM {}.blobs WHERE pack IN (SELECT number FROM fresh.packs)"
+        database.execute("ATTACH ? AS fresh", (uri,))
+        try:
+            database.executescript(_SAVED_SCHEMA.format("fresh") + "BEGIN")
+            with database:
+                database.executemany("INSERT INTO fresh.packs VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)", packs)
+                database.execute(
+                    f"INSERT INTO fresh.blobs {kept.format('saved')} UNION ALL {kept.format('main')} ORDER BY 1, 2"
+                )
+        finally:
+            database.execute("DETACH fresh")
+
     def add(self, listed: PackList, run: str) -> Pack:
         with self._lock:
             if (known := self.packs.get(listed.id)) is not None:
+                # A pack that was listed before its index file has no run yet.
+                known.run = known.run or run
                 return known
             blobs, is_tree = listed.blobs, any(each.type == "tree" for each in listed.blobs)
             weight = sum(_weigh(is_tree, each.length, each.uncompressed_length) for each in blobs)
-            pack = Pack(listed.id, len(self._numbered), is_tree, measure_pack(blobs), weight, run)
-            self._numbered.append(pack)
+            pack = Pack(sys.intern(listed.id), self._next_number, is_tree, measure_pack(blobs), weight, run, len(blobs))
+            self._numbered[pack.number] = pack
+            self._next_number += 1
             rows = [(make_key(b.type, b.id), pack.number, b.offset, b.length, b.uncompressed_length) for b in blobs]
-            self._database.executemany("INSERT OR IGNORE INTO blobs VALUES (?, ?, ?, ?, ?)", rows)
+            self._database.executemany("INSERT OR IGNORE INTO main.blobs VALUES (?, ?, ?, ?, ?)", rows)
             self.packs[pack.id] = pack
             return pack
 
     def list_packs(self) -> list[Pack]:
-        return self._numbered[:]
+        return list(self._numbered.values())
 
     def locate(self, key: bytes) -> list[Place]:
         """Return the copies of a blob, with the best one first."""
+        query = "SELECT * FROM main.blobs WHERE key = :key UNION ALL SELECT * FROM saved.blobs WHERE key = :key"
         with self._lock:
-            query = "SELECT pack, offset, length, size FROM blobs WHERE key = ?"
-            rows = self._database.execute(query, (key,)).fetchall()
-        places = [Place(key, self._numbered[pack], offset, length, size) for pack, offset, length, size in rows]
+            rows = self._database.execute(query, {"key": key}).fetchall()
+        places = [Place(key, pack, *row[2:]) for row in rows if (pack := self._numbered.get(row[1]))]
         return places if len(places) <= 1 else sorted(places, key=_rank)
+
+    def locate_usable(self, blob_ids: Sequence[str]) -> dict[str, Place]:
+        """Return a copy of each of these data blobs that is in a usable pack."""
+        row = "printf('[%d,%d,%d,%d,%d]', n, pack, offset, length, size)"
+        query, keys = f"{_WITH_KEYS} SELECT group_concat({row}) FROM {_COPIES}", join_data_keys(blob_ids)
+        with self._lock:
+            ((rows,),) = self._database.execute(query, {"keys": keys})
+        return {
+            blob_ids[n]: Place(make_key("data", blob_ids[n]), pack, offset, length, size)
+            for n, number, offset, length, size in msgspec.json.decode(f"[{rows or ''}]")
+            if (pack := self._numbered.get(number)) and pack.is_usable
+        }
+
+    def find_packs(self, blob_ids: Sequence[str]) -> list[Pack] | None:
+        """Return all packs that have any of these data blobs; None if a blob or one of its packs is unknown."""
+        query = f"{_WITH_KEYS} SELECT count(DISTINCT n), group_concat(DISTINCT pack) FROM {_COPIES}"
+        with self._lock:
+            ((count, listed),) = self._database.execute(query, {"keys": join_data_keys(blob_ids)})
+        numbers = msgspec.json.decode(f"[{listed or ''}]")
+        packs = [self._numbered[each] for each in numbers if each in self._numbered]
+        return packs if (count, len(packs)) == (len(blob_ids), len(numbers)) else None
 
     def require(self, keys: Iterable[bytes]) -> bool:
         """Add blobs to those that `survey` is about. Returns whether any is new."""
+        statement = f"INSERT OR IGNORE INTO needed {_WITH_KEYS} SELECT key FROM wanted"
         with self._lock:
-            return self._database.executemany("INSERT OR IGNORE INTO needed VALUES (?)", zip(keys)).rowcount > 0
+            return self._database.execute(statement, {"keys": b"".join(keys)}).rowcount > 0
 
     def survey(self) -> Survey:
         found = Survey()
-        query = "SELECT key, pack, offset, length, size FROM needed LEFT JOIN blobs USING (key) ORDER BY needed.key"
         with self._lock:
-            for key, rows in groupby(self._database.execute(query), itemgetter(0)):
-                places = [Place(key, self._numbered[row[1]], *row[2:]) for row in rows if row[1] is not None]
-                if not places:
+            usable = {each.number: each for each in self._numbered.values() if each.is_usable}
+            for key, number, length, size in self._database.execute(_SURVEY):
+                if (pack := usable.get(number)) is not None:
+                    found.add(pack, length, size)
+                elif places := self.locate(key):
+                    found.add(places[0].pack, places[0].length, places[0].size)
+                    if not places[0].pack.is_usable:
+                        found.endangered += places
+                else:
                     found.unknown += 1
-                    continue
-                best = places[0] if len(places) == 1 else min(places, key=_rank)
-                found.stored_bytes += best.length
-                found.weights[best.pack] += _weigh(best.pack.is_tree, best.length, best.size)
-                if not best.pack.is_usable:
-                    found.endangered += places
         return found
 
     def spool(self, data: bytes) -> int:

@@ -5,13 +5,14 @@ from __future__ import annotations
 import hashlib
 import io
 import struct
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
+from functools import lru_cache
 from typing import Annotated, Literal
 
 import zstandard
 from msgspec import Meta, Struct
 
-from runtime.backups.repository.restic.crypto import OVERHEAD_BYTES, Corrupt, Id, Key
+from runtime.backups.repository.restic.crypto import OVERHEAD_BYTES, Corrupt, Id, Key, compute_id
 
 PACK_BYTES = 16 << 20
 MAX_DATA_BYTES = 8 << 20
@@ -55,6 +56,16 @@ class NewPack(Struct, frozen=True):
 def make_key(kind: Kind, blob_id: str) -> bytes:
     """A tree and a blob of data differ even if their bytes are the same."""
     return bytes.fromhex(blob_id) + (b"t" if kind == "tree" else b"d")
+
+
+def join_data_keys(blob_ids: Sequence[str]) -> bytes:
+    """Return the concatenated keys of data blobs."""
+    return bytes.fromhex(b"d".hex().join([*blob_ids, ""]))
+
+
+@lru_cache(maxsize=1024)
+def identify_zeros(size: int) -> str:
+    return compute_id(bytes(size))
 
 
 def measure_pack(blobs: Iterable[Blob]) -> int:

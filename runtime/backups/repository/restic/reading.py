@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Callable, Collection, Iterable, Itera
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from itertools import groupby
+from operator import itemgetter
 from typing import NamedTuple
 
 import trio
@@ -16,10 +17,9 @@ from runtime.backups.repository.errors import FilesDamaged, RepositoryDamaged
 from runtime.backups.repository.restic.blobs import BATCH_BYTES, Blobs
 from runtime.backups.repository.restic.crypto import Corrupt
 from runtime.backups.repository.restic.index import Place, run_blocking
-from runtime.backups.repository.restic.packs import MAX_DATA_BYTES, make_key
+from runtime.backups.repository.restic.packs import MAX_DATA_BYTES, identify_zeros, make_key
 from runtime.backups.repository.restic.store import DATA, run_each
-from runtime.backups.repository.restic.trees import FORMATS, Node, unquote_name
-from runtime.backups.repository.restic.walk import identify_zeros
+from runtime.backups.repository.restic.trees import FORMATS, Node, split_nodes, unquote_name
 from runtime.volumes import tar_writer
 from runtime.volumes.archive import PIECE_BYTES
 from runtime.volumes.backups.store import ObjectMissing, StoreError
@@ -117,36 +117,55 @@ def _list_causes(blobs: Blobs) -> str:
     return causes[0] + (f" (and {len(causes) - 1} more)" if len(causes) > 1 else "")
 
 
-def _list_chunks(blobs: Blobs, node: Node) -> list[Chunk]:
+def _list_chunks(blobs: Blobs, node: Node, located: Mapping[str, Place]) -> list[Chunk]:
+    """Return the chunks of a file. Blobs that `located` lacks are looked up one by one."""
     chunks, at = list[Chunk](), 0
     for blob_id in node.content or ():
-        places = blobs.locate(make_key("data", blob_id))
-        if not places or not 0 < (size := places[0].plain_bytes) <= min(MAX_DATA_BYTES, node.size - at):
+        place = located.get(blob_id) or next(iter(blobs.locate(make_key("data", blob_id))), None)
+        if place is None or not 0 < (size := place.plain_bytes) <= min(MAX_DATA_BYTES, node.size - at):
             # Without its size, the offsets of all further blobs are unknown.
             break
-        if places[0].length < 64 + (size >> 14) and blob_id == identify_zeros(size):
+        if place.length < 64 + (size >> 14) and blob_id == identify_zeros(size):
             chunks.append(Chunk(at, size, is_hole=True))
         else:
-            chunks.append(Chunk(at, size, places[0] if places[0].exists else None))
+            chunks.append(Chunk(at, size, place if place.exists else None))
         at += size
     return chunks if at == node.size else [*chunks, Chunk(at, node.size - at)]
 
 
-def list_entries(blobs: Blobs, data: StoredData, only: str | None = None) -> Iterator[Entry]:
+def _locate_contents(blobs: Blobs, nodes: Iterable[Node]) -> dict[str, Place]:
+    return blobs.index.locate_usable([each for node in nodes for each in node.content or ()])
+
+
+def measure_file(blobs: Blobs, node: Node) -> int:
+    """Return the bytes that a restore of a file writes. A small file counts in full, which needs no index."""
+    if node.size < tar_writer.LEAST_HOLES_BYTES:
+        return node.size
+    return sum(each.size for each in _list_chunks(blobs, node, _locate_contents(blobs, [node])) if each.place)
+
+
+def measure_tree(blobs: Blobs, data: StoredData) -> int:
+    """Return the bytes that a restore writes. Manifests of version 0.7.0 may declare less for sparse files."""
+    nodes = _walk_links(blobs, data.tree, None)
+    return sum(measure_file(blobs, node) for _, node, first, _ in nodes if node.type == "file" and not first)
+
+
+def _walk_links(blobs: Blobs, root: str, only: str | None) -> Iterator[tuple[str, Node, str, bool]]:
+    """Yield the fields of each `Entry`, except for its chunks."""
     firsts: dict[tuple[str, int, int], str] = {}
-    left_bytes = data.size_bytes
-    for path, node, is_lost in walk_tree(blobs, data.tree, only):
-        if is_lost is None:
-            continue
-        is_linked = node.links > 1 and node.type != "dir"
-        if is_linked and (first := firsts.setdefault((node.type, node.device_id, node.inode), path)) != path:
-            yield Entry(path, node, [], first)
-            continue
-        chunks = _list_chunks(blobs, node) if node.type == "file" else []
-        # Free space and quotas were checked against the manifest. A dump counts there with its compressed size.
-        if path != "." and (left_bytes := left_bytes - sum(each.size for each in chunks if each.place)) < 0:
-            raise RepositoryDamaged(f"a snapshot in {blobs.store} has more data than its manifest declares")
-        yield Entry(path, node, chunks, is_lost=is_lost)
+    for path, node, is_lost in walk_tree(blobs, root, only):
+        if is_lost is not None:
+            is_linked = node.links > 1 and node.type != "dir"
+            first = firsts.setdefault((node.type, node.device_id, node.inode), path) if is_linked else path
+            yield path, node, "" if first == path else first, is_lost
+
+
+def list_entries(blobs: Blobs, data: StoredData, only: str | None = None) -> Iterator[Entry]:
+    for batch in split_nodes(_walk_links(blobs, data.tree, only), itemgetter(1)):
+        located = _locate_contents(blobs, (each[1] for each in batch))
+        for path, node, first, is_lost in batch:
+            chunks = _list_chunks(blobs, node, located) if node.type == "file" and not first else []
+            yield Entry(path, node, chunks, first, is_lost)
 
 
 class _Damage:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import re
 import secrets
+import sys
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from contextlib import suppress
 from datetime import datetime
@@ -86,7 +87,7 @@ class ResticStore:
     ) -> None:
         self.key = Key(hashlib.blake2b(path.encode(), key=secret, person=b"hivemind-restic").digest())
         self.is_writable = check is not None
-        self._location, self._path, self._check, self._cache = location, path, check, cache
+        self._location, self._path, self._check, self.cache = location, path, check, cache
         self._is_prepared = False
 
     def __str__(self) -> str:
@@ -98,8 +99,9 @@ class ResticStore:
     async def list_sizes(self, folder: str) -> dict[str, int]:
         store = self._location.open(self._path, folder)
         stored = await (store.list_nested() if folder == DATA else store.stored())
-        sizes = {each.name.rpartition("/")[2]: each.size_bytes for each in stored}
-        return {name: size for name, size in sizes.items() if _ID.fullmatch(name)}
+        # Interned, because each listing repeats the names that the index already holds.
+        sizes = ((each.name.rpartition("/")[2], each.size_bytes) for each in stored)
+        return {sys.intern(name): size for name, size in sizes if _ID.fullmatch(name)}
 
     async def read(self, folder: str, name: str, start: int = 0, size: int = _MAX_SMALL_BYTES) -> bytes:
         """Raises ObjectMissing."""
@@ -107,19 +109,19 @@ class ResticStore:
 
     async def read_cached(self, folder: str, name: str, size: int) -> bytes:
         """Return a whole object. Raises ObjectMissing."""
-        if self._cache is None:
+        if self.cache is None:
             return await self.read(folder, name, 0, size)
-        if (data := await trio.to_thread.run_sync(_read_copy, self._cache / name)) is None:
+        if (data := await trio.to_thread.run_sync(_read_copy, self.cache / name)) is None:
             await self.remember(name, data := await self.read(folder, name, 0, size))
         return data
 
     async def remember(self, name: str, data: bytes) -> None:
-        if self._cache is not None:
-            await trio.to_thread.run_sync(_write_copy, self._cache / name, data)
+        if self.cache is not None:
+            await trio.to_thread.run_sync(_write_copy, self.cache / name, data)
 
     async def trim_cache(self, kept: Collection[str]) -> None:
-        if self._cache is not None:
-            await trio.to_thread.run_sync(_remove_copies, self._cache, kept)
+        if self.cache is not None:
+            await trio.to_thread.run_sync(_remove_copies, self.cache, kept)
 
     async def _prepare(self) -> None:
         if self._check is None:

@@ -9,10 +9,10 @@ import hashlib
 import os
 import re
 import stat
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import datetime, timedelta
 from functools import lru_cache
-from typing import Annotated, Any
+from typing import Annotated, Any, TypeVar
 
 import msgspec
 import zstandard
@@ -21,6 +21,7 @@ from msgspec import Meta, Struct
 from runtime.backups.repository.restic.crypto import Corrupt, Id
 from runtime.volumes.thread_streams import open_pieces
 
+T = TypeVar("T")
 VOLUME, DUMP = "volume", "dump"
 """The one entry of a snapshot's root. restic keeps no owner and mode for the root itself."""
 TYPES = {
@@ -33,9 +34,11 @@ TYPES = {
 }
 """restic's name of each type, and its bits in Go's `FileMode`."""
 FORMATS = {name: number for number, (name, _) in TYPES.items()}
+_PERMISSION_BITS = 0o777
 _SPECIAL_BITS = ((stat.S_ISUID, 1 << 23), (stat.S_ISGID, 1 << 22), (stat.S_ISVTX, 1 << 20))
 _START, _END = b'{"nodes":[\n', b"]}\n"
 _BUFFERED_BYTES = 1 << 20
+_BATCH_WEIGHT = 512
 _EPOCH, _SECOND = datetime(1970, 1, 1), timedelta(seconds=1)
 _FIRST_S, _LAST_S = (datetime.min - _EPOCH) // _SECOND, (datetime.max - _EPOCH) // _SECOND
 _UNQUOTED = re.compile('["\\\\\x00-\x1f\udc80-\udcff]')
@@ -75,7 +78,9 @@ class Node(Struct, omit_defaults=True, gc=False):
 
     @property
     def permissions(self) -> int:
-        return self.mode & 0o777 | sum(ours for ours, theirs in _SPECIAL_BITS if self.mode & theirs)
+        if self.mode <= _PERMISSION_BITS:
+            return self.mode
+        return self.mode & _PERMISSION_BITS | sum(ours for ours, theirs in _SPECIAL_BITS if self.mode & theirs)
 
     @property
     def mtime_ns(self) -> int:
@@ -149,6 +154,28 @@ def describe_file(name: bytes, status: os.stat_result, attributes: Mapping[str, 
         named = ((_split_text(key), value) for key, value in sorted(attributes.items()))
         node.extended_attributes = tuple(Attribute(text, value, raw) for (text, raw), value in named)
     return node
+
+
+def is_unchanged(node: Node, status: os.stat_result) -> bool:
+    """Return whether a regular file still matches its node. A change of its extended attributes changes its ctime."""
+    mode, inode, _, links, uid, gid, size = status[:7]
+    if (inode, size, links, uid, gid) != (node.inode, node.size, node.links, node.uid, node.gid):
+        return False
+    if mode != stat.S_IFREG | node.permissions or node.ctime != format_time(status.st_ctime_ns):
+        return False
+    return node.mtime == (node.ctime if status.st_mtime_ns == status.st_ctime_ns else format_time(status.st_mtime_ns))
+
+
+def split_nodes(items: Iterable[T], get_node: Callable[[T], Node]) -> Iterator[list[T]]:
+    """Yield batches whose blobs are looked up with one query. A large file ends its batch, which bounds the memory."""
+    batch, weight = list[T](), 0
+    for item in items:
+        batch.append(item)
+        if (weight := weight + 1 + len(get_node(item).content or ())) >= _BATCH_WEIGHT:
+            yield batch
+            batch, weight = [], 0
+    if batch:
+        yield batch
 
 
 class TreeBuilder:

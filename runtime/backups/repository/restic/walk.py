@@ -10,7 +10,6 @@ import os
 import stat
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
-from functools import lru_cache
 
 import trio
 import zstandard
@@ -19,9 +18,18 @@ from msgspec import Struct
 
 from runtime.backups.repository.restic.blobs import Blobs
 from runtime.backups.repository.restic.crypto import Corrupt, compute_id
-from runtime.backups.repository.restic.packs import MAX_DATA_BYTES, Kind, NewPack, PackBuilder, make_key
-from runtime.backups.repository.restic.trees import VOLUME, Node, TreeBuilder, describe_file, unquote_name
-from runtime.volumes.tar_writer import FileReader, TreeWalker, find_parts
+from runtime.backups.repository.restic.packs import MAX_DATA_BYTES, Kind, NewPack, PackBuilder, identify_zeros, make_key
+from runtime.backups.repository.restic.reading import measure_file
+from runtime.backups.repository.restic.trees import (
+    VOLUME,
+    Node,
+    TreeBuilder,
+    describe_file,
+    is_unchanged,
+    split_nodes,
+    unquote_name,
+)
+from runtime.volumes.tar_writer import FileReader, TreeWalker, find_parts, is_sparse
 
 BLOCK_BYTES, PAGED_BLOCK_BYTES = 1 << 20, 32 << 10
 _MAX_BLOCKS = 1 << 16
@@ -30,11 +38,6 @@ _PAGE_BYTES, _SECTOR_BYTES = 4096, 512
 _SQLITE_MAGIC = b"SQLite format 3\0"
 _HOLE_BYTES = 512 << 10
 """restic recognises a sparse file by a blob of zeros with this size."""
-
-
-@lru_cache(maxsize=1024)
-def identify_zeros(size: int) -> str:
-    return compute_id(bytes(size))
 
 
 def choose_block_bytes(size: int, file: FileReader) -> int:
@@ -84,6 +87,11 @@ class BlobWriter:
         self.has_repaired |= not places[0].pack.is_usable
         return places[0].pack.is_usable
 
+    def has_all(self, blob_ids: list[str]) -> bool:
+        """Check many data blobs with one query. After False, only `has` can tell."""
+        packs = self._index.find_packs(blob_ids)
+        return packs is not None and all(each.is_usable for each in packs) and self._blobs.doubtful.isdisjoint(packs)
+
     def add_data(self, data: bytes | memoryview) -> str:
         if not self.has("data", blob_id := compute_id(data)):
             self.pending.add(make_key("data", blob_id))
@@ -124,19 +132,21 @@ class Pass(Struct, frozen=True, kw_only=True):
     is_local: bool = False
 
 
+_Earlier = tuple[bytes, Node, bool]
+"""An entry of the previous pass: its name, its node, and whether its blobs are known to be stored."""
+
+
 class _Folder:
-    """A directory whose entries are being added, beside those that the previous pass found in it."""
+    """A directory whose entries are being added.
 
-    def __init__(self, node: Node | None, earlier: Iterator[Node]) -> None:
-        self.node, self.tree, self._earlier = node, TreeBuilder(), earlier
-        self._next = next(earlier, None)
+    Attributes:
+        earlier: its entries in the previous pass, in order.
+        subtree: the previous tree of the subdirectory that is visited next.
+    """
 
-    def find_earlier(self, name: bytes) -> Node | None:
-        while self._next is not None and (found := unquote_name(self._next.name)) <= name:
-            node, self._next = self._next, next(self._earlier, None)
-            if found == name:
-                return node
-        return None
+    def __init__(self, node: Node | None, earlier: Iterator[_Earlier]) -> None:
+        self.node, self.tree, self.earlier = node, TreeBuilder(), earlier
+        self.subtree: str | None = None
 
 
 class DirectoryWriter(TreeWalker):
@@ -165,7 +175,9 @@ class DirectoryWriter(TreeWalker):
         super().__init__(root, is_excluded)
         self._blobs, self._writer, self._previous, self._settled_s = blobs, writer, previous, settled_s
         self._digest_key, self._is_frozen, self._progress = digest_key, is_frozen, progress
-        self._folders = [self._open_folder(None, None if previous is None else previous.tree)]
+        top = _Folder(None, self._list_earlier(None if previous is None else previous.tree))
+        top.subtree = next((node.subtree for _, node, _ in top.earlier if node.name == VOLUME), None)
+        self._folders = [top]
         self._devices: dict[int, int] = {}
         self._linked: dict[tuple[int, int], tuple[int, str]] = {}
         self._size_bytes = 0
@@ -185,12 +197,18 @@ class DirectoryWriter(TreeWalker):
             is_local=True,
         )
 
-    def _open_folder(self, node: Node | None, earlier_tree: str | None) -> _Folder:
+    def _list_earlier(self, tree_id: str | None) -> Iterator[_Earlier]:
+        if tree_id is None or self._previous is None:
+            return
         # The files of a damaged tree are read again.
         with suppress(Corrupt):
-            if earlier_tree is not None:
-                return _Folder(node, self._blobs.read_tree(earlier_tree))
-        return _Folder(node, iter(()))
+            for batch in split_nodes(self._blobs.read_tree(tree_id), lambda node: node):
+                trio.from_thread.check_cancelled()
+                is_stored = self._previous.is_local or self._writer.has_all(
+                    [each for node in batch for each in node.content or ()]
+                )
+                for node in batch:
+                    yield unquote_name(node.name), node, is_stored
 
     def _close_folders(self, depth: int) -> None:
         while len(self._folders) > depth:
@@ -199,51 +217,73 @@ class DirectoryWriter(TreeWalker):
             folder.node.subtree = self._writer.add_tree(folder.tree)
             self._folders[-1].tree.add(folder.node)
 
+    def _select(self, parent: str, names: list[str]) -> Iterator[str]:
+        """Copy the nodes of unchanged files from the previous pass, at the cost of one `lstat` each."""
+        folder, depth = self._folders[-1], len(self._folders)
+        earlier = next(folder.earlier, None)
+        for name in names:
+            raw = os.fsencode(name)
+            while earlier is not None and earlier[0] < raw:
+                earlier = next(folder.earlier, None)
+            if earlier is None or earlier[0] != raw:
+                folder.subtree = None
+            elif self._reuse(parent, earlier):
+                continue
+            else:
+                folder.subtree = earlier[1].subtree
+            yield name
+            self._close_folders(depth)
+
+    def _reuse(self, parent: str, earlier: _Earlier) -> bool:
+        """Add a file without opening it, and return True, if it is unchanged and its blobs are stored."""
+        name, node, is_stored = earlier
+        if node.content is None or self._previous is None:
+            return False
+        try:
+            status = self._folder.lstat(parent, name)
+        except OSError:
+            # The full visit skips a deleted file, and reports other errors with the file's name.
+            return False
+        if status.st_ctime >= self._previous.settled_s or not is_unchanged(node, status):
+            return False
+        if not is_stored and not all(self._writer.has("data", each) for each in node.content):
+            return False
+        if node.links <= 1 or not self._join_link(node, status):
+            self._count(measure_file(self._blobs, node) if is_sparse(status) else node.size)
+        self.files += 1
+        self._add_node(node)
+        return True
+
     def _visit(
         self, name: str, status: os.stat_result, given: Mapping[str, bytes], target: str, descriptor: int | None
     ) -> None:
         trio.from_thread.check_cancelled()
-        self._close_folders(name.count("/") + 1)
         last = os.fsencode(VOLUME if name == "." else name.rpartition("/")[2])
-        node, earlier = describe_file(last, status, given, target), self._folders[-1].find_earlier(last)
+        node = describe_file(last, status, given, target)
         if stat.S_ISDIR(status.st_mode):
-            self._folders.append(self._open_folder(node, None if earlier is None else earlier.subtree))
+            self._folders.append(_Folder(node, self._list_earlier(self._folders[-1].subtree)))
             return
-        if node.links > 1:
-            # Each snapshot of a volume has another device number, which would change every tree.
-            node.device_id = self._devices.setdefault(status.st_dev, len(self._devices))
-        if descriptor is not None and stat.S_ISREG(status.st_mode):
-            inode = node.device_id, node.inode
-            if node.links > 1 and inode in self._linked:
-                node.size, content = self._linked[inode]
-                node.content = content.split()
-            else:
-                node.size = status.st_size
-                node.content = self._read_file(name, descriptor, status, self._find_unchanged(node, status, earlier))
-                if node.links > 1:
-                    self._linked[inode] = node.size, " ".join(node.content)
+        is_known = node.links > 1 and self._join_link(node, status)
+        if descriptor is not None and stat.S_ISREG(status.st_mode) and not is_known:
+            node.size, node.content = status.st_size, self._read_file(name, descriptor, status)
+        self._add_node(node)
+
+    def _join_link(self, node: Node, status: os.stat_result) -> bool:
+        """Give a hard link the contents that were added under another name. Returns whether there are any."""
+        # Each snapshot of a volume has another device number, which would change every tree.
+        node.device_id = self._devices.setdefault(status.st_dev, len(self._devices))
+        if node.type != "file" or (first := self._linked.get((node.device_id, node.inode))) is None:
+            return False
+        node.size, node.content = first[0], first[1].split()
+        return True
+
+    def _add_node(self, node: Node) -> None:
+        if node.links > 1 and node.content is not None:
+            self._linked[node.device_id, node.inode] = node.size, " ".join(node.content)
         self._folders[-1].tree.add(node)
 
-    def _find_unchanged(self, node: Node, status: os.stat_result, earlier: Node | None) -> list[str] | None:
-        """Return the file's blobs if it need not be read."""
-        previous = self._previous
-        if previous is None or earlier is None or earlier.content is None or status.st_ctime >= previous.settled_s:
-            return None
-        if (node.inode, node.size, node.mtime, node.ctime) != (
-            earlier.inode,
-            earlier.size,
-            earlier.mtime,
-            earlier.ctime,
-        ):
-            return None
-        is_stored = previous.is_local or all(self._writer.has("data", each) for each in earlier.content)
-        return earlier.content if is_stored else None
-
-    def _read_file(self, name: str, descriptor: int, status: os.stat_result, known: list[str] | None) -> list[str]:
-        parts = find_parts(descriptor, status) or [(0, status.st_size)]
-        if known is not None:
-            self._count(sum(size for _, size in parts))
-            return known
+    def _read_file(self, name: str, descriptor: int, status: os.stat_result) -> list[str]:
+        parts, has_holes = find_parts(descriptor, status) or [(0, status.st_size)], is_sparse(status)
         file, content, at = FileReader(descriptor), list[str](), 0
         block_bytes, is_recent = choose_block_bytes(status.st_size, file), status.st_ctime >= self._settled_s
         span_bytes = max(block_bytes, BLOCK_BYTES)
@@ -255,7 +295,11 @@ class DirectoryWriter(TreeWalker):
                 # Blocks end at fixed offsets, so that a new hole moves few of them.
                 span = memoryview(file.read(at, min(start + size, at - at % span_bytes + span_bytes) - at))
                 for begin in range(-(at % block_bytes), len(span), block_bytes):
-                    content.append(self._add_block(span[max(0, begin) : begin + block_bytes], is_recent=is_recent))
+                    block = span[max(0, begin) : begin + block_bytes]
+                    content.append(self._add_block(block, is_recent=is_recent))
+                    # ext4 reports a preallocated extent as data only while it is cached. The size must not vary.
+                    if has_holes and content[-1] == identify_zeros(len(block)):
+                        self._size_bytes -= len(block)
                 at += len(span)
                 self._count(len(span))
         if file.has_shrunk:

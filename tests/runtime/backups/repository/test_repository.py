@@ -287,10 +287,27 @@ async def test_a_manifest_is_not_trusted(repository, root):
         {"contents": replace(point.contents, size_bytes=1)},
         {"volumes": [replace(entry, name="../../etc")]},
         {"volumes": [replace(entry, data=replace(entry.data, name="../x"))]},
-        {"volumes": [replace(entry, data=replace(entry.data, size_bytes=1))]},
         {"volumes": [replace(entry, data=replace(entry.data, sources=(), tree=entry.data.tree[::-1]))]},
         {"volumes": [replace(entry, data=point.contents)]},
     ):
         await repository.open_folder("points").put(f"shop.{point.id}", msgspec.json.encode(replace(point, **change)))
         with pytest.raises(RepositoryDamaged):
             await restore(repository, await repository.find_point("shop"))
+
+
+async def test_a_restore_writes_no_more_than_it_has_reserved(repository, root, tmp_path):
+    """Version 0.7.0 could declare too small a size for a snapshot, so the size of its tree counts."""
+    point, reserved = await back_up(repository, "shop", {"data": root}), []
+    entry = replace(point.volumes[0], data=replace(point.volumes[0].data, size_bytes=1))
+    (copy := tmp_path / "copy").mkdir()
+
+    async def reserve(size_bytes):
+        reserved.append((size_bytes, read_tree(copy)))
+
+    if repository.writes_restic:
+        await repository.restore_files(point, entry, copy, reserve=reserve)
+        assert (reserved, read_tree(copy)) == ([(400_012, {})], read_tree(root))
+    else:
+        with pytest.raises(RepositoryDamaged, match="more data than its manifest declares"):
+            await repository.restore_files(point, entry, copy, reserve=reserve)
+        assert reserved == [(1, {})]

@@ -1,0 +1,63 @@
+"""The files in which a node keeps a repository's index between operations. The functions block.
+
+A saved index is a SQLite database that never changes. Its name has its checksum, so a damaged or partly written file is
+never used, and no lock or fsync is needed. It only says what the index files contain, which never changes either.
+Whether an index file or a pack exists, or is marked, always comes from a new listing.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import secrets
+import sqlite3
+from collections.abc import Callable
+from pathlib import Path
+
+import structlog
+
+from runtime.folders import list_folder
+
+log = structlog.get_logger()
+
+FOLDER = "index-1"
+"""The subdirectory of the stack's cache. Its number changes with the database's schema."""
+_UNFINISHED = ".unfinished"
+
+
+def load(cache: Path, attach: Callable[[str], object]) -> bool:
+    """Pass the URI of an intact saved index to `attach`. Returns whether that has succeeded."""
+    try:
+        for path in list_folder(cache / FOLDER):
+            if path.suffix != _UNFINISHED and _compute_checksum(path) == path.name:
+                attach(f"{path.absolute().as_uri()}?mode=ro&immutable=1")
+                return True
+    except (OSError, sqlite3.Error) as error:
+        log.info("backup_cache_not_read", reason=str(error))
+    return False
+
+
+def save(cache: Path, write: Callable[[str], object]) -> bool:
+    """Replace the saved index by the database that `write` creates at a URI. Returns whether that has succeeded."""
+    path = cache / FOLDER / (secrets.token_hex(8) + _UNFINISHED)
+    try:
+        cache.mkdir(mode=0o700, parents=True, exist_ok=True)
+        path.parent.mkdir(mode=0o700, exist_ok=True)
+        replaced = list_folder(path.parent)
+        try:
+            write(path.absolute().as_uri())
+            saved = path.replace(path.with_name(_compute_checksum(path)))
+        finally:
+            path.unlink(missing_ok=True)
+        # Operations that use an older file keep it open.
+        for each in replaced:
+            if each != saved:
+                each.unlink(missing_ok=True)
+    except (OSError, sqlite3.Error) as error:
+        log.info("backup_cache_not_written", reason=str(error))
+        return False
+    return True
+
+
+def _compute_checksum(path: Path) -> str:
+    with path.open("rb") as file:
+        return hashlib.file_digest(file, "sha256").hexdigest()
