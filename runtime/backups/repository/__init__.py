@@ -14,5 +14,6 @@ image_blobs    the blobs of images, in parts of bounded size
 wal            the folder of WAL, and which recovery points are its base backups
 names          the names of image blobs and base backups
 findings       the damaged points and the orphaned data that a survey reports
+unreadable     distinguishes an unreadable object from a store that is down
 errors         what can be wrong with a repository
 """

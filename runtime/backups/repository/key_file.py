@@ -16,7 +16,7 @@ from nacl.secret import SecretBox
 from runtime.backups.repository.errors import NoRepository, RepositoryDamaged, WrongPassphrase
 from runtime.volumes import sealing
 from runtime.volumes.backups.location import Location
-from runtime.volumes.backups.store import ObjectMissing, StoreError, read_start, write_bytes
+from runtime.volumes.backups.store import ObjectMissing, ObjectUnreadable, StoreError, read_start, write_bytes
 
 KEY_FILE = "hivemind-repository.json"
 FORMAT = 1
@@ -90,6 +90,8 @@ async def read_key_file(location: Location) -> KeyFile:
         data = await read_start(location.open(), KEY_FILE, _MOST_BYTES)
     except ObjectMissing:
         raise NoRepository(f"there is no backup repository at {location}: {KEY_FILE} is missing") from None
+    except ObjectUnreadable as error:
+        raise ObjectUnreadable(f"{location}/{KEY_FILE} cannot be read: {error}") from error
     try:
         if (version := msgspec.json.decode(data, type=_Versioned).format) != FORMAT:
             raise StoreError(f"the backup repository at {location} has format {version}; upgrade Hivemind to use it")

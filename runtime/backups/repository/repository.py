@@ -55,7 +55,7 @@ from runtime.volumes.backups.dump_format import DumpPacker, unpack_dump
 from runtime.volumes.backups.location import Location, open_location
 from runtime.volumes.backups.retries import fail_fast
 from runtime.volumes.backups.s3_addresses import Resolve
-from runtime.volumes.backups.store import DeletionRefused, StoreError, read_start, write_bytes
+from runtime.volumes.backups.store import DeletionRefused, ObjectUnreadable, StoreError, read_start, write_bytes
 from runtime.volumes.thread_streams import in_turn, join_pieces, open_pieces
 
 _POINTS, _DATA = "points", "data"
@@ -137,7 +137,7 @@ class Repository:
         wrapped, passkey = await key_file.wrap_key(self.key, passphrase), await hash_passphrase(passphrase)
         try:
             await key_file.read_key_file(self.location)
-        except (NoRepository, RepositoryDamaged):
+        except (NoRepository, RepositoryDamaged, ObjectUnreadable):
             # A manifest that the key decrypts proves that this is the right place.
             if not (await self._list(None, None, reread=True)).points:
                 raise

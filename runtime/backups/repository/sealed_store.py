@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager
 from typing import IO, cast
 
 from consensus.model.recovery_point import OBJECT_NAME
 from runtime.backups.repository.errors import ObjectLost, RepositoryDamaged
+from runtime.backups.repository.unreadable import read_confirmed, rule_out_outage
 from runtime.volumes import sealing
 from runtime.volumes.backups.location import Location
-from runtime.volumes.backups.store import ObjectMissing, StoreError, read_start, write_bytes
+from runtime.volumes.backups.store import ObjectMissing, ObjectUnreadable, StoreError, read_start, write_bytes
 from runtime.volumes.backups.stored_pieces import write_stored
 from runtime.volumes.results import StoredBackup
 from runtime.volumes.thread_streams import ThreadReader, in_turn
@@ -76,6 +77,11 @@ class SealedStore:
     async def put(self, name: str, data: bytes) -> int:
         return await write_bytes(self, name, data)
 
+    async def touch(self, name: str) -> None:
+        """Create an empty object, which even a full disk accepts. It can be listed, but not read."""
+        await self._prepare()
+        await self._store.put(check_name(name), b"")
+
     async def remove(self, name: str) -> None:
         await self.remove_many([name])
 
@@ -95,10 +101,21 @@ class SealedStore:
         key = self._derive_key(name)
         async with AsyncExitStack() as stack:
             try:
-                pieces = await stack.enter_async_context(self._store.read(name))
+                pieces = await read_confirmed(self._location, lambda: stack.enter_async_context(self._store.read(name)))
             except ObjectMissing:
                 raise ObjectLost(f"{self.describe(name)} is missing") from None
-            yield self._decrypt(name, cast(IO[bytes], ThreadReader(pieces)), key)
+            except ObjectUnreadable as error:
+                raise RepositoryDamaged(f"{self.describe(name)} is unreadable: {error}") from error
+            checked = await stack.enter_async_context(aclosing(self._report_unreadable(name, pieces)))
+            yield self._decrypt(name, cast(IO[bytes], ThreadReader(checked)), key)
+
+    async def _report_unreadable(self, name: str, pieces: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
+        try:
+            async for piece in pieces:
+                yield piece
+        except ObjectUnreadable as error:
+            await rule_out_outage(self._location, error)
+            raise RepositoryDamaged(f"{self.describe(name)} is unreadable: {error}") from error
 
     async def get(self, name: str, most_bytes: int = MOST_BYTES) -> bytes:
         if len(data := await read_start(self, name, most_bytes + 1)) > most_bytes:

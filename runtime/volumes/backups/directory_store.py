@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import secrets
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Sequence
@@ -13,11 +14,13 @@ import trio
 
 from consensus import durable
 from runtime.folders import read_entries
-from runtime.volumes.backups.store import ObjectMissing, StoreError, write_bytes
+from runtime.volumes.backups.store import ObjectMissing, ObjectUnreadable, StoreError, write_bytes
 from runtime.volumes.results import StoredBackup
 
 _UNFINISHED = ".unfinished"
 _PIECE_BYTES = 256 * 1024
+_UNREADABLE = frozenset({"EIO", "EBADMSG", "EUCLEAN", "EILSEQ", "ENODATA", "EACCES", "EPERM", "EISDIR"})
+"""The errors of bad sectors, failed checksums and a file's permissions. Not every system defines all of them."""
 
 
 class DirectoryStore:
@@ -138,11 +141,8 @@ class DirectoryStore:
 
     @asynccontextmanager
     async def read(self, name: str) -> AsyncIterator[AsyncIterator[bytes]]:
-        with self._store_errors():
-            try:
-                file = await trio.to_thread.run_sync((self._folder / name).open, "rb")
-            except FileNotFoundError as error:
-                raise ObjectMissing(f"directory {self._folder}: {error.strerror}") from error
+        with self._read_errors():
+            file = await trio.to_thread.run_sync((self._folder / name).open, "rb")
         with file:
             async with aclosing(self._pieces(file)) as pieces:
                 yield pieces
@@ -155,20 +155,26 @@ class DirectoryStore:
                 file.seek(start)
                 return file.read(size)
 
-        with self._store_errors():
-            try:
-                return await trio.to_thread.run_sync(read)
-            except FileNotFoundError as error:
-                raise ObjectMissing(f"directory {self._folder}: {error.strerror}") from error
+        with self._read_errors():
+            return await trio.to_thread.run_sync(read)
 
     async def _pieces(self, file: BinaryIO) -> AsyncGenerator[bytes, None]:
-        with self._store_errors():
+        with self._read_errors():
             while piece := await trio.to_thread.run_sync(file.read, _PIECE_BYTES):
                 yield piece
 
     def _check_root(self) -> None:
         if not self._root.is_dir():
             raise StoreError(f"there is no directory {self._root} on the node")
+
+    @contextmanager
+    def _read_errors(self) -> Iterator[None]:
+        try:
+            yield
+        except OSError as error:
+            kind = ObjectUnreadable if errno.errorcode.get(error.errno or 0) in _UNREADABLE else StoreError
+            kind = ObjectMissing if isinstance(error, FileNotFoundError) else kind
+            raise kind(f"directory {self._folder}: {error.strerror or error}") from error
 
     @contextmanager
     def _store_errors(self) -> Iterator[None]:

@@ -23,6 +23,15 @@ class StoreUnavailable(StoreError):
     """The store is unreachable, overloaded or failing, so the same request may succeed later."""
 
 
+class ReadFailed(StoreUnavailable):
+    """A download failed with a server error. If that persists for one object, the object is damaged."""
+
+
+def is_failing_fast() -> bool:
+    """Return whether the caller is inside `fail_fast`."""
+    return _fails_fast.get()
+
+
 @contextmanager
 def fail_fast() -> Iterator[None]:
     """Retry for only a few seconds in this block and in the tasks that it starts."""
@@ -31,6 +40,17 @@ def fail_fast() -> Iterator[None]:
         yield
     finally:
         _fails_fast.reset(token)
+
+
+@contextmanager
+def tolerate_refusal(path: str) -> Iterator[None]:
+    """Log and skip an optional write to `path` that a full or locked store refuses. Raises StoreUnavailable."""
+    try:
+        yield
+    except StoreUnavailable:
+        raise
+    except StoreError as error:
+        log.info("backup_write_refused", path=path, reason=str(error))
 
 
 class Backoff:

@@ -24,9 +24,9 @@ import trio
 
 from consensus.model.backup import S3Target
 from runtime.outgoing_tls import provide_ca_file
-from runtime.volumes.backups.retries import Backoff, StoreUnavailable
+from runtime.volumes.backups.retries import Backoff, ReadFailed, StoreUnavailable
 from runtime.volumes.backups.s3_addresses import Resolve, pin_addresses
-from runtime.volumes.backups.store import DeletionRefused, ObjectMissing, StoreError
+from runtime.volumes.backups.store import DeletionRefused, ObjectMissing, ObjectUnreadable, StoreError
 from runtime.volumes.results import StoredBackup
 from runtime.waiting import open_plain_nursery
 
@@ -534,6 +534,10 @@ class S3Store:
             kind = StoreUnavailable if may_be_timeout or _is_transient(status, code) else StoreError
             if error.operation_name == "DeleteObject" and (status == _FORBIDDEN or code in _CANNOT_DELETE):
                 kind = DeletionRefused
+            elif error.operation_name == "GetObject" and kind is StoreError:
+                kind = ObjectUnreadable
+            elif error.operation_name == "GetObject" and status >= _SERVER_ERRORS and code != "SlowDown":
+                kind = ReadFailed
             raise (ObjectMissing if code == "NoSuchKey" else kind)(
                 f"{where}: {error.operation_name} failed with {code}: {answer.get('Message', '')}"
             ) from error

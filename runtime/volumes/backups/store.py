@@ -19,6 +19,10 @@ class ObjectMissing(StoreError):
     """The store has responded that the object to read does not exist."""
 
 
+class ObjectUnreadable(StoreError):
+    """A read failed in a way that may affect only this object: a bad sector, an archive tier, or its permissions."""
+
+
 class DeletionRefused(StoreError):
     """The credentials, or a lock on the bucket, forbid a deletion."""
 

@@ -9,6 +9,7 @@ import sys
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from contextlib import suppress
 from datetime import datetime
+from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
@@ -21,9 +22,10 @@ from consensus.model.recovery_point import POINT_ID, SNAPSHOT_PREFIX, RecoveryPo
 from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.restic.crypto import Corrupt, Id, Key, Passkey, compute_id
 from runtime.backups.repository.restic.labels import describe_snapshot, list_candidates
+from runtime.backups.repository.unreadable import read_confirmed
 from runtime.volumes.backups.location import Location
-from runtime.volumes.backups.retries import StoreUnavailable
-from runtime.volumes.backups.store import ObjectMissing, StoreError
+from runtime.volumes.backups.retries import ReadFailed, StoreUnavailable, fail_fast, tolerate_refusal
+from runtime.volumes.backups.store import ObjectMissing, ObjectUnreadable, StoreError
 from runtime.waiting import open_plain_nursery
 
 log = structlog.get_logger()
@@ -34,6 +36,7 @@ PARALLEL_REQUESTS = 16
 _KEYS, _LOCKS, _CONFIG = "keys", "locks", "config"
 _ID = re.compile(r"[0-9a-f]{64}")
 _MAX_SMALL_BYTES = 1 << 16
+_SALVAGE_BYTES, _MAX_FAILED_READS = 64 << 10, 4
 _STALE_LOCK_S = 1800.0
 """restic renews its locks every five minutes, and calls them stale after this long."""
 
@@ -41,6 +44,8 @@ _STALE_LOCK_S = 1800.0
 class Snapshot(Struct, frozen=True):
     tree: Id
     tags: list[str] | None = None
+    original: str | None = None
+    """Set by restic when a person changes or copies the snapshot, as with `restic tag`."""
 
     @property
     def run(self) -> str:
@@ -89,6 +94,8 @@ class ResticStore:
         self.is_writable = check is not None
         self._location, self._path, self._check, self.cache = location, path, check, cache
         self._is_prepared = False
+        self.read_errors: dict[str, str] = {}
+        """The store's error for each unreadable object, by name."""
 
     def __str__(self) -> str:
         return f"{self._location}/{self._path}"
@@ -104,8 +111,16 @@ class ResticStore:
         return {sys.intern(name): size for name, size in sizes if _ID.fullmatch(name)}
 
     async def read(self, folder: str, name: str, start: int = 0, size: int = _MAX_SMALL_BYTES) -> bytes:
-        """Raises ObjectMissing."""
-        return await self._location.open(self._path, _locate(folder, name)).read_range(name, start, size)
+        """Return a range of an object. Raises ObjectMissing.
+
+        Unreadable parts are zeroed or cut off. Callers authenticate all data, so they handle that as corruption.
+        """
+        read = partial(self._location.open(self._path, _locate(folder, name)).read_range, name)
+        try:
+            return await read_confirmed(self._location, partial(read, start, size))
+        except ObjectUnreadable as error:
+            self.read_errors[name] = str(error)
+        return await _read_around_errors(read, start, size) if folder == DATA and size > _SALVAGE_BYTES else b""
 
     async def read_cached(self, folder: str, name: str, size: int) -> bytes:
         """Return a whole object. Raises ObjectMissing."""
@@ -181,10 +196,13 @@ class ResticStore:
             await self._provide(_KEYS, compute_id(key_file), key_file)
 
     async def _provide(self, folder: str, name: str, data: bytes) -> None:
-        with suppress(ObjectMissing):
-            if await self.read(folder, name) == data:
-                return
-        await self._put(folder, name, data)
+        try:
+            if await self.read(folder, name) != data:
+                # A locked bucket refuses to overwrite the object. Only restic needs it, so backups continue.
+                with tolerate_refusal(self.describe(folder, name)):
+                    await self._put(folder, name, data)
+        except ObjectMissing:
+            await self._put(folder, name, data)
 
     async def check_files(self, snapshots: Iterable[str]) -> None:
         """Raise RepositoryDamaged unless the config, the key files and these snapshots are intact."""
@@ -237,6 +255,22 @@ class ResticStore:
                 if (lock.exclusive or not exclusive_only) and clock.now_s() < lock.time.timestamp() + _STALE_LOCK_S:
                     return f"restic on {lock.hostname!r:.80} has locked {self}; if it has ended, run `restic unlock`"
         return ""
+
+
+async def _read_around_errors(read: Callable[[int, int], Awaitable[bytes]], start: int, size: int) -> bytes:
+    """Read a range in small parts, so that a bad sector costs only the blobs near it."""
+    data, failures = bytearray(), 0
+    for offset in range(0, size, _SALVAGE_BYTES):
+        length = min(_SALVAGE_BYTES, size - offset)
+        try:
+            with fail_fast():
+                data += await read(start + offset, length)
+            failures = 0
+        except (ObjectUnreadable, ReadFailed):
+            if (failures := failures + 1) == _MAX_FAILED_READS:
+                break
+            data += bytes(length)
+    return bytes(data)
 
 
 def _locate(folder: str, name: str) -> str:

@@ -1,0 +1,43 @@
+"""Distinguishes an unreadable object, which is damage, from a store that is down.
+
+Both can produce the same error: EIO comes from a bad sector and from a lost NFS server, and AccessDenied from one
+object's ACL and from revoked credentials. An object counts as damaged only if it fails while the key file is readable.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import TypeVar
+
+from runtime.backups.repository.key_file import KEY_FILE
+from runtime.volumes.backups.location import Location
+from runtime.volumes.backups.retries import ReadFailed, StoreUnavailable, fail_fast, is_failing_fast
+from runtime.volumes.backups.store import ObjectUnreadable, StoreError
+
+T = TypeVar("T")
+
+
+async def rule_out_outage(location: Location, error: StoreError) -> None:
+    """Raise StoreUnavailable, with the message of `error`, unless the store returns the key file."""
+    try:
+        with fail_fast():
+            await location.open().read_range(KEY_FILE, 0, 1)
+    except StoreError:
+        raise StoreUnavailable(str(error)) from error
+
+
+async def read_confirmed(location: Location, read: Callable[[], Awaitable[T]]) -> T:
+    """Return the result of `read`. Raises ObjectUnreadable only for damage, and otherwise StoreError."""
+    try:
+        return await read()
+    except (ObjectUnreadable, ReadFailed) as error:
+        # A few seconds of server errors say nothing about the object.
+        if isinstance(error, ReadFailed) and is_failing_fast():
+            raise
+        await rule_out_outage(location, error)
+    try:
+        # An outage may have ended just before the key file was read.
+        with fail_fast():
+            return await read()
+    except ReadFailed as error:
+        raise ObjectUnreadable(str(error)) from error
