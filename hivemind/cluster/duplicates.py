@@ -7,13 +7,15 @@ another run of that node, it checks whether that one still responds. `hivemind.l
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
 
 import structlog
 import trio
 from msgspec import Struct
 
 from consensus import clock
+from consensus.log.errors import Unavailable
 from consensus.model.alert import AlertKind, Severity
 from consensus.queries.alerts import Problem, match_alert
 from consensus.replica.attempts import RETRY_S, try_commands
@@ -31,6 +33,8 @@ log = structlog.get_logger()
 SERVICE = "node.boot"
 PROBE_TIMEOUT_S = 1.0
 """Well below the timeout of the connection whose hello waits for the probe."""
+_CONFIRM_TIMEOUT_S = 0.5
+"""Below the time for which a starting daemon waits for a refusal."""
 _SILENT_S = 10.0
 """For this time, an address that has not responded is not probed again."""
 
@@ -51,7 +55,10 @@ def describe_duplicate(node_id: str, running: Address, second: Address) -> str:
 
 
 class DuplicateGuard:
-    """Checks the hellos of other nodes. `boot_id` names this run of the daemon, and `members` is gossip's live view."""
+    """Checks the hellos of other nodes. `boot_id` names this run of the daemon, and `members` is gossip's live view.
+
+    `read_barrier` returns once a leader has confirmed this node's state, or raises Unavailable.
+    """
 
     def __init__(
         self,
@@ -61,7 +68,10 @@ class DuplicateGuard:
         members: Mapping[str, Member],
         fsm: StateMachine,
         proposer: Proposer,
+        *,
+        read_barrier: Callable[[], Awaitable[None]],
     ) -> None:
+        self._read_barrier = read_barrier
         self._boot_id = boot_id
         self._channel = channel
         self._addresses = addresses
@@ -84,10 +94,8 @@ class DuplicateGuard:
             if await self._has_other_daemon(node_id, address, claim):
                 # A clone whose settings have a fixed `advertise` claims the address of its original.
                 second = (source, claim.port) if claim.address == address else claim.address
-                # If two running daemons meet after a partition, the one in the replicated state stays.
-                node = self._fsm.state.nodes.get(node_id)
-                is_recorded = node is not None and node.boot_id == claim.boot_id
-                return Refused(NAME_IN_USE if is_recorded else DUPLICATE, describe_duplicate(node_id, address, second))
+                code = DUPLICATE if await self._must_stay_out(node_id, claim) else NAME_IN_USE
+                return Refused(code, describe_duplicate(node_id, address, second))
         member = self._members.get(node_id)
         if member is None or not member.is_live or member.endpoint == claim.address:
             return None
@@ -96,6 +104,19 @@ class DuplicateGuard:
             return None
         # Its daemon may be slow. If the node has moved, gossip declares the old address dead within seconds.
         return Refused(NAME_IN_USE, f"node {node_id} is still considered alive at {member.address}:{member.port}")
+
+    async def _must_stay_out(self, node_id: str, claim: Claim) -> bool:
+        """Return whether the claiming one of two daemons is refused permanently. The one in the replicated state stays.
+
+        A member that has missed the replacement of a machine would end the successor, so its state must be confirmed.
+        """
+        with trio.move_on_after(_CONFIRM_TIMEOUT_S), suppress(Unavailable):
+            # Only a starting daemon greets its own node, so this refusal interrupts nothing.
+            if node_id != self._channel.node_id:
+                await self._read_barrier()
+            node = self._fsm.state.nodes.get(node_id)
+            return node is None or node.boot_id != claim.boot_id
+        return False
 
     def _list_other_runs(self, node_id: str, claim: Claim) -> list[Address]:
         """Return the addresses at which gossip or the replicated state has another run of the node's daemon."""

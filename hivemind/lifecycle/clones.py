@@ -57,7 +57,7 @@ async def refuse_clone(identity: Identity, claim: Claim, data_dir: Path, nodes: 
             raise StartupError(_explain(data_dir, f"at an earlier start, this daemon was refused: {recorded}"))
         if refusal is None:
             return
-        log.warning("name_in_use", reason=refusal.reason, action="waiting until the other address is declared dead")
+        log.warning("name_in_use", reason=refusal.reason, action="waiting for the cluster to decide")
         await trio.sleep(_RETRY_S)
 
 

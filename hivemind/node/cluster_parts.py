@@ -65,7 +65,6 @@ class ClusterParts:
         config, node_id, fsm, channel = core.config, core.node_id, core.fsm, core.channel
         core.addresses.use_members(membership.members)
         self.known_peers = PeerKeeper(config.data_dir, fsm, core.addresses.known_peers)
-        self._duplicates = DuplicateGuard(core.boot_id, channel, core.addresses, membership.members, fsm, core.proposer)
         self._seed_search = SeedSearch(
             core.identity,
             config.join,
@@ -87,6 +86,15 @@ class ClusterParts:
             self.quorum,
             unfit=lambda: self.state_check.unfit,
             failing_parts=lambda: self.failure_reporter.list_parts(),
+        )
+        self._duplicates = DuplicateGuard(
+            core.boot_id,
+            channel,
+            core.addresses,
+            membership.members,
+            fsm,
+            core.proposer,
+            read_barrier=self.view.read_barrier,
         )
         self.failures = Failures()
         self.failure_reporter: FailureReporter = FailureReporter(

@@ -6,15 +6,21 @@ import shutil
 import time
 from collections.abc import Callable
 
+import httpx2
 import pytest
+import trio
 from msgspec.structs import replace
 
+from consensus.log.errors import Unavailable
+from hivemind.cluster.duplicates import DuplicateGuard
+from hivemind.cluster.view import ClusterView
 from hivemind.lifecycle import clones
 from hivemind.peer.ca import ClusterCA, make_csr
 from hivemind.peer.identity import Identity
+from hivemind.peer.messages import Claim, Refused
 from hivemind.recovery import offline
 from tests.support.leaders import NOT_YET, status, wait_all_voting
-from tests.support.simulated.cluster import SimulatedCluster, SimulatedNode
+from tests.support.simulated.cluster import SimulatedCluster, SimulatedNode, current_node
 from tests.support.simulated.faults import Faults
 from tests.support.simulated.network import BLOCK
 from tests.support.waiting import wait_until
@@ -157,3 +163,86 @@ def test_nodes_with_new_addresses_rejoin_as_the_same_voters(
         wait_address(cluster, node)
     assert status(cluster, 1)["voters"] == voters
     assert not any(each.startswith("node-cloned") for each in read(cluster, "alerts", "message"))
+
+
+def assert_no_clone_found(cluster: SimulatedCluster) -> None:
+    wait_all_voting(cluster, 120)
+    time.sleep(5)
+    assert all(node.is_running() and not (node.data_dir / clones.FILE).exists() for node in cluster.nodes)
+    assert not any(each.startswith("node-cloned") for each in read(cluster, "alerts", "message"))
+
+
+def test_a_restart_is_no_clone_for_a_member_that_gets_the_old_hello_late(
+    simulate: Simulate, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Node 1 checks the hello of a killed daemon only when its successor responds at the same address."""
+    check, restarted, verdicts = DuplicateGuard.check, trio.Event(), []
+    is_delayed = False
+
+    async def check_late(guard: DuplicateGuard, node_id: str, claim: Claim, source: str) -> Refused | None:
+        if is_delayed and current_node.get().number == 1:
+            await restarted.wait()
+        verdicts.append(verdict := await check(guard, node_id, claim, source))
+        return verdict
+
+    monkeypatch.setattr(DuplicateGuard, "check", check_late)
+    cluster = start(simulate)
+    for is_delayed in (True, False):  # noqa: B007 (`check_late` reads it)
+        cluster.node(3).kill9()
+        cluster.node(3).start()
+        time.sleep(1.5)
+    cluster.loop.call(restarted.set)
+    assert_no_clone_found(cluster)
+    assert any(verdicts), "the old hello must look like a clone's"
+
+
+def test_a_namesake_at_the_former_address_is_no_original(simulate: Simulate) -> None:
+    cluster = start(simulate, nodes=1)
+    node = cluster.node(1)
+    namesake = cluster.make_newcomer(name=node.name)
+    node.kill9()
+    cluster.move(namesake, node.address)
+    cluster.move(node, f"{BLOCK}20")
+    namesake.start()
+    wait_until(lambda: httpx2.get(f"{namesake.url}/api/health", trust_env=False), 30, "its cluster", errors=NOT_YET)
+    node.start()
+    assert_no_clone_found(cluster)
+    assert namesake.is_running()
+
+
+def test_a_member_with_stale_state_does_not_end_the_successor_of_a_machine(simulate: Simulate) -> None:
+    """A partition hides nodes 4 and 5, and a snapshot replaces node 5. For node 4, that successor is the clone."""
+    cluster = simulate(nodes=5, seed=1)
+    wait_all_voting(cluster, 180)
+    stale, original = cluster.node(4), cluster.node(5)
+    successor = make_clone(cluster, original)
+    links = [(successor.address, each.address) for each in (stale, original)]
+    cluster.loop.call(cluster.network.cut, links)
+    fault = Faults(cluster).partition([1, 2, 3], [4, 5])
+    successor.start()
+    wait_address(cluster, successor)
+    cluster.loop.call(cluster.network.restore, links)
+    time.sleep(30)
+    assert successor.is_running(), successor.log_tail(1)
+    fault.heal()
+    assert original.wait(60) == 1
+    wait_alert(cluster, successor, original)
+    assert successor.is_running(), successor.log_tail(1)
+
+
+def test_a_clone_waits_while_no_member_can_confirm_its_state(simulate: Simulate) -> None:
+    cluster = start(simulate)
+    original = cluster.node(3)
+    clone = make_clone(cluster, original)
+    cluster.loop.call(cluster.network.cut, [(clone.address, original.address)])
+
+    async def fail(view: ClusterView) -> int:
+        raise Unavailable("no leader")
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(ClusterView, "_confirm_index", fail)
+        clone.start()
+        time.sleep(10)
+        assert clone.is_running()
+    assert clone.wait(60) == 1
+    assert "link_up" not in clone.log.read_text()
