@@ -1,7 +1,8 @@
 """Scrubs this node's pool, watches its error counters, and knows which of its volumes and replicas are damaged.
 
 New errors cause an inspection, which reads the files of all of them. Errors that no file explains concern the whole
-pool. The findings are stored in `<pool>/.health`, so a new daemon neither forgets nor repeats them.
+pool. The findings are stored in `<pool>/.health`, so a new daemon neither forgets nor repeats them. Damaged files
+are read again at growing intervals, because a transient I/O error looks like damage.
 """
 
 from __future__ import annotations
@@ -68,6 +69,11 @@ class _Retry(Struct, frozen=True):
     problem: str
 
 
+def _plan_retry(previous: _Retry | None, problem: str = "") -> _Retry:
+    pause_s = _FIRST_RETRY_S if previous is None else min(2 * previous.pause_s, _MAX_RETRY_S)
+    return _Retry(trio.current_time() + pause_s, pause_s, problem)
+
+
 class PoolHealth:
     """`caught_up` returns once the replica has caught up. Before, it may lack volumes."""
 
@@ -88,6 +94,7 @@ class PoolHealth:
         self._findings = 0
         self._rebuilds: Counter[str] = Counter()
         self._retries: dict[str, _Retry] = {}
+        self._rereads: dict[str, _Retry] = {}
 
     def describe(self) -> PoolDamage | None:
         """Return what the cluster should know; None while an earlier daemon's findings are unknown."""
@@ -134,7 +141,9 @@ class PoolHealth:
         for name, found in list(record.volumes.items()):
             if not self._has_volume(name):
                 self._set(name, None)
-            elif (top := self._locate(name)) is not None and await run(damage.has_changed, top, found):
+            elif (top := self._locate(name)) is not None and (
+                await run(damage.has_changed, top, found) or await self._is_readable_again(name, top, found)
+            ):
                 await self._inspect(name)
         if await run(scrub.count_errors, self._pool.root) == record.errors and not self._has_scrub_errors:
             self._had_damage = bool(record.volumes)
@@ -183,11 +192,8 @@ class PoolHealth:
             yield
         except BaseException as error:
             for name in volumes:
-                pause_s = (
-                    min(2 * self._retries[name].pause_s, _MAX_RETRY_S) if name in self._retries else _FIRST_RETRY_S
-                )
                 problem = str(error) if isinstance(error, OSError) else "the transfer was interrupted"
-                self._retries[name] = _Retry(trio.current_time() + pause_s, pause_s, problem)
+                self._retries[name] = _plan_retry(self._retries.get(name), problem)
                 self._pool.note_change()
             raise
         for name in volumes:
@@ -200,9 +206,10 @@ class PoolHealth:
         top: Path,
         deadline_s: float = math.inf,
         keep_alive: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint,
+        only: Damage | None = None,
     ) -> Damage | None:
         """Read a subvolume until `deadline_s`, and call `keep_alive` about every second. Raises OSError."""
-        with self._store.pin([top]), closing(damage.Inspection(top)) as inspection:
+        with self._store.pin([top]), closing(damage.Inspection(top, only)) as inspection:
             while not await self._store.run_blocking(inspection.advance) and trio.current_time() < deadline_s:
                 await keep_alive()
         found = inspection.result
@@ -253,6 +260,19 @@ class PoolHealth:
             if rebuilds == self._rebuilds[name]:
                 self._set(name, found)
 
+    async def _is_readable_again(self, name: str, top: Path, found: Damage) -> bool:
+        """Read the listed files of a damaged volume if that is due, and return whether they are intact."""
+        reread = self._rereads.setdefault(name, _plan_retry(None))
+        if trio.current_time() < reread.at_s:
+            return False
+        self._rereads[name] = _plan_retry(reread)
+        before = await self._store.run_blocking(scrub.count_errors, self._pool.root)
+        if await self.find_damage(top, only=found) is None:
+            return True
+        # The errors of these reads must not cause another inspection of the whole pool.
+        self._record.errors += await self._store.run_blocking(scrub.count_errors, self._pool.root) - before
+        return False
+
     def _has_volume(self, name: str) -> bool:
         """A former writer has no round at first, and yet its snapshots pass their damage on to the next one."""
         group = find_group(self._state(), name)
@@ -271,6 +291,7 @@ class PoolHealth:
         before = self._record.volumes.pop(name, None)
         if found is None:
             self._retries.pop(name, None)
+            self._rereads.pop(name, None)
         else:
             self._record.volumes[name] = found
             if before is None:

@@ -40,10 +40,14 @@ class Damage(Struct, frozen=True):
 
 
 class Inspection:
-    """Reads the files below `top` in steps, so that its caller can stop it. It must be closed."""
+    """Reads the files below `top` in steps, so that its caller can stop it. It must be closed.
 
-    def __init__(self, top: Path) -> None:
+    With `only`, it reads just the files that an earlier inspection has listed.
+    """
+
+    def __init__(self, top: Path, only: Damage | None = None) -> None:
         self._top = top
+        self._only = only
         self._files: list[DamagedFile] = []
         self._count = 0
         self._steps = self._walk()
@@ -73,6 +77,8 @@ class Inspection:
                         continue
                     name = names.pop()
                     path = b"." if parent is None else os.path.normpath(os.path.join(prefix, name))
+                    if parent is not None and not self._is_wanted(path):
+                        continue
                     with self._note_damage(path):
                         if stat.S_ISDIR(os.lstat(name, dir_fd=parent).st_mode):
                             folder = os.open(name, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=parent)
@@ -83,6 +89,9 @@ class Inspection:
         finally:
             for descriptor, _, _ in folders:
                 _close(descriptor)
+
+    def _is_wanted(self, path: bytes) -> bool:
+        return self._only is None or any((each.path + b"/").startswith(path + b"/") for each in self._only.files)
 
     @contextmanager
     def _note_damage(self, path: bytes) -> Iterator[None]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import itertools
 import mmap
 import os
 from contextlib import closing
@@ -201,3 +202,64 @@ async def test_a_scrub_that_ends_after_the_repair_leaves_no_alert(tmp_path, btrf
         monkeypatch.setattr(scrub, "scrub", scrub_slowly)
         await a.mirrors.health.scrub()
         assert not await report(a)
+
+
+@pytest.mark.parametrize("role", ["writer", "replica"])
+async def test_a_transient_read_error_does_not_leave_intact_data_marked(tmp_path, btrfs_pool, monkeypatch, role):
+    """A mark blocks the failover to a replica, and advises restoring a backup of a writer."""
+    monkeypatch.setattr(health, "_FIRST_RETRY_S", 0.0)
+    async with open_site(tmp_path, btrfs_pool) as site:
+        a, b = await site.add("ab")
+        (data,) = await site.create(a)
+        (data / "album").mkdir()
+        mark = write(data / "album" / "photo")
+        site.arrange(a, b)
+        await a.deliver(b)
+        machine, other = (a, b) if role == "writer" else (b, a)
+        await other.stop()
+        damage_block(machine.host.pool, mark)
+        await machine.mirrors.health.scrub()
+        for _ in range(2):
+            assert list(await report(machine)) == [f"volume-damaged.data@{machine.node_id}"]
+
+        # Inverting the byte again restores it.
+        damage_block(machine.host.pool, bytes([mark[0] ^ 0xFF]) + mark[1:])
+        for _ in range(2):
+            assert not await report(machine)
+
+
+async def test_errors_outside_of_a_replica_cause_no_rebuild(tmp_path, btrfs_pool):
+    async with open_site(tmp_path, btrfs_pool) as site:
+        a, b = await site.add("ab")
+        (data,) = await site.create(a)
+        write(data / "photo")
+        site.arrange(a, b)
+        link = await a.get_link(b)
+        await link.deliver()
+        damage_block(b.host.pool, write(b.root / "other"))
+        await b.mirrors.health.scrub()
+        assert list(await report(b)) == ["pool-damaged.b"]
+        assert not any([(await link.deliver()).is_full for _ in range(2)])
+
+
+async def test_files_that_change_during_an_inspection_are_not_damaged(btrfs_pool, monkeypatch):
+    monkeypatch.setattr(damage, "_STEP_S", 0.0)
+    pool = await btrfs_pool()
+    changes = (
+        Path.unlink,
+        lambda path: os.truncate(path, 1001),
+        lambda path: path.write_bytes(os.urandom(SIZE + 7)),
+        lambda path: (path.unlink(), path.mkdir()),
+        lambda path: (path.unlink(), path.parent.rmdir()),
+    )
+    for (number, change), steps in itertools.product(enumerate(changes), range(1, 7)):
+        top = pool.root / "tmp" / f"{number}-{steps}"
+        (top / "folder").mkdir(parents=True)
+        write(file := top / "folder" / "file")
+        with closing(damage.Inspection(top)) as inspection:
+            for _ in range(steps):
+                inspection.advance()
+            change(file)
+            while not inspection.advance():
+                pass
+        assert inspection.result is None
