@@ -1,29 +1,15 @@
-"""Keeps "the newest recovery point" from meaning another cluster's data, or that of an empty new deploy. Pure."""
+"""Keeps "the newest recovery point" from meaning another tenant's data, or the data of an empty new deploy. Pure."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 
-from consensus.model.cluster import Cluster
 from consensus.model.recovery_point import RecoveryPoint
 from consensus.model.stack_contents import StackContents
 from consensus.store.state import State
 
 FRESH_S = 7 * 86400.0
 """For so long, the data of a new deploy may be a placeholder for data that is yet to be restored."""
-
-
-def prefer_own(cluster: Cluster, points: Sequence[RecoveryPoint]) -> list[RecoveryPoint]:
-    """Return the points of this cluster and its past, or all if it has none.
-
-    A lost server that has returned, or another cluster with a stack of that name, may write to the same repository.
-    """
-
-    def is_own(point: RecoveryPoint) -> bool:
-        is_past = point.incarnation in cluster.earlier_ids and point.at_s <= cluster.created_at_s
-        return is_past or point.incarnation == cluster.id
-
-    return list(filter(is_own, points)) or list(points)
 
 
 def has_same_owner(state: State, point: RecoveryPoint) -> bool:

@@ -18,7 +18,7 @@ from api.http.errors import Conflict, NotFound, PermissionDenied, translate_refu
 from api.resources.names import get_read_need
 from api.restores.contents import collect_contents
 from api.restores.forecast import warn_of_lost_nodes, warn_of_obstacles
-from api.restores.selection import explain_doubt, has_same_owner, prefer_own
+from api.restores.selection import explain_doubt, has_same_owner
 from api.restores.swap import SwapPlan, rehearse_swap
 from consensus.commands import AnyCommand, BeginRestore
 from consensus.log.features import RESTORES
@@ -38,6 +38,7 @@ from consensus.queries.restores import find_newest_restore, find_volume, has_dat
 from consensus.queries.stack_history import describe_reverted_deploys
 from consensus.rights.access import SEE_ENV, Access, Need
 from consensus.store.state import State
+from runtime.backups.clusters.choice import read_choice
 
 _CHECK_S = 10.0
 _REPLACE_DATA = Need(Access.OPERATE, "volumes:update")
@@ -85,10 +86,10 @@ async def read_point(
     call.identity.authorise_in(_READ_BACKUPS, stack)
     try:
         with use_repository(call, access) as repository:
-            listing, cluster = await repository.list_points(stack), call.state.cluster
-            is_by_time = access is None and find_time_limit(wanted) is not None
-            points = prefer_own(cluster, listing.points) if cluster and is_by_time else listing.points
-            if host_paths and find_time_limit(wanted) is not None:
+            listing, is_by_time = await repository.list_points(stack), find_time_limit(wanted) is not None
+            choice = await read_choice(repository, listing.points, call.state.cluster if access is None else None)
+            points = choice.select(listing.points) if is_by_time else listing.points
+            if host_paths and is_by_time:
                 points = [p for p in points if {v.host_path for v in p.volumes}.issuperset(host_paths)] or points
             point = replace(listing, points=points).select(wanted)
             await repository.check_manifest(point)
@@ -113,12 +114,15 @@ async def read_point(
         stack=stack, point=point.id, incarnation=point.incarnation, at_s=point.at_s, access=access, salvages=salvages
     )
     visible = [each for each in listing.points if is_admin or has_same_owner(call.state, each)]
+    warnings = [*_list_gaps(point, contents), *warn_of_restore(point, partial(_list_architectures, call.state, stack))]
+    if is_by_time and (alternatives := choice.describe_alternatives(point, visible)):
+        warnings.append(alternatives)
     return FoundPoint(
         point,
         contents,
         source,
         volumes,
-        (*_list_gaps(point, contents), *warn_of_restore(point, partial(_list_architectures, call.state, stack))),
+        tuple(warnings),
         explain_doubt(point, contents, visible),
     )
 

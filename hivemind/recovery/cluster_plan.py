@@ -88,6 +88,8 @@ async def read_plan(
         raise ValueError(f"--point: the cluster has no backup at or before {format_time(until_s)}")
 
     warnings: list[str] = []
+    if cluster is None and (others := sorted({each.lineage.id for each in found} - {history[0][0].lineage.id})):
+        warnings.append(f"restoring cluster {history[0][0].lineage.id}; --cluster can select {', '.join(others)}")
     saved_at_s, saved, image = await _read_newest_state(repository, *history[0], warnings)
     state, blobs, stacks = image.state, frozenset(await ImageBlobs(repository).list_digests()), []
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 import sys
-from collections.abc import AsyncGenerator, Collection, Sequence
+from collections.abc import AsyncGenerator, Collection, Sequence, Set
 
 import trio
 from msgspec import Struct
@@ -21,7 +21,7 @@ from consensus.queries.stack_backups import get_stack_backup, is_covered, list_p
 from consensus.store.state import State
 from hivemind.backups.retention import list_protected
 from runtime.backups.clusters import saved_states
-from runtime.backups.clusters.incarnations import ALIVE_S, format_time
+from runtime.backups.clusters.incarnations import ALIVE_S, format_time, list_current
 from runtime.backups.repository.errors import PointPinned, RepositoryDamaged
 from runtime.backups.repository.image_blobs import BlobFolder
 from runtime.backups.repository.manifests import PointListing
@@ -49,7 +49,7 @@ class PruneResult(Struct, frozen=True, kw_only=True):
 async def prune_repository(
     repository: Repository, *, delete: Collection[str] = (), dry_run: bool = False
 ) -> AsyncGenerator[PruneResult, None]:
-    """Prune each cluster that no other was restored from. An error in one stack does not stop the others.
+    """Prune each current cluster. An error in one stack does not stop the others.
 
     Args:
         delete: the ids of recovery points to delete even if they have not expired.
@@ -66,18 +66,24 @@ async def prune_repository(
         raise ValueError(f"--delete: expected the ID of a recovery point, got {min(unknown)!r:.80}")
     if not dry_run:
         await repository.probe()
-    found = [await saved_states.read_incarnation(repository, each) for each in await repository.list_incarnations()]
-    replaced = {earlier for each in found if each is not None for earlier in each.lineage.earlier_ids}
-    prunes = []
-    for cluster in (each for each in found if each is not None and each.lineage.id not in replaced):
+    found, errors = await saved_states.read_incarnations(repository)
+    if errors:
+        # An unreadable cluster may be restoring the points of any other.
+        raise RepositoryDamaged("; ".join(f"cluster {name}: {error}" for name, error in errors.items()))
+    prunes, in_use = [], set[str]()
+    for cluster in list_current(found):
         _, image = await saved_states.read_state(repository, cluster.lineage.id, cluster.times_s[0])
         own = Repository(repository.location, repository.key, cluster.lineage.id)
+        in_use.update(list_points_in_use(image.state))
         prunes.append(_ClusterPrune(own, image.state, cluster.times_s[0], delete, dry_run=dry_run))
     if not prunes:
         raise StoreError(f"{repository.location} has no cluster state, which says what to keep")
-    if busy := set(delete).intersection(point for each in prunes for point in list_points_in_use(each.state)):
+    if busy := in_use.intersection(delete):
         raise ValueError(f"--delete: recovery point {min(busy)} is being restored")
     current = {each.repository.incarnation for each in prunes}
+    for cluster in (each for each in found if each.lineage.id not in current):
+        reason = f"a restore has replaced it, and it last saved its state at {format_time(cluster.times_s[0])}"
+        yield PruneResult(cluster=cluster.lineage.id, message=f"not pruned: {reason}")
     for point in (each for each in points if each.id in delete and each.incarnation not in current):
         if not dry_run:
             await repository.remove_point(point)
@@ -85,7 +91,7 @@ async def prune_repository(
     for prune in prunes:
         listing = await prune.repository.list_points(incarnation=prune.repository.incarnation)
         for stack in sorted({*(each.name for each in listing.points), *prune.state.stack_backups}):
-            yield await prune.prune_stack(stack)
+            yield await prune.prune_stack(stack, in_use)
         if not dry_run:
             yield await prune.prune_shared(listing.points)
     if not dry_run:
@@ -100,13 +106,14 @@ class _ClusterPrune:
         self.repository, self.state = repository, state
         self._saved_s, self._delete, self._is_dry = saved_s, delete, dry_run
 
-    async def prune_stack(self, stack: str) -> PruneResult:
+    async def prune_stack(self, stack: str, in_use: Set[str]) -> PruneResult:
+        """Apply the retention to a stack. `in_use` are the points that any cluster is restoring."""
         try:
-            return await self._prune_stack(stack)
+            return await self._prune_stack(stack, in_use)
         except StoreError as error:
             return PruneResult(cluster=self.repository.incarnation, stack=stack, message=str(error), has_failed=True)
 
-    async def _prune_stack(self, stack: str) -> PruneResult:
+    async def _prune_stack(self, stack: str, in_use: Set[str]) -> PruneResult:
         repository, state, saved_s = self.repository, self.state, self._saved_s
         listing = await repository.list_points(stack, repository.incarnation)
         if listing.problems:
@@ -119,7 +126,7 @@ class _ClusterPrune:
         points = [each for each in listing.points if each.id not in self._delete]
         keep, message = self._choose_retention(stack)
         protect = list_protected(state, stack, points, saved_s) | {each.id for each in points if each.at_s >= saved_s}
-        protect |= listing.pinned
+        protect |= listing.pinned | in_use
         expired, freed_bytes = [each.id for each in list_expired(points, keep) if each.id not in protect], 0
         if not self._is_dry:
             for point in named:

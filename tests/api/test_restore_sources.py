@@ -2,13 +2,9 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
-
 import pytest
 
-from api.restores.selection import prefer_own
 from consensus.model.clone import Clone
-from consensus.model.recovery_point import RecoveryPoint
 from consensus.model.stack_contents import StackContents
 from consensus.store.tables import TABLES
 from hivemind.backups.verify_run import VerifyRun
@@ -30,19 +26,6 @@ def test_each_table_with_a_namespace_is_saved_or_is_only_history():
     tables = {name for name, table in TABLES.items() if table.namespace is not None}
     assert tables - HISTORY == SAVED.keys(), "add it to StackContents, or to HISTORY"
     assert set(SAVED.values()) <= set(StackContents.__struct_fields__)
-
-
-@pytest.mark.parametrize(
-    ("written", "chosen"),
-    [
-        ([("lost", 300), ("stranger", 250), ("own", 200), ("lost", 50)], [200, 50]),
-        ([("stranger", 250), ("stranger", 20)], [250, 20]),
-    ],
-)
-def test_the_points_of_a_returned_server_or_another_cluster_come_last(written, chosen):
-    cluster = SimpleNamespace(id="own", earlier_ids=("lost",), created_at_s=100)
-    points = [RecoveryPoint(id="", name="shop", incarnation=name, at_s=at_s) for name, at_s in written]
-    assert [each.at_s for each in prefer_own(cluster, points)] == chosen
 
 
 @pytest.mark.slow

@@ -17,6 +17,8 @@ from hivemind.recovery.export.point import ExportError, Point, Summary
 from hivemind.recovery.export.stacks import StackPoint
 from hivemind.recovery.export.volumes import DumpPoint, FilesPoint, read_scheduled
 from hivemind.recovery.export.wal import WAL, WalPoint
+from runtime.backups.clusters.choice import read_choice
+from runtime.backups.clusters.incarnations import format_time
 from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.manifests import PointListing
 from runtime.backups.repository.names import name_base
@@ -72,25 +74,45 @@ async def find_points(
 
 async def _find_in_repository(repository: Repository, listing: PointListing, passphrase: Passphrase) -> list[Point]:
     found: list[Point] = []
+    choice = await read_choice(repository, listing.points)
     for stack in sorted({each.name for each in listing.points}):
         points = [each for each in listing.points if each.name == stack]
-        doubt = _explain_stack_doubt(
-            await repository.list_points(stack) if listing.damaged else PointListing(points, {})
-        )
+        meant = choice.select(points)
+        damaged = (await repository.list_points(stack)).damaged if listing.damaged else {}
+        doubt, meant_ids = _explain_stack_doubt(PointListing(meant, damaged)), {each.id for each in meant}
+        wal = {
+            cluster: await _find_stack_wal(
+                repository, [each for each in points if each.incarnation == cluster], passphrase
+            )
+            for cluster in dict.fromkeys(each.incarnation for each in points)
+        }
         for point in points:
-            found.append(StackPoint(repository, point))
-            found[-1].doubt = doubt
-        for incarnation in dict.fromkeys(each.incarnation for each in points):
-            own = [each for each in points if each.incarnation == incarnation]
-            found += await _find_stack_wal(repository, own, passphrase)
+            found.append(made := StackPoint(repository, point))
+            made.doubt, made.is_automatic = doubt, point.complete and point.id in meant_ids
+            made.describe_alternatives = partial(choice.describe_alternatives, point, points)
+            made.newer_commits = _describe_newer_commits(point, wal[point.incarnation])
+        found += (each for of_cluster in wal.values() for each in of_cluster)
     return found
+
+
+def _describe_newer_commits(point: RecoveryPoint, wal: Sequence[WalPoint]) -> str:
+    """Return a note if the archived WAL of the stack's databases extends beyond `point`, or ""."""
+    newest = max((each.summary for each in wal), key=lambda each: each.at_s, default=None)
+    if newest is None or newest.at_s <= point.at_s:
+        return ""
+    return (
+        f"The export lacks database commits after {format_time(point.at_s)}. The repository has them until"
+        f" {format_time(newest.at_s)}: export them with `--point {newest.point}`."
+    )
 
 
 def _explain_stack_doubt(listing: PointListing) -> str:
     """Return why the newest point of one stack should not be chosen by default, or ""."""
     writers = [key for key, _ in groupby(each.incarnation for each in listing.points)]
     if len(writers) > len(set(writers)):
-        return "several clusters have backed up this stack during the same period"
+        newest = {each.incarnation: each.id for each in reversed(listing.points)}
+        listed = ", ".join(f"{point} of cluster {cluster}" for cluster, point in newest.items())
+        return f"several clusters have backed up this stack during the same period; their newest points are {listed}"
     try:
         listing.select(None)
     except (RepositoryDamaged, NoSuchPoint) as error:

@@ -51,6 +51,8 @@ class Point(ABC):
     should not be chosen by default. Unless it `is_automatic`, it is chosen only by its id or kind.
 
     Attributes:
+        describe_alternatives: names the points of other clusters that a selection by time could have meant.
+        newer_commits: a note about archived database commits that this point lacks, or "".
         salvages: whether to pass over the files that are damaged, where the format allows that.
         damaged_files: the paths of those that were found, as keys. Only a stack has any.
     """
@@ -58,6 +60,8 @@ class Point(ABC):
     summary: Summary
     doubt = ""
     is_automatic = True
+    describe_alternatives: Callable[[], str] | None = None
+    newer_commits = ""
     salvages = False
     damaged_files: Mapping[str, None] = MappingProxyType({})
 

@@ -3,4 +3,5 @@
 saved_states.py   the format and retention of cluster states
 state_order.py    pure: the order of saved states, if a clock was wrong
 incarnations.py   pure: which clusters are current, and whether two copies of one are running
+choice.py         which cluster's recovery points a command means
 """

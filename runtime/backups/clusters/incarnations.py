@@ -1,4 +1,4 @@
-"""Decides which cluster of a repository to restore, and whether two copies of a cluster are running. Pure."""
+"""Decides which clusters of a repository are current, and whether two copies of a cluster are running. Pure."""
 
 from __future__ import annotations
 
@@ -36,6 +36,27 @@ def choose_cluster(found: Sequence[Incarnation], wanted: str | None) -> Incarnat
             "the repository has no cluster state; in a new cluster, `hivemind backup restore STACK --from LOCATION`"
             " restores single stacks"
         )
+    if wanted is None and len(current := list_current(found)) == 1:
+        return current[0]
+    if chosen := next((each for each in found if each.lineage.id == wanted), None):
+        return chosen
+    problem = "the repository has several clusters" if wanted is None else f"there is no cluster {wanted!r}"
+    raise ValueError("\n  ".join([f"--cluster: {problem}; expected one of", *map(_describe, _sort_by_creation(found))]))
+
+
+def list_current(found: Sequence[Incarnation]) -> list[Incarnation]:
+    """Return the clusters that no later restore has replaced. All commands use this rule.
+
+    A cluster that keeps saving its state after it was restored elsewhere, as in a recovery drill, stays current.
+    """
+    current: list[Incarnation] = []
+    for cluster in reversed(_sort_by_creation(found)):
+        if not any(_has_replaced(newer, cluster) for newer in current):
+            current.append(cluster)
+    return current
+
+
+def _sort_by_creation(found: Sequence[Incarnation]) -> list[Incarnation]:
     created_s = {each.lineage.id: each.lineage.created_at_s for each in found}
 
     def rank(cluster: Incarnation) -> tuple[float, int]:
@@ -43,13 +64,7 @@ def choose_cluster(found: Sequence[Incarnation], wanted: str | None) -> Incarnat
         ids = (*cluster.lineage.earlier_ids, cluster.lineage.id)
         return max(created_s[each] for each in ids if each in created_s), len(ids)
 
-    *others, newest = ordered = sorted(found, key=rank)
-    if wanted is None and all(_has_replaced(newest, each) for each in others):
-        return newest
-    if chosen := next((each for each in found if each.lineage.id == wanted), None):
-        return chosen
-    problem = "the repository has several clusters" if wanted is None else f"there is no cluster {wanted!r}"
-    raise ValueError("\n  ".join([f"--cluster: {problem}; expected one of", *map(_describe, ordered)]))
+    return sorted(found, key=rank)
 
 
 def _has_replaced(newer: Incarnation, older: Incarnation) -> bool:

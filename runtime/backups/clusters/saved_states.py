@@ -176,6 +176,18 @@ async def read_incarnation(repository: Repository, incarnation: str, *, exact: b
         return Incarnation(Lineage.of(image.state.cluster), times_s)
 
 
+async def read_incarnations(repository: Repository, *, exact: bool = True) -> tuple[list[Incarnation], dict[str, str]]:
+    """Return the clusters that have saved a state, and by ID the errors of unreadable ones. Raises StoreError."""
+    found, errors = [], {}
+    for name in await repository.list_incarnations():
+        try:
+            if (cluster := await read_incarnation(repository, name, exact=exact)) is not None:
+                found.append(cluster)
+        except (RepositoryDamaged, UnknownFormat) as error:
+            errors[name] = str(error)
+    return found, errors
+
+
 async def check_newest(repository: Repository) -> None:
     """Read the state that a disaster recovery would choose. Raises RepositoryDamaged and StoreError."""
     if (found := await read_incarnation(repository, repository.incarnation)) is None:

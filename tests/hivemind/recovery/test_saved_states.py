@@ -6,10 +6,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from consensus.model.recovery_point import RecoveryPoint
 from consensus.store.tables import TABLES
 from hivemind.config import load
 from hivemind.recovery import declared, portable_settings
 from hivemind.settings import SETTINGS
+from runtime.backups.clusters.choice import ClusterChoice
 from runtime.backups.clusters.incarnations import choose_cluster, describe_duplicate, list_history
 from runtime.backups.clusters.saved_states import Incarnation, Lineage, select_expired, select_time_s
 from runtime.backups.clusters.state_order import Position, sort_states
@@ -71,6 +73,33 @@ def test_a_cluster_is_chosen_only_if_that_is_unambiguous(found, expected):
             choose_cluster(found, None)
     else:
         assert choose_cluster(found, None).lineage.id == expected
+
+    points = make_points(sorted(((each.lineage.id, each.times_s[0]) for each in found), key=lambda each: -each[1]))
+    chosen = ClusterChoice(found).select(points)[0]
+    if expected is None:
+        note = ClusterChoice(found).describe_alternatives(chosen, points)
+        assert all(f"{each.id} of cluster {each.incarnation}" in note for each in points)
+    else:
+        assert chosen.incarnation == expected
+
+
+def make_points(written):
+    return [RecoveryPoint(id=f"{name}-{at_s}", name="shop", incarnation=name, at_s=at_s) for name, at_s in written]
+
+
+@pytest.mark.parametrize(
+    ("written", "chosen", "named"),
+    [
+        ([("lost", 300), ("stranger", 250), ("own", 200), ("lost", 50)], [200, 50], [300, 250, 200]),
+        ([("own", 200), ("lost", 50)], [200, 50], []),
+        ([("stranger", 250), ("stranger", 20)], [250, 20], []),
+    ],
+)
+def test_the_points_of_a_returned_server_or_another_cluster_come_last(written, chosen, named):
+    choice, points = ClusterChoice(own=Incarnation(Lineage("own", 100, ("lost",)), [400])), make_points(written)
+    assert [each.at_s for each in choice.select(points)] == chosen
+    note = choice.describe_alternatives(choice.select(points)[0], points)
+    assert [each.at_s for each in points if each.id in note] == named
 
 
 def test_what_an_old_server_wrote_after_its_replacement_is_not_history():

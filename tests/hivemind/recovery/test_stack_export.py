@@ -140,6 +140,7 @@ def test_the_choice_of_a_point(repository):
     assert "at or before" in read("--point", "1969-01-01T00:00Z", status=1).stderr
     newest = store(Repository(repository.location, repository.key, "second"), 6)
     assert read().stdout == "6"
+    assert re.search(f"selected {newest.id} of cluster second; .* of cluster first", read().stderr)
     returned = store(repository, 7)
     assert "several clusters" in read(status=1).stderr
     next(Path("backups").rglob(f"shop.{returned.id}")).write_text("x")
@@ -225,6 +226,8 @@ def test_a_database_is_exported_with_its_wal(repository):
     for entry, data in objects.items():
         trio.run(folder.put, entry.name, DumpPacker("zstd").pack(data, is_last=True))
     assert "compose.yaml" in export("--list").stdout
+    advised = re.search(r"lacks database commits .*`--point (.*)`", export("shop", "--to", "project").stderr)[1]
+    assert export("shop", "--point", advised, "--list").stdout == export("shop", "--point", "wal", "--list").stdout
     export("shop", "--point", "wal", "--to", "out")
     assert Path("out/volume/day").read_text() == "1"
     assert Path("out/wal/000000010000000000000000").read_bytes().rstrip(b"\0") == b"commit"

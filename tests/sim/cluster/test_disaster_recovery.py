@@ -1,5 +1,6 @@
 """Whole clusters are lost, and restored from a backup repository."""
 
+import json
 import re
 import time
 from datetime import UTC, datetime
@@ -15,6 +16,7 @@ from hivemind.node.parts import Parts
 from hivemind.recovery import state_backups
 from hivemind.terminal.remarks import Exit
 from runtime.backups.clusters import incarnations
+from tests.sim.cluster.test_append_only_backups import run_offline
 from tests.support.simulated.cluster import SimulatedCluster, current_node
 from tests.support.waiting import wait_until
 
@@ -173,6 +175,29 @@ def test_both_clusters_raise_an_alert_while_the_old_server_runs(site, monkeypatc
     assert "several clusters" in site.prepare(site.add_server(), status=1)
     old.kill9()
     wait_until(lambda: site.list_alerts() == [], 90, "the end of the alert")
+
+
+def test_production_stays_current_after_a_recovery_drill(site):
+    production = site.node
+    site.restore()
+    site.run("backup", "run")
+    site.node.kill9()
+    site.node = production
+    time.sleep(1)  # Simulated time, by which points and states are ordered.
+    site.run("backup", "run")
+    clusters = {each["cluster_id"] for each in json.loads(site.run("backup", "ls", "-o", "json"))}
+    assert len(clusters) == 2
+    assert {each["cluster"] for each in run_offline("prune", *site.kept, "-o", "json")} == clusters
+    outputs = [
+        run_offline("prune", *site.kept),
+        run_offline("export", *site.kept, "shop", "--list", fails=True),
+        run_offline("export", *site.kept, "shop", "--list", "--point", "2999-01-01"),
+        site.prepare(site.add_server(), status=1),
+        site.run("backup", "restore", "shop", "--dry-run"),
+        site.run("backup", "restore", "shop", "--dry-run", "--from", *site.kept),
+    ]
+    for output in outputs:
+        assert all(cluster in output for cluster in clusters), output
 
 
 @pytest.fixture

@@ -57,6 +57,7 @@ def export(
 
     Without --to, --list or --verify, it lists the recovery points.
     """
+    from consensus.model.recovery_point import find_time_limit
     from hivemind.cli.commands.admin.files import report_problems
     from hivemind.interruptible import run_interruptible
     from hivemind.recovery.export import finding
@@ -85,6 +86,9 @@ def export(
             is_good = await _show_points(finding.select_points(points, point), output, verify=verify)
             return is_good and not (verify and problems)
         chosen = finding.choose_point(points, point)
+        is_by_time = find_time_limit(point) is not None
+        if is_by_time and chosen.describe_alternatives and (alternatives := chosen.describe_alternatives()):
+            warn(alternatives)
         if passphrases is not None and not chosen.summary.encrypted:
             warn(f"{chosen.summary.point} is not encrypted, so anybody with access to {location} could have written it")
         chosen.salvages = salvage
@@ -170,7 +174,7 @@ async def _extract(point: Point, member: str | None, destination: str) -> None:
         write = ByteOutput(sys.stdout).write
         await (point.copy_all(write) if member is None else point.copy_file(member, write))
     elif member is None:
-        remarks = await point.extract(Path(destination))
+        remarks = [*filter(None, [point.newer_commits]), *await point.extract(Path(destination))]
     else:
         with create_file(Path(destination)) as write_file:
             facts = await point.copy_file(member, write_file)

@@ -51,14 +51,21 @@ def prune(location: str, passphrase: str, delete: Sequence[str], dry_run: bool, 
         run_interruptible(work)
     except (StoreError, ValueError) as error:
         errors.append(str(error))
+    has_several = len({each.cluster for each in results}) > 1
     rows = [to_builtins(each) for each in results if each.stack]
     if output == "table":
         rows = [row | {"deleted": len(row["deleted"]), "freed": size_text(row["freed_bytes"])} for row in rows]
     if rows or not errors:
         deleted = {"WOULD DELETE": "deleted"} if dry_run else {"DELETED": "deleted", "FREED": "freed"}
-        show(output, rows, {"STACK": "stack", "KEPT": "kept", **deleted})
+        show(
+            output,
+            rows,
+            {"STACK": "stack", "KEPT": "kept", **deleted} | ({"CLUSTER": "cluster"} if has_several else {}),
+        )
     for each in results:
         text = escape_controls(f"{each.stack}: {each.message}" if each.stack else each.message)
+        if has_several:
+            text = f"cluster {escape_controls(each.cluster)}: {text}"
         if each.has_failed:
             errors.append(text)
         elif each.message:

@@ -1,0 +1,73 @@
+"""Decides which cluster's recovery points a command means when it selects a point by time.
+
+In its own repository, a cluster means its own history. Everywhere else, a command means the histories of the current
+clusters (`incarnations.list_current`). If another cluster could have been meant, the command names it.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+
+from msgspec import Struct
+
+from consensus.model.cluster import Cluster
+from consensus.model.recovery_point import RecoveryPoint
+from runtime.backups.clusters.incarnations import format_time, list_current, list_history
+from runtime.backups.clusters.saved_states import Incarnation, Lineage, read_incarnations
+from runtime.backups.repository.repository import Repository
+
+
+class ClusterChoice(Struct, frozen=True):
+    """The known clusters of a repository, and the one that runs the command if this is its repository."""
+
+    found: Sequence[Incarnation] = ()
+    own: Incarnation | None = None
+
+    def select(self, points: Sequence[RecoveryPoint]) -> list[RecoveryPoint]:
+        """Return the points of one stack that a time may select; all of them if the rule would leave none."""
+        if self.own is not None and (history := self._select_history(self.own, points)):
+            return history
+        known = {each.lineage.id for each in self.found}
+        current = {point.id for each in list_current(self.found) for point in self._select_history(each, points)}
+        # Without a readable state, nothing shows that a cluster was replaced.
+        return [each for each in points if each.id in current or each.incarnation not in known] or list(points)
+
+    def describe_alternatives(self, chosen: RecoveryPoint, points: Sequence[RecoveryPoint]) -> str:
+        """Name the chosen cluster, and the newest point of each diverging one; "" if there is only one history."""
+        alternatives: dict[str, RecoveryPoint] = {}
+        for point in points:
+            if point.complete and not self._share_history(chosen, point):
+                alternatives.setdefault(point.incarnation, point)
+        if not alternatives:
+            return ""
+        others = ", ".join(
+            f"{each.id} of cluster {each.incarnation} ({format_time(each.at_s)})" for each in alternatives.values()
+        )
+        return (
+            f"several clusters have backed up stack {chosen.name}: selected {chosen.id} of cluster"
+            f" {chosen.incarnation}; --point can select {others}"
+        )
+
+    def _share_history(self, one: RecoveryPoint, other: RecoveryPoint) -> bool:
+        if one.incarnation == other.incarnation:
+            return True
+        meant = list_current(self.found) if self.own is None else [self.own]
+        return len(meant) == 1 and self._select_history(meant[0], [one, other]) == [one, other]
+
+    def _select_history(self, cluster: Incarnation, points: Sequence[RecoveryPoint]) -> list[RecoveryPoint]:
+        # An ancestor without a saved state was replaced at the latest when `cluster` was restored.
+        ends_s = dict.fromkeys(cluster.lineage.earlier_ids, cluster.lineage.created_at_s)
+        ends_s |= {each.lineage.id: end_s for each, end_s in list_history(self.found, cluster)}
+        return [each for each in points if each.at_s <= ends_s.get(each.incarnation, -math.inf)]
+
+
+async def read_choice(
+    repository: Repository, points: Sequence[RecoveryPoint], own: Cluster | None = None
+) -> ClusterChoice:
+    """Read the repository's clusters, if more than one has written `points`. Raises StoreError."""
+    if len({each.incarnation for each in points}) <= 1:
+        return ClusterChoice()
+    # A damaged cluster state must not prevent the restore of a stack. Its cluster is named as an alternative.
+    found, _ = await read_incarnations(repository, exact=False)
+    return ClusterChoice(found, None if own is None else Incarnation(Lineage.of(own), [math.inf]))
