@@ -23,13 +23,14 @@ from consensus.log.features import (
     MEASURED_STATES,
     PUBLISH_MODES,
     RETURNS_TO_STANDBY,
+    ROLLBACK_SHARES,
     STACK_SETTINGS,
     STACK_STATES,
     WHOLE_DEPLOYS,
 )
 from consensus.model.app import App, Revision, Standby
 from consensus.model.app_spec import STACK_LABEL, AppSpec, Port
-from consensus.model.deployment import Change, Deployment, DeploymentStatus, steps_of
+from consensus.model.deployment import Change, Deployment, DeploymentStatus, Share, steps_of
 from consensus.model.event import EventType
 from consensus.model.image import image_fields
 from consensus.model.run import JobRunStatus
@@ -382,6 +383,11 @@ def set_spec(draft: Draft, app: App, spec: AppSpec, revision: int, reason: str) 
 def turn_back(draft: Draft, app: App, deployment: Deployment, reason: str) -> Deployment:
     """Begin the rollback to the old revision. If its replicas are still on standby, they receive requests at once."""
     stop_hooks(draft, deployment, reason)
+    if draft.state.feature_level >= ROLLBACK_SHARES:
+        serving = Counter(
+            task.revision for task in draft.state.list_app_tasks(app.name) if draft.state.takes_traffic(task)
+        )
+        deployment = replace(deployment, serving_at_rollback=tuple(Share(*each) for each in sorted(serving.items())))
     specs = draft.state.specs
     restored = specs[app.name, deployment.old_revision] if deployment.promoted else app.spec
     rolled_back_images.record_rollback(draft, (specs[app.name, each] for each in deployment.new_revisions), restored)

@@ -287,6 +287,8 @@ APP_EVENTS = 3
 """From this level on, the creation and deletion of an app are events, which older versions would not count."""
 REPEATED_ROLLBACKS = 3
 """From this level on, a rollback of a deployment that already rolls back is accepted."""
+ROLLBACK_SHARES = 8
+"""From this level on, a rollback records the serving replicas, which limit the rejected revision's traffic."""
 RETURNS_TO_STANDBY = 3
 """From this level on, a blue-green deployment of the revision that stands by gets its replicas, not new ones."""
 DOMAINS_OF_NAMESPACES = 4

@@ -82,6 +82,13 @@ class FailedReplica(Struct, frozen=True, kw_only=True, omit_defaults=True):
     last_lines: list[str] = field(default_factory=list)
 
 
+class Share(Struct, frozen=True):
+    """A number of replicas of one revision."""
+
+    revision: int
+    replicas: int
+
+
 class Deployment(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """An update of an app from one revision to the next.
 
@@ -106,6 +113,8 @@ class Deployment(Struct, frozen=True, kw_only=True, omit_defaults=True):
         reason: why the leader created it; "" for a user's deployment.
         data_versions: the newest versions of the app's secrets and configs when it began, as in `App`.
         stopped_at_s: when a replaced replica last finished stopping; 0 if none has, and below feature level 6.
+        serving_at_rollback: by revision, the replicas that received requests when the rollback began. They determine
+            the largest share of the rejected revisions. Empty below feature level 8.
     """
 
     id: str
@@ -140,6 +149,7 @@ class Deployment(Struct, frozen=True, kw_only=True, omit_defaults=True):
     reason: str = ""
     data_versions: dict[str, int] = field(default_factory=dict)
     stopped_at_s: float = 0.0
+    serving_at_rollback: tuple[Share, ...] = ()
 
     def run_of_hook(self, name: str) -> str | None:
         """The run of the hook; None if it has not started."""
@@ -183,11 +193,6 @@ def batch_size(strategy: RollingUpdate, replicas: int) -> int:
     return sum(strategy.at_once(replicas))
 
 
-class Share(Struct, frozen=True):
-    revision: int
-    replicas: int
-
-
 def shares(app: App, deployment: Deployment | None) -> list[Share]:
     """The wanted number of replicas of each revision, the newest first, without a standby set."""
     replicas = app.spec.replicas
@@ -216,8 +221,11 @@ class RequestShare(Struct, frozen=True):
 
 
 def request_split(app: App, deployment: Deployment | None) -> dict[int, RequestShare]:
-    """The shares of new revisions, if the strategy divides requests. The present revision gets the rest."""
-    if deployment is None or deployment.promoted or deployment.status is DeploymentStatus.ROLLING_BACK:
+    """The shares of new revisions, if the strategy divides requests. The present revision gets the rest.
+
+    During a rollback, these are the shares of the interrupted step, which serve as upper limits.
+    """
+    if deployment is None or deployment.promoted:
         return {}
     strategy, step = deployment.strategy, deployment.step
     percents: list[int] = []

@@ -165,6 +165,15 @@ def _find_replicas(state: State, service: Service, apps: Sequence[App]) -> tuple
     return variants, replicas
 
 
+def _weigh_per_node(state: State, service: Service, tasks: Sequence[Task]) -> list[int]:
+    """Return the weights among each node's own replicas, so that a node with only a rejected revision still serves."""
+    by_node: dict[str | None, list[Task]] = {}
+    for task in tasks:
+        by_node.setdefault(task.node_id, []).append(task)
+    weights = {node_id: iter(weights_of(state, service, own, 0)) for node_id, own in by_node.items()}
+    return [next(weights[task.node_id]) for task in tasks]
+
+
 def _build_route(
     state: State, service: Service, policy: BalancingPolicy, port: LaidOutPort, replicas: Sequence[tuple[Task, int]]
 ) -> Route:
@@ -174,7 +183,11 @@ def _build_route(
         if (target := port.targets[variant]) is not None and (backend := backend_of(task, target)) is not None
     ]
     external = [] if port.external is None else [_external_backend(each, port.external) for each in service.endpoints]
-    weights = weights_of(state, service, [task for task, _ in reachable], len(external))
+    tasks = [task for task, _ in reachable]
+    if port.exposure.is_local:
+        weights = (*_weigh_per_node(state, service, tasks), *(0 for _ in external))
+    else:
+        weights = weights_of(state, service, tasks, len(external))
     return Route(service.name, policy, (*(backend for _, backend in reachable), *external), weights, port.exposure)
 
 

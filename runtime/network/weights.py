@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from fractions import Fraction
 
-from consensus.model.deployment import request_split
+from consensus.model.deployment import Deployment, DeploymentStatus, RequestShare, request_split
 from consensus.model.service import Service, Strategy
+from consensus.model.strategy import ABTesting
 from consensus.model.task import Task
 from consensus.store.state import State
 
@@ -17,27 +18,73 @@ def weights_of(state: State, service: Service, tasks: Sequence[Task], external_c
     """The smallest integer weights of `tasks`, followed by those of the service's external endpoints, if it has any.
 
     An app's share is its configured weight, or its number of tasks. During a deployment that splits traffic, the app's
-    share is divided among revisions as the deployment says. Tasks of the same revision have equal weights.
+    share is divided among revisions as the deployment says. A rejected revision's share never grows.
     """
     weighted = service.load_balancing_strategy != Strategy.ROUND_ROBIN
     external = [endpoint.weight if weighted else 1 for endpoint in service.endpoints] if external_count else []
     if not (weighted and service.weights) and not any(task.app in state.changing_apps for task in tasks):
         return _smallest_integers([*(Fraction(1) for _ in tasks), *map(Fraction, external)])
-    counts = Counter((task.app, task.revision) for task in tasks)
-    task_shares: dict[tuple[str, int], Fraction] = {}
-    for app in sorted({app for app, _ in counts}):
-        revisions = {revision: count for (name, revision), count in counts.items() if name == app}
-        app_share = Fraction(sum(revisions.values()))
-        if weighted and app in service.weights:
-            app_share = Fraction(service.weights[app])
-        for revision, share in _split(state, app, revisions).items():
-            task_shares[app, revision] = app_share * share / revisions[revision]
-    return _smallest_integers([*(task_shares[task.app, task.revision] for task in tasks), *map(Fraction, external)])
+    task_shares: dict[str, Fraction] = {}
+    for app in {task.app for task in tasks}:
+        own = [task for task in tasks if task.app == app]
+        app_share = service.weights[app] if weighted and app in service.weights else len(own)
+        task_shares |= {task_id: app_share * share for task_id, share in _divide_requests(state, own).items()}
+    return _smallest_integers([*(task_shares[task.id] for task in tasks), *map(Fraction, external)])
 
 
-def _split(state: State, app: str, revisions: dict[int, int]) -> dict[int, Fraction]:
+def _divide_requests(state: State, tasks: Sequence[Task]) -> dict[str, Fraction]:
+    """Return the share of one app's requests by task ID."""
+    app = state.apps.get(tasks[0].app)
+    deployment = None if app is None else state.find_deployment(app)
+    if app is None or deployment is None:
+        return {task.id: Fraction(1, len(tasks)) for task in tasks}
+    counts, wanted = Counter(task.revision for task in tasks), request_split(app, deployment)
+    losers = _map_losing_variants(state, deployment, set(counts))
+    shares = _withdraw(_split(wanted, counts), losers, counts)
+    if deployment.status is DeploymentStatus.ROLLING_BACK:
+        # Present counts would raise the limits when a rejected replica becomes ready, or another replica stops.
+        then = Counter({each.revision: each.replicas for each in deployment.serving_at_rollback}) or counts
+        before = _withdraw(_split(wanted, then), losers, then)
+        rejected = {*deployment.new_revisions, *losers} - {app.revision}
+        shares = _withdraw(shares, {revision: before.get(revision, Fraction(0)) for revision in rejected}, counts)
+    return {task.id: shares[task.revision] / counts[task.revision] for task in tasks}
+
+
+def _map_losing_variants(state: State, deployment: Deployment, revisions: set[int]) -> dict[int, Fraction]:
+    """Return those of `revisions` that have lost an A/B test, each with the share that it had in the test."""
+    if not isinstance(strategy := deployment.strategy, ABTesting):
+        return {}
+    # Of variants with the same image, the smallest percentage counts.
+    percents = {each.image: each.percentage for each in sorted(strategy.variants, key=lambda each: -each.percentage)}
+    return {
+        revision: Fraction(percents[image], 100)
+        for revision in revisions - {deployment.old_revision, *deployment.new_revisions}
+        if (image := state.specs[deployment.app, revision].image) in percents
+    }
+
+
+def _withdraw(shares: dict[int, Fraction], limits: Mapping[int, Fraction], counts: Counter[int]) -> dict[int, Fraction]:
+    """Move requests away from rejected revisions, which are the keys of `limits`.
+
+    They get none once at least half of the serving replicas have another revision. Fewer replicas might be overloaded,
+    so until then a rejected revision keeps its limit, or its share by replica count if that is smaller.
+    """
+    others = sum(count for revision, count in counts.items() if revision not in limits)
+    if not limits or not others:
+        return shares
+    kept = {
+        revision: Fraction(0)
+        if 2 * others >= counts.total()
+        else min(limit, Fraction(counts[revision], counts.total()))
+        for revision, limit in limits.items()
+        if revision in counts
+    }
+    rest = 1 - sum(kept.values())
+    return {revision: kept.get(revision, rest * Fraction(count, others)) for revision, count in counts.items()}
+
+
+def _split(wanted: Mapping[int, RequestShare], revisions: Mapping[int, int]) -> dict[int, Fraction]:
     """Each revision's share of the app's requests; the shares add up to 1. `revisions` counts the serving tasks."""
-    wanted = {} if app not in state.apps else request_split(state.apps[app], state.find_deployment(state.apps[app]))
     total = sum(revisions.values())
     even = {revision: Fraction(count, total) for revision, count in revisions.items()}
     if not wanted or len(revisions) == 1:

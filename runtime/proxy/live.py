@@ -70,7 +70,8 @@ class LiveServers:
             servers, present, left = wanted.get(target, {}), self.present[target], self.left[target]
             if servers == present:
                 continue
-            for replica, server in servers.items():
+            # Servers lose their weight last, so that the backend can serve between any two commands.
+            for replica, server in sorted(servers.items(), key=lambda item: item[1].weight == 0):
                 name, known = f"{target}/{replica}", present.get(replica) or left.get(replica)
                 if known is not None and not _can_change(known, server):
                     continue

@@ -80,3 +80,35 @@ def test_no_request_reaches_a_replica_that_is_not_ready_or_leaves(cluster: Clust
     assert requests.answers.total() > 100
     assert {item["restart_count"] for item in containers(cluster, 1, "lazy")} == {0}
     delete(cluster, 1, "lazy")
+
+
+@pytest.mark.parametrize("cluster", ["process"], indirect=True)
+def test_a_rejected_canary_gets_no_requests_while_its_replacement_starts(cluster: Cluster, tmp_path: Path) -> None:
+    """No replica becomes ready once the file `hold` exists, so the rollback lasts until the requests are counted."""
+    body = {
+        "name": "site",
+        "image": BUSYBOX_IMAGE,
+        "replicas": 2,
+        "command": ["sh", "-c", SERVER.replace("echo ok", f"[ -e {tmp_path}/hold ] || printf $VERSION")],
+        "env": {"READY_AFTER_S": "0", "VERSION": "old"},
+        "ports": [{"container_port": 80, "host_port": HOST_PORT}],
+        "readiness_check": {"http": {}, "interval": "200ms"},
+    }
+    deploy(cluster, 1, body)
+    strategy = {"type": "canary", "percentage": 5, "promotion": "manual"}
+    change = {"app_name": "site", "environment": {"READY_AFTER_S": "0", "VERSION": "new"}, "strategy": strategy}
+    with cluster.client(1) as client, httpx2.Client(trust_env=False) as visitor:
+
+        def count_new() -> int:
+            return sum(visitor.get(f"http://{cluster.node(1).address}:{HOST_PORT}/").text == "new" for _ in range(40))
+
+        path = f"/api/deployments/{client.post('/api/deployments', json=change).json()['data']['id']}"
+        first = {each["id"] for each in containers(cluster, 1, app="site")}
+        client.post(f"{path}/execute").raise_for_status()
+        wait_until(lambda: first - {each["id"] for each in containers(cluster, 1, app="site")}, 60, "the first step")
+        wait_until(lambda: count_new() == 2, 30, "a share of 5 %")
+        (tmp_path / "hold").touch()
+        client.post(f"{path}/rollback").raise_for_status()
+        wait_until(lambda: count_new() == 0, 30, "no requests at the canary")
+        assert client.get(f"{path}/status").json()["data"]["status"] == "rolling_back"
+    delete(cluster, 1, "site")

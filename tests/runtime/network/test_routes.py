@@ -15,7 +15,7 @@ from consensus.model.strategy import Canary
 from consensus.model.task import Health, TaskState, TaskStatus
 from consensus.outcomes import Refusal
 from runtime.network.route_table import RouteTable
-from runtime.network.routes import Frontend, Route, ServiceAddress, service_routes
+from runtime.network.routes import Frontend, Route, ServiceAddress, restrict_to_node, service_routes
 from tests.consensus.making import Feed, spec
 from tests.consensus.random_commands import random_command
 
@@ -145,6 +145,25 @@ def test_a_canary_gets_its_percentage_regardless_of_its_replica_count() -> None:
         (deployment.old_revision, 9),
         (deployment.old_revision, 9),
     ]
+
+
+def test_a_node_with_only_a_rejected_replica_still_serves_its_host_port() -> None:
+    feed = Feed()
+    feed.add_nodes(2)
+    feed.accepted(c.DeployApp(spec("web", 1, ports=[Port(80, 8080, mode="host"), Port(80, 8081, service_port=81)])))
+    serve(feed, "web")
+    key = feed.accepted(
+        c.CreateDeployment("web", Change(image="new"), Canary(percentage=5), execute=True)
+    ).deployment_id
+    feed.accepted(c.CreateTasks("web", [2], feed.state.deployments[key].new_revision))
+    (canary,) = (task.id for task in feed.tasks() if task.node_id is None)
+    feed.accepted(c.PlaceTasks([c.Placement(canary, "n2")]))
+    feed.report(RUNNING, canary)
+    feed.accepted(c.RollbackDeployment(key))
+    for port, is_served in ((8080, True), (8081, False)):
+        route = restrict_to_node(all_routes(feed)[PublishedPort(port, "tcp")], "n2")
+        weights = {backend.task_id: weight for backend, weight in zip(route.backends, route.weights, strict=True)}
+        assert bool(weights[canary]) == is_served
 
 
 def test_incremental_updates_equal_a_full_computation() -> None:
