@@ -13,7 +13,7 @@ from api.http.errors import Conflict, InvalidRequest, PermissionDenied, translat
 from api.http.responses import Response
 from api.resources.route import Route
 from api.resources.subject import Subject
-from api.specs.mirror_warnings import warn_of_policy
+from api.specs.mirror_warnings import warn_of_policy, warn_of_size
 from api.views.replication import VolumeCopyView, list_copies
 from consensus.commands import PromoteCopy, SetVolumePolicy
 from consensus.encoding.digest import digest_row
@@ -162,6 +162,7 @@ async def update_volume(call: Call) -> Response:
 def _warn_of_change(state: State, volume: Volume, body: VolumeChangeBody) -> Iterator[str]:
     """`volume` is the row before the change."""
     if not is_in_pool(state, volume.name):
+        yield from warn_of_size(state, volume.name)
         return
     if body.pooled is False:
         yield "pooled: data that is in the storage pool stays there"

@@ -16,7 +16,7 @@ from api.resources.noun import Noun, ReadContext
 from api.resources.route import Route
 from api.resources.subject import Subject
 from api.routes.volume_copies import Copies, FailoverMode, VolumeChanged, read_policy
-from api.specs.mirror_warnings import warn_of_policy
+from api.specs.mirror_warnings import warn_of_policy, warn_of_size
 from api.views.replication import make_replication
 from api.views.volume import VolumeItem, volume_item
 from consensus.commands import CreateVolume, DeleteVolume
@@ -117,6 +117,7 @@ async def create(call: Call) -> Response:
     await call.propose(CreateVolume(volume=_seal_passwords(call, volume), policy=policy))
     created = call.state.volumes.get(find_or_make_key(map_namespaces(call.state, "volumes"), body.namespace, body.name))
     warnings = [] if created is None else warn_of_policy(call.state, created, sees_nodes=call.read_context.sees_nodes)
+    warnings += [] if created is None else warn_of_size(call.state, created.name)
     return Response(VolumeChanged(name=body.name, message="Volume created successfully", warnings=warnings), status=201)
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 
 from consensus.model.app_spec import AppSpec
-from consensus.model.namespace import short
+from consensus.model.namespace import in_command, short
 from consensus.model.node import NodeStatus
 from consensus.model.volume import Volume
 from consensus.model.volume_group import LEAST_NODES_TO_FENCE, SYNC_INTERVAL_S
@@ -58,6 +58,19 @@ def warn_of_policy(state: State, volume: Volume, *, sees_nodes: bool) -> list[st
         elif merged.failover == "auto":
             warnings += _warn_of_manual_failover(state, specs)
     return [*warnings, *_warn_of_restart(state, volume, affected)]
+
+
+def warn_of_size(state: State, name: str) -> list[str]:
+    """Return a warning if a node may ignore the size limit of the volume `name`."""
+    volume = state.volumes.get(name)
+    if volume is None or volume.type != "local" or volume.size is None or volume.without_quota == "refuse":
+        return []
+    if find_policy(state, name).needs_pool or is_in_pool(state, name):
+        return []
+    return [
+        "size: outside the storage pool, the limit is enforced only on a file system with project quotas;"
+        f" `hivemind volume update {in_command(name, volume.namespace)} --pooled` moves the volume into the pool"
+    ]
 
 
 def _warn_of_pools(state: State, volume: Volume, copies: int, *, sees_nodes: bool) -> Iterator[str]:

@@ -494,3 +494,16 @@ async def test_missing_data_names_the_promotion_first(admin: Any, world: Any) ->
         assert text.split("`")[1] == "hivemind volume promote data -n default"
     status, plan = await admin.send("POST", "/volumes/data/promote")
     assert (status, "does not find the data" in plan["loss"], plan["warnings"]) == (202, True, [])
+
+
+async def test_a_size_that_a_node_may_ignore_gets_a_warning_until_the_volume_is_pooled(admin):
+    async def warns(method, path, **body):
+        status, response = await admin.send(method, path, body)
+        assert status < 300, response
+        return any("project quotas" in each for each in response.get("warnings", ()))
+
+    assert await warns("POST", "/volumes/create", name="sized", size="10M")
+    assert await warns("PATCH", "/volumes/sized", size="20M")
+    assert not await warns("PATCH", "/volumes/sized", pooled=True)
+    for number, fields in enumerate([{"pooled": True}, {"without_quota": "refuse"}, {"type": "ephemeral"}]):
+        assert not await warns("POST", "/volumes/create", name=f"v{number}", size="10M", **fields)
