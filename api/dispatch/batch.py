@@ -19,7 +19,14 @@ import trio
 from msgspec import UNSET, Struct, UnsetType
 
 from api.dispatch.call import Call, Propose
-from api.dispatch.dispatcher import authorise_call, format_target, make_keyed_write, read_query, take_namespace
+from api.dispatch.dispatcher import (
+    authorise_call,
+    format_target,
+    make_keyed_write,
+    read_query,
+    run_handler,
+    take_namespace,
+)
 from api.dispatch.idempotency import is_keyed
 from api.http.errors import ApiError, ErrorBody, InvalidRequest, NotFound, translate, translate_refusal
 from api.http.parameter import NAMESPACE
@@ -324,7 +331,7 @@ def _prepare(
 
 
 async def _finish(call: Call) -> Result:
-    answer = await call.route.handler(call)
+    answer = await run_handler(call)
     if not isinstance(answer, Response):
         raise InvalidRequest(f"{call.route.name} returns a stream, which cannot be part of a batch")
     return Result(success=True, status=answer.status, data=answer.data)

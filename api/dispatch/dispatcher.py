@@ -29,7 +29,7 @@ from api.http.query import COMMON, Query
 from api.http.request import Request
 from api.http.responses import Raw, Reply, Response, Stream, encode_response, make_reply
 from api.http.sliding_window import Budget
-from api.resources import etags
+from api.resources import etags, listing
 from api.resources.names import Names
 from api.resources.route import Route
 from api.resources.subject import Subject
@@ -251,12 +251,12 @@ class Dispatcher(Struct, frozen=True):
         If it depends on the State alone (`Route.of_state`), it is cached for that State.
         """
         if not call.route.of_state:
-            return await call.route.handler(call)
+            return await run_handler(call)
         answers, state = self.services.answers, call.deps.cluster.add_observations(call.state)
         key = (call.target, call.reach, call.identity.reach(SEE_ENV), *call.path.values(), *call.query.values.items())
         known = answers.find(key, state)
         if known is None:
-            made = await call.route.handler(call)
+            made = await run_handler(call)
             if not isinstance(made, Response):
                 return made
             raw = encode_response(made)
@@ -417,8 +417,19 @@ def read_query(route: Route[Call], query: Query) -> Query:
     """Return `query`, without changes. Raises InvalidRequest if it has parameters that `route` does not take."""
     if route.listing is None:
         known = (*route.parameters, NAMESPACE) if route.takes_namespace else route.parameters
+        known += (listing.FIELDS,) if route.selects_fields else ()
         query.refuse_unknown((*known, *COMMON) if route.reads else known)
     return query
+
+
+async def run_handler(call: Call) -> Response | Raw | Stream:
+    """Run the route's handler, and apply the parameter `fields` to a single object. Lists apply it to their items."""
+    route = call.route
+    fields = listing.read_fields(call.query, route.answer) if route.selects_fields else None
+    response = await route.handler(call)
+    if fields is None or not isinstance(response, Response):
+        return response
+    return replace(response, data=listing.select_fields([response.data], fields, route.answer)[0])
 
 
 async def render(answer: Response | Raw | Stream, call: Call) -> Reply:

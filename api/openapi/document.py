@@ -19,7 +19,7 @@ from api.http.query import COMMON
 from api.http.responses import JSON
 from api.openapi.examples import example_of
 from api.resources.effects import Effects, classify_effects
-from api.resources.listing import DEFAULT_LIMIT, MAX_LIMIT, Listing, Pagination, map_fields
+from api.resources.listing import DEFAULT_LIMIT, FIELDS, MAX_LIMIT, Listing, Pagination, map_fields
 from api.resources.route import Route
 from consensus.rights.access import Access
 
@@ -204,6 +204,8 @@ def _query_parameters(route: Route[Any]) -> list[dict[str, Any]]:
         parameters += _listing_parameters(route.listing)
     if route.takes_namespace and all(parameter["name"] != NAMESPACE.name for parameter in parameters):
         parameters.append(_parameter(NAMESPACE))
+    if route.selects_fields:
+        parameters.append(_parameter(FIELDS))
     return parameters
 
 
@@ -220,7 +222,7 @@ def _listing_parameters(listing: Listing) -> list[dict[str, Any]]:
         {"name": "offset", "schema": {"type": "integer", "minimum": 0, "default": 0}},
         {"name": "sort", "schema": {"type": "string", "enum": names}},
         {"name": "order", "schema": {"type": "string", "enum": ["asc", "desc"]}},
-        {"name": "fields", "description": "the fields to return, separated by commas; nested ones with dots"},
+        _parameter(FIELDS),
     ]
     for name in names:
         kind = scalars[listing.aliases.get(name, name)].kind

@@ -16,6 +16,7 @@ import msgspec
 from msgspec import Struct, field
 
 from api.http.errors import InvalidRequest
+from api.http.parameter import Kind, Parameter
 from api.http.query import COMMON, Query
 from api.resources.names import REFERENCES, Selector
 from consensus.model.namespace import split
@@ -23,7 +24,8 @@ from consensus.model.namespace import split
 S = TypeVar("S")
 DEFAULT_LIMIT = 100
 MAX_LIMIT = 1000
-_OWN = ("limit", "offset", "sort", "order", "fields", *(parameter.name for parameter in COMMON))
+FIELDS = Parameter("fields", Kind.STRING, "the fields to return, separated by commas; nested ones with dots")
+_OWN = ("limit", "offset", "sort", "order", FIELDS.name, *(parameter.name for parameter in COMMON))
 _SCALARS = (str, int, float, bool)
 
 
@@ -149,6 +151,15 @@ class Request(Struct, frozen=True):
         """Whether the page is a slice of the unfiltered, unsorted items, so that only that slice must be converted."""
         return not self.filters and self.sort_path is None
 
+    @property
+    def used_fields(self) -> frozenset[str] | None:
+        """The top-level fields that the query returns, filters or sorts by; None if it returns all."""
+        if self.fields is None:
+            return None
+        paths = [each.path for each in self.filters if isinstance(each, Equality)]
+        paths += [self.sort_path] if self.sort_path else []
+        return frozenset({*(name.partition(".")[0] for name in self.fields), *(path[0] for path in paths)})
+
     def select_page(self, sources: Sequence[S]) -> Sequence[S]:
         """Return the sources of the page of a request that takes them `as_they_come`."""
         ordered = sources[::-1] if self.descending else sources
@@ -180,9 +191,7 @@ def read(query: Query, listing: Listing, selector: Selector | None = None) -> Re
         raise InvalidRequest(f"parameter 'order': expected asc or desc, got {order!r}")
     sort = _sort_field(query, listing)
     limit = query.integer("limit", least=1, most=MAX_LIMIT)
-    fields = query.words("fields") if "fields" in query.values else None
-    if fields is not None:
-        _check_fields(fields, listing.item)
+    fields = read_fields(query, listing.item)
     return Request(
         filters=tuple(_parse_filters(query, listing, selector)),
         sort_path=None if sort is None else sort.path,
@@ -198,7 +207,7 @@ def make_page(page: list[Any], total: int, request: Request, listing: Listing) -
     """Return the response data for `page`, the items from `request.offset` on, of `total` items."""
     limit, offset = request.limit, request.offset
     if request.fields is not None:
-        page = _select_fields(page, request.fields, listing.item)
+        page = select_fields(page, request.fields, listing.item)
     return {
         listing.key: page,
         "total": total,
@@ -262,16 +271,21 @@ def _filter_names(listing: Listing) -> list[str]:
     return sorted({*listing.aliases, *(f"{name}.<key>" if each.open else name for name, each in fields.items())})
 
 
-def _check_fields(wanted: Sequence[str], item: type[Struct]) -> None:
-    if not wanted:
+def read_fields(query: Query, item: type[Struct]) -> tuple[str, ...] | None:
+    """Return the fields of `item` that `query` selects; None for all. Raises InvalidRequest."""
+    if FIELDS.name not in query.values:
+        return None
+    if not (wanted := query.words(FIELDS.name)):
         raise InvalidRequest("parameter 'fields': expected names, separated by commas")
     known = _list_field_names(item)
     for name in wanted:
         if name not in known and _find(item, name) is None:
             raise InvalidRequest(f"parameter 'fields': unknown field {name!r}; there are: {', '.join(sorted(known))}")
+    return wanted
 
 
-def _select_fields(page: list[Any], wanted: Sequence[str], item: type[Struct]) -> list[dict[str, Any]]:
+def select_fields(page: list[Any], wanted: Sequence[str], item: type[Struct]) -> list[dict[str, Any]]:
+    """Reduce each item of `page` to the `wanted` fields."""
     steps = [_split_field(name, item) for name in wanted]
     return [_pick_fields(msgspec.to_builtins(entry), steps) for entry in page]
 

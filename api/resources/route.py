@@ -96,6 +96,12 @@ class Route(Struct, Generic[C], frozen=True, kw_only=True):
         return self.method == "GET"
 
     @property
+    def selects_fields(self) -> bool:
+        """Whether the route reads a single object, of which the parameter `fields` selects a part."""
+        is_object = isinstance(self.answer, type) and issubclass(self.answer, Struct)
+        return self.reads and self.enveloped and self.listing is None and is_object
+
+    @property
     def name(self) -> str:
         return f"{self.method} {self.path}"
 

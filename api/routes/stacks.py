@@ -18,9 +18,10 @@ from api.deploy_engine.settings_store import load_settings
 from api.deploy_engine.stack_jobs import plan_job_starts, plan_job_stops
 from api.deploy_engine.submission import replanning
 from api.deploy_engine.substitutions import name_references
+from api.deps import Deps
 from api.dispatch.batch import Operation, run_atomically
 from api.dispatch.call import Call
-from api.dispatch.noun_routes import make_list_route
+from api.dispatch.noun_routes import list_page
 from api.formats.compose.deploying import StackAnswer, StackBody, authorise_source, deploy_project, list_present
 from api.formats.compose.files import ComposeAnswer, ComposeFiles
 from api.formats.compose.reading import read_project
@@ -35,6 +36,7 @@ from api.http.errors import Conflict, InvalidRequest, NotFound
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Raw, Response, Stream
 from api.resources.listing import Listing
+from api.resources.memo import Memo
 from api.resources.names import get_read_need
 from api.resources.noun import Noun, ReadContext
 from api.resources.route import Route
@@ -44,10 +46,10 @@ from api.views.stack import (
     LABEL,
     StackDetail,
     StackItem,
+    StackView,
     apps_by_stack,
     list_stack_names,
     stack_detail,
-    stack_item,
 )
 from consensus.commands import DeleteAdoption
 from consensus.model.app import App
@@ -93,7 +95,7 @@ STACK = Noun(
     access=Access.SELF,
     has=lambda state, key: key in apps_by_stack(state),
     order=list_stack_names,
-    item=lambda context, key: stack_item(context.state, key, context.stacks[key], context.now_s),
+    item=lambda context, key: StackView(context.state, key, context.stacks[key], context.now_s).make_item(),
     detail=lambda context, key: stack_detail(
         context.state, key, context.stacks[key], context.now_s, context.deploy_watch_s
     ),
@@ -101,6 +103,26 @@ STACK = Noun(
     listing=Listing("stacks", StackItem),
     type=StackDetail,
 )
+
+
+def _make_view_cache(_: Deps) -> Memo[State, StackView]:
+    return Memo(one_source=True)
+
+
+async def list_stacks(call: Call) -> Response:
+    """List the stacks that you may see."""
+    context, used = call.read_context, call.read_list_request().used_fields
+    # Every open dashboard requests this list after each change, so they share the work.
+    views = call.services.get_shared(_make_view_cache)
+
+    def show(name: str) -> StackItem:
+        if (view := views.find(name, context.state)) is None:
+            view = StackView(context.state, name, context.stacks[name], context.now_s)
+            if not view.depends_on_time:
+                views.keep(name, context.state, view)
+        return view.make_item(used)
+
+    return await list_page(call, STACK, context, show)
 
 
 async def get_stack(call: Call) -> Response:
@@ -330,7 +352,7 @@ async def get_stack_logs(call: Call) -> Response | Raw | Stream:
 
 
 ROUTES = (
-    make_list_route(STACK, "/stacks", "stacks.list_stacks", "List the stacks that you may see."),
+    Route(method="GET", path="/stacks", access=STACK.access, handler=list_stacks, listing=STACK.listing),
     Route(method="GET", path="/stacks/{stack_name}", access=Access.SELF, handler=get_stack, answer=StackDetail),
     Route(
         method="PUT",

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
+from functools import cached_property
 from itertools import islice
+from typing import Any
 
 from msgspec import Struct, field
-from msgspec.structs import replace
 
 from api.views.app import AppItem, app_item
 from api.views.domain import make_url
@@ -23,6 +24,7 @@ from consensus.model.deployment import Deployment, DeploymentStatus
 from consensus.model.job import Job
 from consensus.model.namespace import short
 from consensus.model.secret import Secret
+from consensus.model.stack_deploy import StackDeploy
 from consensus.queries.domain_health import describe_trouble, list_lasting_troubles
 from consensus.queries.first_start import find_proven_at_s
 from consensus.queries.git_stacks import find_stack_pipeline
@@ -152,27 +154,6 @@ def _list_last_deployments(state: State, apps: Sequence[App], stored_at_s: float
     return [each for _, each in sorted(newest.items()) if is_current(each)]
 
 
-def _describe_empty_stack(
-    state: State, name: str, source: StackSource | None, now_s: float, deploy_watch_s: float
-) -> StackDetail:
-    pipeline, run = find_stack_pipeline(state, name), None if source is None else source.last_run
-    by_run = {"pending": "deploying", "running": "deploying", "failed": "failed"}
-    status = by_run.get("" if run is None else run.status, "empty")
-    updated_at_s = 0.0 if pipeline is None else pipeline.updated_at_s
-    for row in map(state.stack_deploys.__getitem__, state.get_members(lookups.UNSWITCHED_ADOPTIONS, name)):
-        status, updated_at_s = "failed" if row.status.is_final else "deploying", row.finished_at_s or row.step_at_s
-    return StackDetail(
-        name=name,
-        apps=0,
-        running_apps=0,
-        status=status,
-        updated_at=format_utc(updated_at_s),
-        services=[],
-        source=source,
-        last_deploy=summarise_newest_deploy(state, name, now_s, deploy_watch_s),
-    )
-
-
 def _decide_status(
     state: State, apps: Sequence[App], jobs: Sequence[Job], statuses: Sequence[str], *, has_trouble: bool
 ) -> str:
@@ -188,60 +169,134 @@ def _decide_status(
     return "degraded" if has_trouble else "running"
 
 
+class StackView:
+    """Computes each field of `StackDetail` on first use, so that a list pays only for the fields that it returns."""
+
+    def __init__(self, state: State, name: str, apps: Sequence[App], now_s: float, deploy_watch_s: float = 0.0) -> None:
+        self._state, self._apps, self._now_s, self._watch_s = state, apps, now_s, deploy_watch_s
+        self._jobs = list_stack_jobs(state, name)
+        self._members: list[App | Job] = [*apps, *self._jobs]
+        checkpoint, clone = state.last_deploys.get(name) if self._members else None, state.clones.get(name)
+        self._failure = None if checkpoint is None else checkpoint.failure
+        self.name, self.apps = name, len(apps)
+        self.can_revert = checkpoint is not None and not checkpoint.is_spent
+        self.clone_of = None if clone is None else clone.source
+        self.blocks_outbound = clone is not None and not clone.outbound
+
+    def make_item(self, only: Container[str] | None = None) -> StackItem:
+        """Return the stack as a list item. With `only`, the other fields are None, and must not be read."""
+        values: dict[str, Any] = {
+            name: getattr(self, name) if only is None or name in only else None for name in StackItem.__struct_fields__
+        }
+        return StackItem(**values)
+
+    @property
+    def depends_on_time(self) -> bool:
+        """Whether the list item can change while the state does not, as the progress of an open deploy does."""
+        return bool(self._state.get_members(lookups.OPEN_DEPLOYS, self.name))
+
+    @cached_property
+    def source(self) -> StackSource | None:
+        return describe_source(self._state, self.name)
+
+    @cached_property
+    def services(self) -> list[AppItem]:
+        return [app_item(self._state, app) for app in self._apps]
+
+    @cached_property
+    def jobs(self) -> list[JobItem]:
+        return [job_item(self._state, job) for job in self._jobs]
+
+    @cached_property
+    def running_apps(self) -> int:
+        return sum(service.status in ("running", "completed") for service in self.services)
+
+    @cached_property
+    def status(self) -> str:
+        if self._members:
+            statuses = [service.status for service in self.services]
+            return _decide_status(self._state, self._apps, self._jobs, statuses, has_trouble=bool(self.message))
+        if self._adoption is not None:
+            return "failed" if self._adoption.status.is_final else "deploying"
+        run = None if self.source is None else self.source.last_run
+        by_run = {"pending": "deploying", "running": "deploying", "failed": "failed"}
+        return by_run.get("" if run is None else run.status, "empty")
+
+    @cached_property
+    def message(self) -> str:
+        troubles = (each for app in self._apps for each in list_lasting_troubles(self._state, app.name))
+        return next((describe_trouble(*each) for each in troubles), "")
+
+    @cached_property
+    def updated_at(self) -> str:
+        if self._members:
+            return format_utc(max(each.updated_at_s for each in self._members))
+        if self._adoption is not None:
+            return format_utc(self._adoption.finished_at_s or self._adoption.step_at_s)
+        pipeline = find_stack_pipeline(self._state, self.name)
+        return format_utc(0.0 if pipeline is None else pipeline.updated_at_s)
+
+    @cached_property
+    def deployed_at(self) -> str | None:
+        return format_utc(self._deployed_at_s) if self._members else None
+
+    @cached_property
+    def urls(self) -> list[str]:
+        routes = (route for app in self._apps for route in app.spec.routes if route.redirect is None)
+        return [make_url(self._state, route) for route in islice(routes, _MOST_URLS)]
+
+    @cached_property
+    def protection(self) -> Protection:
+        return rate_protection(self._state, self._apps)
+
+    @cached_property
+    def deployment_ids(self) -> list[str]:
+        return [each.id for each in self._deployments]
+
+    @cached_property
+    def failed_updates(self) -> list[str]:
+        failed = {short(app.name) for app in self._apps if app.failed_rollout in self.deployment_ids}
+        return sorted(failed.union(self._failure.names if self._failure else ()))
+
+    @cached_property
+    def watched_apps(self) -> list[str]:
+        now_s, new = self._now_s, (app for app in self._apps if app.created_at_s >= self._deployed_at_s)
+        return [short(app.name) for app in new if now_s < find_proven_at_s(self._state, app, now_s, self._watch_s)]
+
+    @cached_property
+    def last_deploy(self) -> StackDeploySummary | None:
+        return summarise_newest_deploy(self._state, self.name, self._now_s, self._watch_s)
+
+    @cached_property
+    def durable_responses(self) -> DurabilityView | None:
+        return make_durability(self._state, self.name) if self._members else None
+
+    @cached_property
+    def summary(self) -> StackSummary:
+        return summarise_stack(self._state, Observed(**same_fields(Observed, self)), self._now_s, self._watch_s)
+
+    @cached_property
+    def _adoption(self) -> StackDeploy | None:
+        keys = list(self._state.get_members(lookups.UNSWITCHED_ADOPTIONS, self.name))
+        return self._state.stack_deploys[keys[-1]] if keys else None
+
+    @cached_property
+    def _stored_at_s(self) -> float:
+        if self._failure is not None:
+            # A rollback stores the earlier files again, which must not hide the failure.
+            return self._failure.began_at_s
+        files = find_files_secret(self._state, self.name)
+        return 0.0 if files is None else files.updated_at_s
+
+    @cached_property
+    def _deployments(self) -> list[Deployment]:
+        return _list_last_deployments(self._state, self._apps, self._stored_at_s)
+
+    @cached_property
+    def _deployed_at_s(self) -> float:
+        rows: list[Deployment | App | Job] = [*self._deployments, *self._members]
+        return max(self._stored_at_s, *(each.created_at_s for each in rows))
+
+
 def stack_detail(state: State, name: str, apps: Sequence[App], now_s: float, deploy_watch_s: float) -> StackDetail:
-    detail = _describe_stack(state, name, apps, now_s, deploy_watch_s)
-    summary = summarise_stack(state, Observed(**same_fields(Observed, detail)), now_s, deploy_watch_s)
-    if (clone := state.clones.get(name)) is not None:
-        detail = replace(detail, clone_of=clone.source, blocks_outbound=not clone.outbound)
-    return replace(detail, summary=summary)
-
-
-def _describe_stack(state: State, name: str, apps: Sequence[App], now_s: float, deploy_watch_s: float) -> StackDetail:
-    source = describe_source(state, name)
-    jobs = list_stack_jobs(state, name)
-    if not (apps or jobs):
-        return _describe_empty_stack(state, name, source, now_s, deploy_watch_s)
-    files = find_files_secret(state, name)
-    stored_at_s, checkpoint = 0.0 if files is None else files.updated_at_s, state.last_deploys.get(name)
-    # The return from a failed deploy stores the earlier files again, and must not hide the failure.
-    failure = None if checkpoint is None else checkpoint.failure
-    stored_at_s = stored_at_s if failure is None else failure.began_at_s
-    deployments = _list_last_deployments(state, apps, stored_at_s)
-    ids = [each.id for each in deployments]
-    members: list[App | Job] = [*apps, *jobs]
-    deployed_at_s = max(
-        stored_at_s, *(each.created_at_s for each in deployments), *(each.created_at_s for each in members)
-    )
-    new = [app for app in apps if app.created_at_s >= deployed_at_s]
-    services = [app_item(state, app) for app in apps]
-    statuses = [service.status for service in services]
-    troubles = (describe_trouble(*each) for app in apps for each in list_lasting_troubles(state, app.name))
-    message = next(troubles, "")
-    routes = (route for app in apps for route in app.spec.routes if route.redirect is None)
-    return StackDetail(
-        name=name,
-        apps=len(services),
-        running_apps=statuses.count("running") + statuses.count("completed"),
-        status=_decide_status(state, apps, jobs, statuses, has_trouble=bool(message)),
-        urls=[make_url(state, route) for route in islice(routes, _MOST_URLS)],
-        message=message,
-        protection=rate_protection(state, apps),
-        can_revert=checkpoint is not None and not checkpoint.is_spent,
-        updated_at=format_utc(max(each.updated_at_s for each in members)),
-        services=services,
-        jobs=[job_item(state, job) for job in jobs],
-        failed_updates=sorted(
-            {*(short(app.name) for app in apps if app.failed_rollout in ids), *(failure.names if failure else ())}
-        ),
-        deployed_at=format_utc(deployed_at_s),
-        last_deploy=summarise_newest_deploy(state, name, now_s, deploy_watch_s),
-        deployment_ids=ids,
-        durable_responses=make_durability(state, name),
-        source=source,
-        watched_apps=[short(app.name) for app in new if now_s < find_proven_at_s(state, app, now_s, deploy_watch_s)],
-    )
-
-
-def stack_item(state: State, name: str, apps: Sequence[App], now_s: float) -> StackItem:
-    detail = stack_detail(state, name, apps, now_s, deploy_watch_s=0.0)
-    return StackItem(**{each: getattr(detail, each) for each in StackItem.__struct_fields__})
+    return StackDetail(**same_fields(StackDetail, StackView(state, name, apps, now_s, deploy_watch_s)))
