@@ -41,7 +41,7 @@ from consensus.store.tables import list_keys
 from runtime.backups.capture.services import PROGRESS, Progress, Step
 from runtime.backups.presence import check_presence
 from runtime.backups.repository.errors import PointPinned
-from runtime.backups.repository.repository import Repository
+from runtime.backups.repository.repository import Repository, Unlisted
 from runtime.backups.repository.wal import remove_stack_wal
 from runtime.volumes.results import VolumeError
 
@@ -251,7 +251,8 @@ async def _set_pinned(call: Call, *, is_pinned: bool) -> Response:
     with use_repository(call) as repository:
         points = (await repository.list_points(stack)).points
         own = (each for each in points if call.reach.everywhere or has_same_owner(call.state, each))
-        point = _find_point(own, stack, wanted)
+        # Without its manifest, a point has no known owner.
+        point = await _find_point(repository, own, stack, wanted, or_unlisted=call.reach.everywhere and not is_pinned)
         try:
             await repository.set_pinned(point, is_pinned=is_pinned)
         except NoSuchPoint as error:
@@ -261,8 +262,13 @@ async def _set_pinned(call: Call, *, is_pinned: bool) -> Response:
     return Response(Message(name=point.id, message=message))
 
 
-def _find_point(points: Iterable[RecoveryPoint], stack: str, point_id: str) -> RecoveryPoint:
-    if (point := next((each for each in points if each.id == point_id), None)) is None:
+async def _find_point(
+    repository: Repository, points: Iterable[RecoveryPoint], stack: str, point_id: str, *, or_unlisted: bool
+) -> RecoveryPoint | Unlisted:
+    point: RecoveryPoint | Unlisted | None = next((each for each in points if each.id == point_id), None)
+    if point is None and or_unlisted:
+        point = next((each for each in await repository.find_unlisted(stack) if each.id == point_id), None)
+    if point is None:
         raise NotFound(f"stack {stack} has no recovery point {point_id[:80]!r}: `hivemind backup ls` lists the IDs")
     return point
 
@@ -274,9 +280,12 @@ async def delete_recovery_point(call: Call) -> Response:
         raise Conflict(reason)
     with use_repository(call) as repository:
         listing = await repository.list_points(stack)
-        point = _find_point(listing.points, stack, wanted)
+        point = await _find_point(repository, listing.points, stack, wanted, or_unlisted=True)
+        running = get_stack_backup(call.state, stack).running
+        if isinstance(point, Unlisted) and running is not None and running.point == point.id:
+            raise Conflict(f"backup {point.id} is still running")
         if point.id in listing.pinned:
-            raise PointPinned(point)
+            raise PointPinned(stack, point.id)
         if repository.is_append_only:
             raise Conflict(
                 f"the S3 key cannot delete: use `hivemind backup prune --delete {wanted[:80]}` with one that can"
@@ -293,7 +302,8 @@ async def _free_deleted_stack(call: Call, repository: Repository, stack: str) ->
     """The next backup of a stack frees the data of deleted points, but a deleted stack has no next backup."""
     if stack_backups.list_workloads(call.state, stack) or get_stack_backup(call.state, stack).running is not None:
         return
-    await repository.prune(stack, PointRetention(last=sys.maxsize), before_s=call.now_s, resumes=False)
+    keep, failed = PointRetention(last=sys.maxsize), get_stack_backup(call.state, stack).failed_points
+    await repository.prune(stack, keep, before_s=call.now_s, failed=failed, resumes=False)
     if not (await repository.list_points(stack, repository.incarnation)).points:
         await remove_stack_wal(repository, stack)
 

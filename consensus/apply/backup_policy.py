@@ -7,7 +7,7 @@ from msgspec.structs import asdict, replace
 from consensus import commands
 from consensus.apply import alert
 from consensus.apply.draft import Draft
-from consensus.log.features import CORRECTED_TIMES
+from consensus.log.features import CORRECTED_TIMES, RECORDED_FAILURES
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.backup_policy import POLICY_ID, BackupPolicy, PointResult, PointRun, StackBackup
 from consensus.model.event import EventType
@@ -25,6 +25,7 @@ from consensus.queries.stack_backups import (
 )
 
 _FAILED = AlertKind.STACK_BACKUP_FAILED
+_KEPT_FAILURES = 20
 
 
 def set_policy(draft: Draft, command: commands.SetBackupPolicy) -> AnyOutcome:
@@ -113,6 +114,10 @@ def end(draft: Draft, command: commands.EndStackBackup) -> AnyOutcome:
     if row.running is None or row.running.point != command.point:
         return conflict(f"backup {command.point} of stack {stack} is not running")
     result = PointResult(**asdict(row.running), ended_at_s=draft.time_s, report=report)
+    if draft.state.feature_level >= RECORDED_FAILURES:
+        # During an outage of the store, only the first failures and the latest ones can have left data.
+        earlier = (*row.unstored[:_KEPT_FAILURES], *row.unstored[_KEPT_FAILURES:][-_KEPT_FAILURES:])
+        row = replace(row, unstored=() if report.is_stored else (*earlier, result.point))
     if not report.error:
         if draft.state.feature_level >= CORRECTED_TIMES:
             saved = (each for each in list_data_volumes(draft.state, stack) if short(each.name) in report.volumes)

@@ -426,6 +426,8 @@ GUARDED_BACKUPS = 7
 """From this level on, a policy keeps all recent points, and restore tests that prove nothing raise an alert."""
 PROJECT_SNAPSHOTS = 8
 """Recovery points have a restic snapshot of their compose project, which an older leader would prune."""
+RECORDED_FAILURES = 8
+"""From this level on, the state lists the failed backups whose remains a prune may delete."""
 SELECTED_FILES = 7
 """From this level on, backups can include host paths, and exclude files by patterns."""
 CORRECTED_TIMES = 7

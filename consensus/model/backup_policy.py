@@ -198,6 +198,7 @@ class StackBackup(Struct, frozen=True, kw_only=True, omit_defaults=True):
         is_requested: whether backup `next_number` should begin as soon as possible.
         last_good: the latest result without an error, unless that is `lost`.
         failures: the number of consecutive failures.
+        unstored: the point IDs of the backups that failed since a point was last stored. Their remains may be deleted.
         included_by: the user with whose permissions the included host paths are read.
     """
 
@@ -212,3 +213,9 @@ class StackBackup(Struct, frozen=True, kw_only=True, omit_defaults=True):
     included_by: Person | None = None
     tests: RestoreTests = RestoreTests()
     lost: LostBackup | None = None
+    unstored: tuple[str, ...] = ()
+
+    @property
+    def failed_points(self) -> set[str]:
+        """The point IDs of the recorded failures. Below feature level 8, only the last one is known."""
+        return {*self.unstored, *([self.last.point] if self.last and not self.last.report.is_stored else ())}

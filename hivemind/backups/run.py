@@ -25,6 +25,7 @@ from consensus.queries.copy_records import find_live_copy
 from consensus.queries.host_path_backups import plan_host_paths
 from consensus.queries.restores import may_prune, name_by_digest
 from consensus.queries.stack_deploys import find_newest_deploy
+from consensus.queries.verify_budget import compute_limit_bytes
 from consensus.queries.volume_groups import is_in_pool
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
@@ -72,6 +73,7 @@ class StackRun:
         self._deps = deps
         self._stack = stack
         self._run = run
+        self._is_stored = False
         self._had_workloads = bool(stack_backups.list_workloads(deps.fsm.state, stack))
 
     async def make(self) -> PointReport:
@@ -84,23 +86,55 @@ class StackRun:
         return replace(report, error=report.error[:_LONGEST_MESSAGE], warning=report.warning[:_LONGEST_MESSAGE])
 
     async def prune(self) -> str:
-        """Delete expired recovery points, and the remains of earlier failed backups. Returns a warning, or ""."""
-        fsm, stack, began_s = self._deps.fsm, self._stack, self._run.started_at_s
-        policy, is_covered = fsm.state.backup_policy, stack_backups.is_covered(fsm.state, stack)
-        if policy is None or not is_covered:
+        """Delete expired points and the remains of failed backups, and set `findings`. Returns a warning, or ""."""
+        fsm, stack, warnings = self._deps.fsm, self._stack, list[str]()
+        if fsm.state.backup_policy is None:
             return ""
-        drop = ""
         try:
-            repository = self._deps.repositories.open()
-            points = (await repository.list_points(stack, repository.incarnation)).points
-            drop = warn_of_drop(points) if points and points[0].id == self._run.point else ""
-            if repository.is_append_only or not may_prune(fsm.state, stack, clock.now_s()):
-                return drop
-            protect = list_protected(fsm.state, stack, points, clock.expiry_s(began_s))
-            await repository.prune(stack, policy.settings.keep, before_s=began_s, protect=protect)
+            await self._delete_expired(warnings)
         except StoreError as error:
-            return "; ".join(filter(None, (drop, f"expired recovery points were not deleted: {error}")))
-        return drop
+            warnings.append(f"expired recovery points were not deleted: {error}")
+        try:
+            if stack_backups.is_covered(fsm.state, stack):
+                self.findings = await self._deps.repositories.open().survey(
+                    stack, before_s=self._run.started_at_s, is_doubtful=_has_failed_test(fsm.state, stack)
+                )
+        except StoreError as error:
+            warnings.append(f"the recovery points were not checked: {error}")
+        return "; ".join(filter(None, warnings))
+
+    async def _delete_expired(self, warnings: list[str]) -> None:
+        fsm, stack, began_s = self._deps.fsm, self._stack, self._run.started_at_s
+        repository, row = self._deps.repositories.open(), stack_backups.get_stack_backup(fsm.state, stack)
+        # If the stack was deleted during this backup, the state has no record of the failure.
+        failed = row.failed_points | (set() if self._is_stored else {self._run.point})
+        await repository.record_failures(stack, failed)
+        if (policy := fsm.state.backup_policy) is None or not stack_backups.is_covered(fsm.state, stack):
+            return
+        points = (await repository.list_points(stack, repository.incarnation)).points
+        warnings.append(warn_of_drop(points) if points and points[0].id == self._run.point else "")
+        if not repository.is_append_only and may_prune(fsm.state, stack, clock.now_s()):
+            keep, protect = policy.settings.keep, list_protected(fsm.state, stack, points, clock.expiry_s(began_s))
+            pruned = await repository.prune(stack, keep, before_s=began_s, protect=protect, failed=failed)
+            warnings.append(pruned.warning)
+
+    async def _should_read_back(self, repository: Repository) -> bool:
+        """Return whether this backup must verify the stored data that it reuses.
+
+        A restore test marks the damaged packs that it reads, and backups replace those anyway. The test stops early, so
+        the other packs are suspect too. They are read only if that fits into the download budget of one test.
+        """
+        state, stack = self._deps.fsm.state, self._stack
+        if not _has_failed_test(state, stack):
+            return False
+        if not repository.writes_restic:
+            # The old format has no marks, and uploads everything again instead of downloading.
+            return True
+        row = stack_backups.get_stack_backup(state, stack)
+        limit_bytes = compute_limit_bytes(state, row, clock.now_s())
+        points = (await repository.list_points(stack, repository.incarnation)).points
+        fits = limit_bytes is None or all(each.stored_bytes <= limit_bytes for each in points[:1])
+        return fits and await repository.has_marked_damage(stack)
 
     async def _make(self) -> PointReport:
         fsm, stack, repository = self._deps.fsm, self._stack, self._deps.repositories.open()
@@ -108,7 +142,8 @@ class StackRun:
         copies, excludes = _map_copies(fsm.state, stack), _map_excludes(fsm.state, stack, paths)
         capture, too_busy = self._plan(fsm.state, paths)
         await repository.check()
-        await capture.open(too_busy, excludes, is_full=_may_be_damaged(fsm.state, stack))
+        await repository.record_failures(stack, stack_backups.get_stack_backup(fsm.state, stack).failed_points)
+        await capture.open(too_busy, excludes, is_full=await self._should_read_back(repository))
         with trio.move_on_after(_DEPLOY_WAIT_S):
             await fsm.watch.wait_until(lambda: not stack_backups.explain_delay(fsm.state, stack))
         state, at_s = fsm.state, max(self._run.started_at_s, clock.now_s())
@@ -135,6 +170,7 @@ class StackRun:
         if repository.writes_restic and fsm.state.feature_level >= PROJECT_SNAPSHOTS:
             point, project_warning = await add_project(repository, point, encoded)
         point = await repository.write_point(point, encoded)
+        self._is_stored = True
         warnings = [*(text for each in volumes for text in (each.warning, each.data.warning)), await self.prune()]
         warnings += [*contents.warnings, project_warning]
         return PointReport(
@@ -213,8 +249,8 @@ def _list_own_images(contents: StackContents, *, by_name: bool) -> tuple[str | S
     return tuple(sorted({digest for each in versions.values() for digest in each.blobs}))
 
 
-def _may_be_damaged(state: State, stack: str) -> bool:
-    """Backups do not read the blocks that they reuse, so each would inherit the damage that a restore test found."""
+def _has_failed_test(state: State, stack: str) -> bool:
+    """Return whether a restore test has failed since the last successful backup."""
     row = stack_backups.get_stack_backup(state, stack)
     if row.tests.last is None or row.tests.last.status != "failed":
         return False

@@ -61,7 +61,7 @@ async def prune_repository(
     listing = await repository.list_points() if delete else PointListing([], {})
     points = listing.points
     if pinned := next((each for each in points if each.id in delete and each.id in listing.pinned), None):
-        raise PointPinned(pinned)
+        raise PointPinned(pinned.name, pinned.id)
     if unknown := set(delete).difference(each.id for each in points):
         raise ValueError(f"--delete: expected the ID of a recovery point, got {min(unknown)!r:.80}")
     if not dry_run:

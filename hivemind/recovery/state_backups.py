@@ -34,6 +34,7 @@ from runtime.backups.clusters.incarnations import SAVE_INTERVAL_S, describe_dupl
 from runtime.backups.clusters.saved_states import Incarnation, Lineage, SavedState
 from runtime.backups.images import prune_images, store_images
 from runtime.backups.presence import check_presence
+from runtime.backups.repository.image_blobs import ImageBlobs
 from runtime.backups.repository.repository import Repository
 from runtime.registry.collection import is_orphaned
 from runtime.registry.content import Content
@@ -159,11 +160,9 @@ class StateBackups:
         repository, backups, images = self._open(), self._fsm.state.stack_backups, self._fsm.state.cluster_images
         if repository.is_append_only:
             return
-        listing = await repository.list_points(incarnation=repository.incarnation)
-        if listing.problems:
-            raise StoreError(f"an unreadable recovery point may need them: {listing.problems[0]}")
-        await saved_states.prune_states(repository, [point.at_s for point in listing.points])
-        needed = {digest for point in listing.points for digest in point.image_blobs}
+        points = await repository.list_all_points()
+        await saved_states.prune_states(repository, [point.at_s for point in points])
+        needed = {digest for point in points for digest in point.image_blobs}
         needed.update(digest for row in images.values() for each in row.versions for digest in each.blobs)
 
         def is_needed(digest: str) -> bool:
@@ -173,6 +172,7 @@ class StateBackups:
         # The point of a running backup is not listed yet, and the next attempt of a failed upload resumes it.
         state = self._fsm.state
         if not any(row.running or _is_retried(state, row) for row in backups.values()):
+            await ImageBlobs(repository).require_listed(points)
             await prune_images(repository, self._content, is_needed)
 
     async def _watch_others(self) -> None:

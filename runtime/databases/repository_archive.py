@@ -89,8 +89,11 @@ class RepositoryArchive(WalArchive):
         if self._repository.is_append_only:
             return
         # The WAL of a point whose manifest cannot be read only looks expired.
-        if problems := (await self._repository.list_points(self._stack, self._repository.incarnation)).problems:
-            raise RepositoryDamaged(problems[0])
+        try:
+            await self._repository.list_all_points(self._stack)
+        except ObjectLost:
+            # A backup is about to write that manifest, or else its survey reports the orphan.
+            return
         await super().remove(objects)
 
 

@@ -27,6 +27,7 @@ async def back_up(
     volumes: dict[str, Path],
     *,
     at_s: float | None = None,
+    point_id: str = "",
     contents: bytes = b"{}",
     is_doubtful: bool = False,
     is_excluded: FileFilter | None = None,
@@ -34,7 +35,7 @@ async def back_up(
 ) -> RecoveryPoint:
     """Store a recovery point of the stack `name`. `volumes` has the directory of each volume."""
     at_s = time.time() if at_s is None else at_s
-    point_id, entries = make_point_id(at_s, secrets.token_hex()), []
+    point_id, entries = point_id or make_point_id(at_s, secrets.token_hex()), []
     for volume, root in volumes.items():
         previous = await repository.find_previous(name, volume)
         async with repository.begin_files(

@@ -13,6 +13,10 @@ files          the format of volumes below feature level 7
 image_blobs    the blobs of images, in parts of bounded size
 wal            the folder of WAL, and which recovery points are its base backups
 names          the names of image blobs and base backups
+inventory      lists a stack's objects; tombstones and orphans
+expiry         deletes expired recovery points and their data
+survey         finds damaged recovery points
+last_check     limits walks over all trees to one a day
 findings       the damaged points and the orphaned data that a survey reports
 unreadable     distinguishes an unreadable object from a store that is down
 errors         what can be wrong with a repository

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from consensus.model.recovery_point import RecoveryPoint
 from runtime.volumes.backups.store import StoreError
 
 DUMP_PATH = "."
@@ -28,14 +27,12 @@ class WrongPassphrase(StoreError):
 class PointPinned(StoreError):
     """A recovery point cannot be deleted."""
 
-    def __init__(self, point: RecoveryPoint) -> None:
-        super().__init__(
-            f"recovery point {point.id} is pinned: run `hivemind backup unpin {point.name} {point.id}` first"
-        )
+    def __init__(self, stack: str, point_id: str) -> None:
+        super().__init__(f"recovery point {point_id} is pinned: run `hivemind backup unpin {stack} {point_id}` first")
 
 
 class RepositoryDamaged(StoreError):
-    """An object is missing, or differs from what was written. Retrying does not help."""
+    """An object is missing or unreadable, or differs from what was written. Retrying does not help."""
 
 
 class ObjectLost(RepositoryDamaged):

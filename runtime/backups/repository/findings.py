@@ -14,7 +14,8 @@ class Findings(Struct, frozen=True, kw_only=True):
         checked: the IDs of all recovery points that were surveyed, including the damaged ones.
         damaged: the missing, corrupt or unreadable objects of each point that cannot be restored completely, by its ID.
         orphans: the snapshots and other objects that have no manifest and were neither expired nor left by a failed
-            backup, by their point ID. They are kept until `hivemind backup rm STACK ID` deletes them.
+            backup, by their point ID, or by a snapshot's short ID if it belongs to no point. They are kept until
+            `hivemind backup rm STACK ID` deletes them.
     """
 
     checked: frozenset[str] = frozenset()

@@ -17,18 +17,21 @@ import re
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Iterable
 from contextlib import aclosing, suppress
 from functools import partial
-from typing import Self
+from typing import TYPE_CHECKING, Self
 
 import structlog
 import trio
 import zstandard
 
+from consensus.model.recovery_point import RecoveryPoint
 from runtime.backups.repository.errors import ObjectLost, RepositoryDamaged
 from runtime.backups.repository.names import IMAGES, LAYERS, name_blob
-from runtime.backups.repository.repository import Repository
 from runtime.registry.digests import DIGEST, WrongDigest, digest_of
 from runtime.volumes.backups.store import StoreError
 from runtime.waiting import open_plain_nursery
+
+if TYPE_CHECKING:
+    from runtime.backups.repository.repository import Repository
 
 log = structlog.get_logger()
 
@@ -80,6 +83,16 @@ class BlobFolder:
             if all(map(self._is_intact, names)) and not self._is_damaged(name_blob(digest) + _PARTS):
                 return sum(self._sizes[name] for name in names)
         return None if self._is_damaged(_name_whole(digest)) else self._whole_sizes.get(name_blob(digest))
+
+    async def list_damaged(self, digest: str) -> list[str]:
+        """Return the locations of the objects for which `measure` rejects a blob."""
+        name = name_blob(digest)
+        if name in self._whole_sizes:
+            return [self._whole.describe(name)]
+        with suppress(RepositoryDamaged):
+            if parts := [each for each in map(name_blob, await self._list_parts(digest)) if not self._is_intact(each)]:
+                return list(map(self._layers.describe, parts))
+        return [self._layers.describe(name + _PARTS)]
 
     async def _list_parts(self, digest: str) -> list[str]:
         if (name := name_blob(digest) + _PARTS) not in self._sizes:
@@ -194,9 +207,8 @@ class BlobFolder:
         """Delete unneeded blobs, the parts that no other blob has, and the remains of interrupted uploads."""
         used = set[str]()
         for digest in filter(is_needed, self.list_digests()):
-            # Without their list, the parts cannot be restored anyway.
-            with suppress(RepositoryDamaged):
-                used.update(await self._list_parts(digest))
+            # This raises for a damaged list, whose parts must stay: it may become readable again.
+            used.update(await self._list_parts(digest))
 
         def select_unused(names: Iterable[str]) -> list[str]:
             digests = {name: name.partition(".")[0].replace("-", ":") for name in names}
@@ -238,6 +250,21 @@ class ImageBlobs:
             if (size := await folder.measure(digest)) is not None:
                 return size
         raise ObjectLost(f"image blob {digest} in {self._repository.location} is missing or damaged")
+
+    async def list_damaged(self, digest: str) -> list[str]:
+        """Return the locations of a blob's missing or damaged objects; none if any incarnation has it intact."""
+        try:
+            await self.measure(digest)
+        except RepositoryDamaged:
+            return [name for folder in (await self._list_folders())[:1] for name in await folder.list_damaged(digest)]
+        return []
+
+    async def require_listed(self, points: Iterable[RecoveryPoint]) -> None:
+        """Raise ObjectLost if a complete point lacks a blob. Without their list, its parts would look unused."""
+        listed = await self.list_digests()
+        for point in points:
+            if point.complete and (absent := point.image_blobs - listed):
+                raise ObjectLost(f"image blob {min(absent)} of recovery point {point.id} of {point.name} is missing")
 
     async def read(self, digest: str) -> AsyncGenerator[bytes, None]:
         """Yield a blob, and verify it. After damage, continue from another copy. Raises RepositoryDamaged."""

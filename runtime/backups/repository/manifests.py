@@ -33,12 +33,17 @@ _PARALLEL_READS = 8
 class PointListing(Struct, frozen=True):
     """`points` has the newest first. `damaged` has the error of each unreadable manifest, by the point's id.
 
-    `pinned` has the ids of the points that nothing may delete.
+    `pinned` has the ids of the points that nothing may delete, even if their manifests are absent.
     """
 
     points: list[RecoveryPoint]
     damaged: dict[str, str]
     pinned: frozenset[str] = frozenset()
+
+    @property
+    def ids(self) -> set[str]:
+        """The IDs of all listed manifests, including the damaged ones."""
+        return {*(each.id for each in self.points), *self.damaged}
 
     @property
     def problems(self) -> list[str]:
@@ -83,8 +88,6 @@ class Manifests:
 
         async def read_each(waiting: Iterable[str]) -> None:
             for name in waiting:
-                if await self._is_pinned(markers.get(name, ())):
-                    pinned.add(names[name]["id"])
                 try:
                     points.append(await self.read(name) if reread or name not in self._cache else self._cache[name])
                 except ObjectLost as error:
@@ -94,6 +97,9 @@ class Manifests:
                 except RepositoryDamaged as error:
                     damaged[names[name]["id"]] = str(error)
 
+        for owner in filter(None, map(_NAME.fullmatch, markers)):
+            if stack in (None, owner["stack"]) and await self._is_pinned(markers[owner[0]]):
+                pinned.add(owner["id"])
         wanted = iter([name for name, match in names.items() if stack in (None, match["stack"])])
         async with open_plain_nursery() as nursery:
             for _ in range(_PARALLEL_READS):
@@ -112,13 +118,30 @@ class Manifests:
 
     async def set_pinned(self, point: RecoveryPoint, *, is_pinned: bool) -> None:
         """Raises NoSuchPoint if a prune was faster. One that is slower finds the pin in `remove_unpinned`."""
-        name = name_manifest(point)
-        markers = map_markers(await self._store.list_sizes()).get(name, ())
-        if await self._is_pinned(markers) != is_pinned:
-            marker = Marker(markers[0].number + 1 if markers else 1, is_pinned, name)
-            await self._store.put(marker.name, marker.name.encode())
+        has_changed = await self.write_marker(name := name_manifest(point), is_pinned=is_pinned)
         if name not in await self._store.list_sizes():
+            if has_changed and is_pinned:
+                await self.write_marker(name, is_pinned=False)
             raise NoSuchPoint(f"recovery point {point.id} was deleted meanwhile")
+
+    async def write_marker(self, name: str, *, is_pinned: bool) -> bool:
+        """Pin or unpin the manifest `name`, which need not exist. Returns whether that was a change."""
+        markers = map_markers(await self._store.list_sizes()).get(name, ())
+        if await self._is_pinned(markers) == is_pinned:
+            return False
+        # A pin is stored twice, so that the loss of one object does not expire the point.
+        for step in (1, 2) if is_pinned else (1,):
+            marker = Marker(step + (markers[0].number if markers else 0), is_pinned, name)
+            await self._store.put(marker.name, marker.name.encode())
+        return True
+
+    def describe(self, name: str) -> str:
+        return self._store.describe(name)
+
+    async def remove_damaged(self, name: str) -> None:
+        """Delete a damaged or absent manifest, with its markers. The caller has checked that it is not pinned."""
+        markers = map_markers(await self._store.list_sizes()).get(name, [])
+        await self._store.remove_many([name, *(each.name for each in reversed(markers))])
 
     async def remove_unpinned(self, points: Sequence[RecoveryPoint]) -> list[RecoveryPoint]:
         """Delete the manifests of those that are not pinned, and return them. Their data must still be stored."""
@@ -134,7 +157,8 @@ class Manifests:
         for point in (each for each in removed if each not in free):
             # It was pinned between the listing and the deletion.
             await self.write(point)
-        await self._store.remove_many(markers)
+        # The oldest go first, so that an interruption does not revive a pin.
+        await self._store.remove_many(markers[::-1])
         return free
 
     async def read(self, name: str) -> RecoveryPoint:

@@ -7,9 +7,11 @@ wherever a backup or a prune is interrupted.
 from __future__ import annotations
 
 import io
-import re
+import math
 import secrets
+import sys
 import tempfile
+from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, aclosing, asynccontextmanager, contextmanager
 from functools import partial
@@ -24,32 +26,40 @@ from nacl.exceptions import CryptoError
 from consensus import clock
 from consensus.model.backup import S3Target
 from consensus.model.recovery_point import (
-    POINT_ID,
     NoSuchPoint,
     PointRetention,
     RecoveryPoint,
     RepositoryAccess,
     StoredData,
     VolumeEntry,
-    list_expired,
-    make_point_id,
-    parse_id_time,
     sort_points,
 )
 from runtime.backups.repository import key_file
 from runtime.backups.repository.errors import NoRepository, ObjectLost, PointPinned, RepositoryDamaged, RepositoryExists
+from runtime.backups.repository.expiry import (
+    Pruned,
+    StackPrune,
+    expire_points,
+    expire_unlisted,
+    open_pruner,
+    require_intact,
+)
 from runtime.backups.repository.files import FilesBackup, Progress, check_objects, name_object, read_tar
+from runtime.backups.repository.findings import Findings
+from runtime.backups.repository.image_blobs import ImageBlobs
+from runtime.backups.repository.inventory import FAILED, StackFolders
+from runtime.backups.repository.last_check import LastCheck, is_due, is_small
 from runtime.backups.repository.manifests import Manifests, PointListing, name_manifest
 from runtime.backups.repository.restic import reading
 from runtime.backups.repository.restic.backup import SnapshotBackup
 from runtime.backups.repository.restic.blobs import Blobs, open_blobs
 from runtime.backups.repository.restic.index import run_blocking
 from runtime.backups.repository.restic.labels import PROJECT_TAG
-from runtime.backups.repository.restic.pruning import Pruner
 from runtime.backups.repository.restic.restoring import restore_snapshot
-from runtime.backups.repository.restic.store import SNAPSHOTS
+from runtime.backups.repository.restic.store import MARKS, SNAPSHOTS
 from runtime.backups.repository.sealed_store import CLUSTERS, MOST_BYTES, SealedStore
 from runtime.backups.repository.snapshots import ResticStores, hash_passphrase
+from runtime.backups.repository.survey import StackSurvey
 from runtime.volumes.archive import PIECE_BYTES, ArchiveError, compress_pieces, unpack_tar
 from runtime.volumes.backups.dump_format import DumpPacker, unpack_dump
 from runtime.volumes.backups.location import Location, open_location
@@ -60,15 +70,14 @@ from runtime.volumes.thread_streams import in_turn, join_pieces, open_pieces
 
 _POINTS, _DATA = "points", "data"
 PROBE_PREFIX = "hivemind-probe-"
-RESUMABLE_S = 7 * 86400.0
-"""How long the uploads of failed backups are kept for the next attempt."""
 
 
-class Pruned(Struct, frozen=True):
-    """`points` has the ids of the deleted recovery points."""
+class Unlisted(Struct, frozen=True):
+    """An orphan of the stack `name`, or a recovery point whose manifest is damaged."""
 
-    points: list[str]
-    freed_bytes: int
+    incarnation: str
+    name: str
+    id: str
 
 
 class Repository:
@@ -87,6 +96,7 @@ class Repository:
         self.id = key_file.identify_key(key)
         self.writes_restic, self.is_append_only = True, False
         self._manifests: dict[str, Manifests] = {}
+        self._checks: dict[str, LastCheck] = defaultdict(LastCheck)
         self._restic = ResticStores(location, key, self.check, cache)
         self._scratch = None if cache is None else cache.parent
 
@@ -273,7 +283,9 @@ class Repository:
         if known := next((each for each in earlier if each.id == point.id), None):
             return known
         stored = await self.write_record(point.name, point.id, "contents", contents)
-        point = replace(point, contents=stored, sequence=1 + max((each.sequence for each in earlier), default=0))
+        # The number of the run keeps the order if earlier manifests are absent.
+        sequence = max(point.number, 1 + max((each.sequence for each in earlier), default=0))
+        point = replace(point, contents=stored, sequence=sequence)
         check_objects(store, point.objects, await store.list_sizes())
         restic = self._restic.open(point.incarnation, point.name, is_writable=True)
         if point.snapshots and (lost := point.snapshots.keys() - await restic.list_sizes(SNAPSHOTS)):
@@ -282,12 +294,13 @@ class Repository:
         # A prune that takes this backup for a failed one either sees the manifest, or has deleted a snapshot by now.
         if point.snapshots and point.snapshots.keys() - (names := await restic.list_sizes(SNAPSHOTS)):
             try:
-                async with self._open_pruner(point.name, point.incarnation, point.at_s) as pruner:
+                async with open_pruner(self._open_stack(point.name, point.incarnation), point.at_s) as pruner:
                     await pruner.check_whole(point)
             except RepositoryDamaged:
                 await self.open_folder(_POINTS).remove(name_manifest(point))
                 raise
             await restic.provide_snapshots([point], names)
+        self._checks[point.name].whole.add(point.id)
         return point
 
     async def list_points(self, name: str | None = None, incarnation: str | None = None) -> PointListing:
@@ -433,96 +446,115 @@ class Repository:
         """Only a person's request changes the folder of another incarnation."""
         return SealedStore(self.location, self.key, [CLUSTERS, incarnation, *folders], self.check)
 
-    async def set_pinned(self, point: RecoveryPoint, *, is_pinned: bool) -> None:
+    def _open_stack(self, name: str, incarnation: str, *, is_cached: bool = True) -> StackFolders:
+        is_own, open_writable = incarnation == self.incarnation, partial(self._open_writable, incarnation)
+        manifests = self._open_manifests(incarnation) if is_own else Manifests(open_writable(_POINTS), incarnation)
+        restic = self._restic.open(incarnation, name, is_writable=True, is_cached=is_own and is_cached)
+        return StackFolders(name, manifests, open_writable(_DATA, name), restic, self._scratch)
+
+    async def set_pinned(self, point: RecoveryPoint | Unlisted, *, is_pinned: bool) -> None:
         """Protect a recovery point from every deletion, or end that. Also raises NoSuchPoint."""
         manifests = Manifests(self._open_writable(point.incarnation, _POINTS), point.incarnation)
-        await manifests.set_pinned(point, is_pinned=is_pinned)
+        if isinstance(point, Unlisted):
+            await manifests.write_marker(f"{point.name}.{point.id}", is_pinned=is_pinned)
+        else:
+            await manifests.set_pinned(point, is_pinned=is_pinned)
 
-    async def remove_point(self, point: RecoveryPoint) -> None:
-        """Delete a recovery point at a person's request. Raises PointPinned.
+    async def find_unlisted(self, name: str | None = None) -> list[Unlisted]:
+        """Return the orphans and damaged manifests of one stack or all. A running backup looks like an orphan."""
+        unlisted = list[Unlisted]()
+        for incarnation in await self.list_incarnations():
+            for stack in [name] if name else await self._list_stacks(incarnation):
+                found = await self._open_stack(stack, incarnation).take_inventory(reread=True)
+                keys = (*found.list_orphans(math.inf), *found.listing.damaged)
+                unlisted += (Unlisted(incarnation, stack, key) for key in keys)
+        return unlisted
+
+    async def _list_stacks(self, incarnation: str) -> list[str]:
+        with_data = await self.open_folder(_DATA, incarnation=incarnation).list_folders()
+        return sorted({*with_data, *await self._restic.list_stacks(incarnation)})
+
+    async def remove_point(self, point: RecoveryPoint | Unlisted) -> None:
+        """Delete a recovery point or an orphan at a person's request. Raises PointPinned.
 
         In this incarnation, a running backup may build on its data, so that is left to the next prune.
         """
-        open_writable = partial(self._open_writable, point.incarnation)
-
-        async def remove_manifest() -> None:
-            if not await Manifests(open_writable(_POINTS), point.incarnation).remove_unpinned([point]):
-                raise PointPinned(point)
-
-        if point.incarnation == self.incarnation:
-            await remove_manifest()
-            return
-        others = [each for each in await self._list_intact(point.name, point.incarnation) if each.id != point.id]
-        await remove_manifest()
-        await open_writable(_DATA, point.name).remove_many(sorted(point.objects.keys() - _list_objects(others)))
-        if point.snapshots:
+        folders = self._open_stack(point.name, point.incarnation)
+        if isinstance(point, Unlisted):
+            await expire_unlisted(folders, point.id)
+        elif not await expire_points(folders, [point]):
+            raise PointPinned(point.name, point.id)
+        if point.incarnation != self.incarnation and not (left := await folders.manifests.read_all(point.name)).damaged:
             # That cluster may still make backups. If this was its last point of the stack, it is taken to be gone.
-            newest = max(each.id for each in (point, *others))
-            async with self._open_pruner(point.name, point.incarnation, clock.now_s()) as pruner:
-                await pruner.prune(
-                    others, lambda run: not others or run <= newest, lambda run: bool(others) and run > newest
-                )
+            prune = StackPrune(folders, LastCheck(), clock.now_s(), resumes=bool(left.points))
+            await prune.run(PointRetention(last=sys.maxsize), (), ())
 
-    @asynccontextmanager
-    async def _open_pruner(self, name: str, incarnation: str, at_s: float) -> AsyncIterator[Pruner]:
-        store = self._restic.open(incarnation, name, is_writable=True, is_cached=incarnation == self.incarnation)
-        async with open_blobs(store, self._scratch) as blobs:
-            blobs.uses_cached_trees = True
-            yield Pruner(blobs, partial(self._list_intact, name, incarnation, reread=False), make_point_id(at_s, ""))
+    async def record_failures(self, name: str, failed: Collection[str]) -> None:
+        """Let any later prune delete the remains of the backups with these point IDs, unless they wrote a manifest."""
+        if failed:
+            folders = self._open_stack(name, self._require_incarnation())
+            found = await folders.take_inventory(with_snapshots=False)
+            await folders.write_tombstones({run + FAILED for run in set(failed) - found.listing.ids} - found.tombstones)
 
     async def prune(
-        self, name: str, keep: PointRetention, *, before_s: float, protect: Collection[str] = (), resumes: bool = True
+        self,
+        name: str,
+        keep: PointRetention,
+        *,
+        before_s: float,
+        protect: Collection[str] = (),
+        failed: Collection[str] = (),
+        resumes: bool = True,
     ) -> Pruned:
-        """Delete this incarnation's expired points of a stack, and the data that no point needs.
+        """Delete this incarnation's expired points of a stack, their data, and the remains of failed backups.
 
         Args:
             before_s: a time at which no backup of the stack was running. What later runs have stored is kept.
             protect: the ids of points to keep in any case, like those that are pinned.
+            failed: the point ids of failed backups, in case a full store has refused `record_failures`.
             resumes: whether a later backup may use what failed ones have uploaded since the newest complete point.
         """
+        folders = self._open_stack(name, self._require_incarnation())
+        return await StackPrune(folders, self._checks[name], before_s, resumes=resumes).run(keep, protect, failed)
 
-        def has_ended(object_name: str) -> bool:
-            match = re.match(POINT_ID, object_name)
-            # Ids have whole seconds, so a run in the second of `before_s` may have begun after it.
-            return match is not None and (match[0] in ids or parse_id_time(match[0]) + 1 <= before_s)
+    async def survey(self, name: str, *, before_s: float, is_doubtful: bool = False) -> Findings:
+        """Return this incarnation's damaged points and orphans of a stack. Nothing is deleted.
 
-        def is_resumable(run: str) -> bool:
-            since_s = max(before_s - RESUMABLE_S, parse_id_time(newest.id) if newest else 0.0)
-            return resumes and run not in ids and parse_id_time(run) >= since_s
+        Args:
+            before_s: as for `prune`.
+            is_doubtful: whether to read the small objects of a large stack even if they were read within a day.
+        """
+        points, last = (await self.list_points(name, self._require_incarnation())).points, self._checks[name]
+        folders = self._open_stack(name, self.incarnation, is_cached=not is_small(points))
+        survey = StackSurvey(folders, ImageBlobs(self), last, before_s)
+        findings = await survey.run(rereads=is_doubtful or is_due(last.read_s, before_s, points))
+        # A disk that was unmounted meanwhile must not look like lost data.
+        await self.check()
+        return findings
 
-        store = self.open_folder(_DATA, name)
-        points = await self._list_intact(name, self.incarnation)
-        ids, sizes = {each.id for each in points}, await store.list_sizes()
-        manifests = self._open_manifests(self.incarnation)
-        protect = {*protect, *(await manifests.read_all(name)).pinned}
-        expired = {each.id: each for each in list_expired(points, keep) if each.id not in protect}
-        newest = next((each for each in points if each.complete), None)
-        async with AsyncExitStack() as stack:
-            pruner = None
-            if any(each.snapshots for each in points) or await self._restic.exists(self.incarnation, name):
-                pruner = await stack.enter_async_context(self._open_pruner(name, self.incarnation, before_s))
-            if expired:
-                # Older points may be the only ones that still restore.
-                check_objects(store, (newest or points[0]).objects, sizes)
-                if pruner is not None:
-                    await pruner.check_whole(newest or points[0])
-            writable = Manifests(self.open_folder(_POINTS), self.incarnation)
-            expired = {each.id: each for each in await writable.remove_unpinned(list(expired.values()))}
-            # A second listing shows what is really gone, and any point that a former leader has completed meanwhile.
-            remaining = await self._list_intact(name, self.incarnation, reread=False)
-            needed = _list_objects([*remaining, *(each for each in points if each.id not in expired)])
-            unused = [each for each in sizes if each not in needed and has_ended(each)]
-            await store.remove_many(unused)
-            await store.clear([], has_ended)
-            if pruner is not None:
-                await pruner.prune([each for each in points if each.id not in expired], has_ended, is_resumable)
-        return Pruned(list(expired), sum(sizes[each] for each in unused) + (pruner.freed_bytes if pruner else 0))
+    async def has_marked_damage(self, name: str) -> bool:
+        """Return whether a stack has packs or index files that backups must not rely on."""
+        return bool(await self._restic.open(self.incarnation, name, is_writable=False).list_sizes(MARKS))
 
-    async def _list_intact(self, name: str, incarnation: str, *, reread: bool = True) -> list[RecoveryPoint]:
-        """Nobody knows which data a damaged manifest needs, so no data may be deleted while there is one."""
-        listing = await self._open_manifests(incarnation).read_all(name, reread=reread)
-        if listing.problems:
-            raise RepositoryDamaged(f"{listing.problems[0]}; no data of {name} is deleted until that object is removed")
+    async def list_all_points(self, name: str | None = None) -> list[RecoveryPoint]:
+        """Return this incarnation's points of one stack or all, for deciding which images, WAL or states may go.
+
+        Raises RepositoryDamaged if a manifest is damaged, and ObjectLost if one is absent.
+        """
+        absent = list[tuple[str, str]]()
+        for stack in [name] if name else await self._list_stacks(self.incarnation):
+            found = await self._open_stack(stack, self.incarnation).take_inventory(with_snapshots=False)
+            require_intact(stack, found.listing)
+            for key, orphan in found.list_orphans(math.inf).items():
+                # A running backup writes this object only just before its manifest.
+                if key in found.listing.pinned or any(each.endswith(".contents") for each in orphan.objects):
+                    absent.append((stack, key))
+        if (listing := await self.list_points(name, self.incarnation)).problems:
+            raise RepositoryDamaged(listing.problems[0])
+        for stack, key in absent:
+            if key not in listing.ids:
+                advice = f"put it back, or run `hivemind backup rm {stack} {key}`"
+                raise ObjectLost(f"the manifest of recovery point {key} is missing: {advice}")
         return listing.points
 
 
@@ -570,10 +602,6 @@ def _pack_dump(output: Iterable[bytes]) -> Iterator[bytes]:
     for piece in output:
         yield packer.pack(piece, is_last=False)
     yield packer.pack(b"", is_last=True)
-
-
-def _list_objects(points: Iterable[RecoveryPoint]) -> set[str]:
-    return {name for point in points for name in point.objects}
 
 
 def _unpack_contents(pieces: Iterator[bytes], most_bytes: int) -> bytes:

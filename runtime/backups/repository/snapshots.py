@@ -45,10 +45,7 @@ class ResticStores:
         cache = self._cache / stack if self._cache is not None and is_cached else None
         return ResticStore(self._location, self._key, path, self._check if is_writable else None, cache)
 
-    async def exists(self, incarnation: str, stack: str) -> bool:
-        return stack in await self._list_stacks(incarnation)
-
-    async def _list_stacks(self, incarnation: str) -> list[str]:
+    async def list_stacks(self, incarnation: str) -> list[str]:
         return await SealedStore(self._location, self._key, [CLUSTERS, incarnation, _RESTIC]).list_folders()
 
     def _open_keys(self) -> SealedStore:
@@ -79,5 +76,5 @@ class ResticStores:
         checksum = (await key_file.read_key_file(self._location)).checksum
         await self._open_keys().put(_PASSKEY, msgspec.json.encode(_StoredPasskey(checksum, passkey)))
         for incarnation in await SealedStore(self._location, self._key, [CLUSTERS]).list_folders():
-            stores = [self.open(incarnation, each, is_writable=True) for each in await self._list_stacks(incarnation)]
+            stores = [self.open(incarnation, each, is_writable=True) for each in await self.list_stacks(incarnation)]
             await run_each(lambda store: store.replace_keys(passkey), stores)

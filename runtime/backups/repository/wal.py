@@ -6,6 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterable
 
 from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
+from runtime.backups.repository.errors import ObjectLost
 from runtime.backups.repository.names import name_base
 from runtime.backups.repository.repository import Repository
 from runtime.volumes.backups.names import BackupName
@@ -33,6 +34,11 @@ def select_bases(snapshots: Iterable[tuple[RecoveryPoint, VolumeEntry]]) -> list
 
 async def remove_stack_wal(repository: Repository, stack: str) -> None:
     """Delete this incarnation's WAL of a stack that has neither apps nor recovery points. Raises StoreError."""
+    try:
+        await repository.list_all_points(stack)
+    except ObjectLost:
+        # The WAL goes when a person deletes the point whose manifest is absent.
+        return
     for volume in await repository.open_folder(WAL, stack).list_folders():
         folder = repository.open_folder(WAL, stack, volume)
         await folder.remove_many(list(await folder.list_sizes()))

@@ -14,6 +14,7 @@ project     turns a compose project into blobs
 backup      stores volumes and dumps
 reading     reads a snapshot in order, as entries, a tar or a dump
 restoring   writes a snapshot to a directory, and resumes that
+losses      finds the snapshots that have lost blobs
 pruning     deletes what no recovery point needs
 
 No lock or clock protects the data, because a former leader can resume its prune at any time. Instead, each side writes

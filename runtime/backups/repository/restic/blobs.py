@@ -91,7 +91,9 @@ class Blobs(Catalog):
         if name in self.damaged:
             return
         self.damaged[name] = self.store.describe(folder, name)
-        log.warning("backup_object_damaged", object=self.damaged[name])
+        log.warning(
+            "backup_object_damaged", object=self.damaged[name], reason=self.store.read_errors.get(name, "corrupt")
+        )
         if folder == DATA:
             self.index.packs[name].is_marked = True
         if self.store.is_writable:
@@ -229,7 +231,7 @@ class Blobs(Catalog):
         builders[True] = PackBuilder(self.store.key, "tree", full.append)
         readable = {each.key: each for each in places if each.exists}.values()
         has_copied = False
-        for batch in _split_batches(sorted(readable, key=_find_position)):
+        for batch in split_batches(readable):
             found = await self.read(batch, is_sealed=True)
             for place, sealed in (found[each.key] for each in batch if each.key in found):
                 builders[place.key.endswith(b"t")].add(place.blob_id, sealed, place.size)
@@ -251,9 +253,10 @@ class Blobs(Catalog):
         return survey
 
 
-def _split_batches(places: Iterable[Place]) -> Iterator[list[Place]]:
+def split_batches(places: Iterable[Place]) -> Iterator[list[Place]]:
+    """Yield the places in stored order, in batches that fit into memory."""
     batch, size = list[Place](), 0
-    for place in places:
+    for place in sorted(places, key=_find_position):
         batch.append(place)
         if (size := size + place.length) >= BATCH_BYTES:
             yield batch

@@ -92,7 +92,7 @@ class Catalog(ABC):
     def _add_index(self, name: str, sealed: bytes) -> list[Pack]:
         check_id(name, [sealed])
         file = self.store.key.open_json(sealed, IndexFile)
-        return [self.index.add(each, file.run) for each in file.packs]
+        return [self.index.add(each, file.run) for each in file.complete or file.packs]
 
     async def read_header(self, name: str, size: int) -> PackList:
         """Also raises Corrupt."""

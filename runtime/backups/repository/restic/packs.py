@@ -42,10 +42,16 @@ class PackList(Struct, frozen=True):
 
 
 class IndexFile(Struct, frozen=True, omit_defaults=True):
-    """`run` is the point id of the backup that uploaded the packs. restic ignores it."""
+    """An index file. restic reads only `packs`.
+
+    Attributes:
+        run: the point id of the backup that uploaded the packs.
+        complete: all blobs, if `packs` omits those of a damaged pack that have another copy.
+    """
 
     packs: list[PackList]
     run: str = ""
+    complete: list[PackList] = []
 
 
 class NewPack(Struct, frozen=True):

@@ -1,23 +1,19 @@
-"""Deletes the snapshots and packs that no recovery point needs. The package's docstring says why that is safe."""
+"""Deletes the packs that no snapshot or recovery point needs. The package's docstring says why that is safe."""
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from contextlib import suppress
 
-import structlog
-
 from consensus.model.recovery_point import RecoveryPoint
 from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.restic.blobs import Blobs
 from runtime.backups.repository.restic.crypto import Corrupt
 from runtime.backups.repository.restic.index import Pack, Survey, run_blocking
-from runtime.backups.repository.restic.packs import PACK_BYTES
+from runtime.backups.repository.restic.packs import PACK_BYTES, IndexFile, PackList, make_key
 from runtime.backups.repository.restic.store import DATA, INDEX, MARKS, SNAPSHOTS, run_each
-from runtime.volumes.backups.retries import StoreUnavailable
-from runtime.volumes.backups.store import StoreError
-
-log = structlog.get_logger()
+from runtime.volumes.backups.retries import tolerate_refusal
+from runtime.volumes.backups.store import ObjectMissing, StoreError
 
 MAX_SMALL_PACKS = 20
 """Each backup adds small packs, and each costs a restore a request."""
@@ -29,15 +25,24 @@ _REPACKED_AT_ONCE = 64
 class Pruner:
     """One prune of a stack's restic repository. Methods raise StoreError.
 
+    Attributes:
+        blocker: the damage that hides which blobs are needed, so that no pack may be deleted; "" if there is none.
+        is_whole: whether `prune` has found all needed blobs in usable packs.
+
     Args:
         list_points: lists the stack's recovery points anew, and raises if any manifest is damaged.
         run: a point id for the packs that have lost their index file, so that `is_resumable` can spare them.
     """
 
     def __init__(self, blobs: Blobs, list_points: Callable[[], Awaitable[list[RecoveryPoint]]], run: str) -> None:
-        self.freed_bytes = 0
+        self.freed_bytes, self.blocker, self.is_whole = 0, "", False
+        self._is_held: Callable[[str], bool] = lambda _run: False
         self._kept: Sequence[RecoveryPoint] = ()
         self._blobs, self._store, self._list_points, self._run = blobs, blobs.store, list_points, run
+
+    @property
+    def pack_sizes(self) -> dict[str, int]:
+        return self._blobs.pack_sizes
 
     async def check_whole(self, point: RecoveryPoint) -> None:
         """Raise RepositoryDamaged if a point lacks data, as far as listings and marks show.
@@ -46,29 +51,34 @@ class Pruner:
         """
         await self._adopt()
         await self._require(_list_trees([point]))
+        if self.blocker:
+            raise RepositoryDamaged(self.blocker)
         if not (survey := await self._blobs.secure("")).is_safe:
             what = self._store.describe(DATA, survey.endangered[0].pack.id) if survey.endangered else self._store
             raise RepositoryDamaged(f"recovery point {point.id} needs missing or damaged data in {what}")
 
     async def prune(
-        self, kept: Sequence[RecoveryPoint], has_ended: Callable[[str], bool], is_resumable: Callable[[str], bool]
+        self,
+        kept: Sequence[RecoveryPoint],
+        is_released: Callable[[str], bool],
+        is_resumable: Callable[[str], bool],
+        is_held: Callable[[str], bool],
     ) -> None:
-        """Delete what neither `kept` nor a listed point needs.
+        """Delete what neither `kept`, a listed point nor a snapshot needs, and replace damaged packs.
 
         Args:
-            has_ended: whether the backup with a point id can no longer succeed.
-            is_resumable: whether its unused uploads stay.
+            is_released: whether the unused packs of the backup with a point id may go. Repacked ones have "".
+            is_resumable: whether they stay for the next attempt.
+            is_held: whether its packs must stay as they are, even if they are damaged.
         """
-        self._kept = kept
-        if problem := await self._store.explain_lock(exclusive_only=False):
-            raise StoreError(problem)
+        self._kept, self._is_held = kept, is_held
         await self._store.clear()
-        await self._remove_snapshots(has_ended)
         await self._require_all()
         await self._adopt()
         survey = await run_blocking(self._blobs.index.survey)
-        packs = [each for each in self._blobs.index.list_packs() if each.is_sound]
-        packs = [each for each in packs if not each.run or each.run == self._run or has_ended(each.run)]
+        self.is_whole = survey.is_safe and not self.blocker
+        packs = [each for each in self._blobs.index.list_packs() if each.is_sound and not self.blocker]
+        packs = [each for each in packs if is_released(each.run) and not is_held(each.run)]
         spared = {each for each in packs if each.run and is_resumable(each.run)}
         # The remains of failed backups may be what has filled the target.
         remains = sum(each.size_bytes for each in spared if not survey.weights[each])
@@ -79,31 +89,47 @@ class Pruner:
         wasteful = _choose_repacked([each for each in packs if survey.weights[each]], survey)
         for start in range(0, len(wasteful), _REPACKED_AT_ONCE):
             await self._repack(wasteful[start : start + _REPACKED_AT_ONCE])
+        with tolerate_refusal(str(self._store)):
+            await self._hide_damaged_copies()
 
     async def _adopt(self) -> None:
-        try:
+        # On a full target, the prune must go on. A pack without an index file never counts as a copy.
+        with tolerate_refusal(str(self._store)):
             await self._blobs.adopt(self._run)
-        except StoreUnavailable:
-            raise
-        except StoreError as error:
-            # On a full target, the prune must go on. A pack without an index file never counts as a copy.
-            log.info("backup_pack_not_indexed", reason=str(error))
 
-    async def _remove_snapshots(self, has_ended: Callable[[str], bool]) -> None:
-        names = await self._store.list_sizes(SNAPSHOTS)
-        points = await self._list_points()
-        needed, unused = _list_snapshots([*self._kept, *points]), list[str]()
+    async def _hide_damaged_copies(self) -> None:
+        """Remove the blobs that have a good copy from restic's index of each damaged pack that has to stay.
 
-        async def judge(name: str) -> None:
-            snapshot = await self._store.read_snapshot(name)
-            if snapshot is None or (snapshot.run and has_ended(snapshot.run)):
-                unused.append(name)
+        `restic restore` tries only one copy of a data blob, so it could otherwise fail for intact points too.
+        """
+        blobs, store = self._blobs, self._store
+        damaged = {each.id: each for each in blobs.index.list_packs() if not each.is_sound and not each.is_tree}
 
-        await run_each(judge, [name for name in names if name not in needed])
-        await self._store.remove_many(SNAPSHOTS, sorted(unused))
-        self.freed_bytes += sum(names[each] for each in unused)
-        # Another prune may have deleted one just as its manifest was written.
-        await self._store.provide_snapshots(points, names)
+        def narrow(listed: PackList) -> PackList:
+            if listed.id not in damaged:
+                return listed
+            copies = ((each, blobs.index.locate(make_key(each.type, each.id))) for each in listed.blobs)
+            return PackList(listed.id, [each for each, places in copies if not any(p.pack.is_usable for p in places)])
+
+        async def rewrite(name: str) -> None:
+            try:
+                file = await run_blocking(store.key.open_json, await store.read(INDEX, name, 0, sizes[name]), IndexFile)
+            except ObjectMissing:
+                return
+            except Corrupt:
+                await blobs.note_damage(INDEX, name)
+                return
+            complete = file.complete or file.packs
+            narrowed = [left for listed in complete if (left := await run_blocking(narrow, listed)).blobs]
+            if narrowed != file.packs:
+                # If a missing pack returns, backups must not rely on blobs that restic cannot find.
+                await run_each(store.mark, {each.id for each in complete if each.id in damaged} - blobs.marks)
+                await store.add(INDEX, await run_blocking(store.key.seal_json, IndexFile(narrowed, file.run, complete)))
+                await store.remove_many(INDEX, [name])
+
+        if names := {name for each in damaged.values() for name in each.index_files}:
+            sizes = await store.list_sizes(INDEX)
+            await run_each(rewrite, sorted(names & sizes.keys()), 2)
 
     async def _require_all(self) -> None:
         """Add what the present snapshots and manifests need, and then refresh the index."""
@@ -115,7 +141,7 @@ class Pruner:
             if (snapshot := await self._store.read_snapshot(name)) is not None:
                 trees[snapshot.tree] = f"restic snapshot {name[:8]}"
             elif name in await self._store.list_sizes(SNAPSHOTS):
-                raise RepositoryDamaged(f"{self._store.describe(SNAPSHOTS, name)} cannot be read")
+                self._block(f"restic snapshot {name[:8]} cannot be read")
 
         await run_each(add, [name for name in names if name not in known])
         await self._blobs.refresh()
@@ -126,9 +152,10 @@ class Pruner:
             try:
                 await run_blocking(self._blobs.require_tree, tree)
             except Corrupt:
-                raise RepositoryDamaged(
-                    f"a directory in {owner} is damaged; no data in {self._store} is deleted until that is removed"
-                ) from None
+                self._block(f"a directory in {owner} is damaged")
+
+    def _block(self, damage: str) -> None:
+        self.blocker = f"{damage}; no data in {self._store} is deleted until it is readable, or `backup rm` deletes it"
 
     async def _repack(self, packs: Collection[Pack]) -> None:
         """The copies come first, so that an interruption or a full target leaves no needed blob in a marked pack."""
@@ -158,7 +185,8 @@ class Pruner:
         if problem := await store.explain_lock(exclusive_only=False):
             raise StoreError(problem)
         kept = {each.pack.id for each in survey.endangered}
-        if survey.unknown:
+        kept.update(each.id for each in blobs.index.list_packs() if self.blocker or self._is_held(each.run))
+        if survey.unknown or self.blocker or self._is_held(""):
             # A pack that no index describes may still hold the missing blobs.
             kept |= blobs.pack_sizes.keys() - blobs.index.packs.keys()
         gone = {each.id for each in blobs.index.list_packs() if each.stored_bytes is None}

@@ -110,7 +110,10 @@ def _report_loss(blobs: Blobs) -> RepositoryDamaged:
 def _list_causes(blobs: Blobs) -> str:
     wrong = [each for each in blobs.index.list_packs() if each.stored_bytes != each.size_bytes and each.index_files]
     wrong = [each for each in wrong if each.id not in blobs.damaged]
-    causes = [f"{path} is damaged" for path in blobs.damaged.values()]
+    causes = [
+        f"{path} is unreadable ({error})" if (error := blobs.store.read_errors.get(name)) else f"{path} is damaged"
+        for name, path in blobs.damaged.items()
+    ]
     causes += [f"{blobs.store.describe(DATA, each.id)} is missing or truncated" for each in wrong]
     if not causes:
         return f"objects in {blobs.store} are missing"

@@ -24,6 +24,7 @@ from runtime.backups.repository.repository import Repository
 from runtime.volumes.archive import read_archive
 from runtime.volumes.backups import increment_format
 from runtime.volumes.backups.directory_store import DirectoryStore
+from runtime.volumes.backups.retries import StoreUnavailable
 from runtime.volumes.backups.store import StoreError
 from tests.support.repositories import PASSPHRASE, back_up
 
@@ -157,7 +158,7 @@ async def test_every_interruption_of_a_backup_and_a_prune(repository, root, tmp_
     def step():
         nonlocal left
         if (left := left - 1) == 0:
-            raise StoreError("interrupted")
+            raise StoreUnavailable("interrupted")
 
     async def write_or_fail(store, name, pieces):
         step()
@@ -173,9 +174,9 @@ async def test_every_interruption_of_a_backup_and_a_prune(repository, root, tmp_
     for steps in itertools.count(1):
         shutil.rmtree(tmp_path / "repository")
         shutil.copytree(tmp_path / "before", tmp_path / "repository")
-        left = steps
+        left, run = steps, make_point_id(2 * DAY_S, str(steps))
         try:
-            await back_up(repository, "shop", {"data": root}, at_s=2 * DAY_S)
+            await back_up(repository, "shop", {"data": root}, at_s=2 * DAY_S, point_id=run)
             await repository.prune("shop", ONE, before_s=3 * DAY_S)
             break
         except StoreError:
@@ -183,7 +184,7 @@ async def test_every_interruption_of_a_backup_and_a_prune(repository, root, tmp_
         points = (await repository.list_points()).points
         for point in points:
             assert await restore(repository, point) == (old if point.at_s == DAY_S else read_tree(root))
-        await repository.prune("shop", ONE, before_s=3 * DAY_S)
+        await repository.prune("shop", ONE, before_s=3 * DAY_S, failed=[run])
         assert len(list_objects(repository)) == 1 + len(points[0].objects)
     assert steps > 7
 

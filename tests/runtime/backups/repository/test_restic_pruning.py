@@ -16,10 +16,11 @@ import pytest
 import trio
 import trio.testing
 
-from consensus.model.recovery_point import PointRetention
+from consensus.model.recovery_point import PointRetention, make_point_id, parse_id_time
 from runtime.backups.repository.errors import RepositoryDamaged
+from runtime.backups.repository.expiry import RESUMABLE_S
 from runtime.backups.repository.manifests import Manifests
-from runtime.backups.repository.repository import RESUMABLE_S, Repository
+from runtime.backups.repository.repository import Repository
 from runtime.backups.repository.restic import packs, pruning
 from runtime.volumes.backups import directory_store, increment_format
 from runtime.volumes.backups.directory_store import DirectoryStore
@@ -39,6 +40,7 @@ class Site:
 
     def __init__(self, repository, home):
         self.repository, self.home, self.expected = repository, home, {}
+        self.runs = []
         self.target, self.folder = home / "repository", home / "repository/clusters/first/restic/shop"
         for version, numbers in (("old", (0, 1, 2, 3)), ("new", (0, 4, 5, 6))):
             (home / version).mkdir()
@@ -50,10 +52,13 @@ class Site:
 
     async def back_up(self, version, day):
         self.expected[day * DAY_S] = describe_tree(self.home / version)
-        return await back_up(self.open(), "shop", {"data": self.home / version}, at_s=day * DAY_S)
+        self.runs.append(run := make_point_id(day * DAY_S, str(len(self.runs))))
+        return await back_up(self.open(), "shop", {"data": self.home / version}, at_s=day * DAY_S, point_id=run)
 
     async def prune(self, day, keep=ONE, **options):
-        await self.open().prune("shop", keep, before_s=day * DAY_S, **options)
+        """The latest backups count as failed unless they have a manifest, as after a change of the leader."""
+        failed = {parse_id_time(run): run for run in self.runs[1:]}.values()
+        await self.open().prune("shop", keep, before_s=day * DAY_S, failed=failed, **options)
 
     def save(self, name):
         shutil.copytree(self.target, self.home / "saved" / name, copy_function=os.link)

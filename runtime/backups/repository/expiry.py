@@ -1,0 +1,224 @@
+"""Deletes a stack's expired recovery points, and then the data that tombstones release. See `inventory`."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
+
+from msgspec import Struct
+
+from consensus.model.recovery_point import PointRetention, RecoveryPoint, list_expired, make_point_id, parse_id_time
+from runtime.backups.repository.errors import PointPinned, RepositoryDamaged
+from runtime.backups.repository.files import check_objects
+from runtime.backups.repository.inventory import (
+    EXPIRED,
+    FAILED,
+    Inventory,
+    Orphan,
+    StackFolders,
+    began_before,
+    list_objects,
+    parse_run,
+)
+from runtime.backups.repository.last_check import LastCheck, is_due
+from runtime.backups.repository.manifests import PointListing
+from runtime.backups.repository.restic.blobs import open_blobs
+from runtime.backups.repository.restic.pruning import Pruner
+from runtime.backups.repository.restic.store import SNAPSHOTS
+from runtime.volumes.backups.retries import tolerate_refusal
+from runtime.volumes.backups.store import StoreError
+
+RESUMABLE_S = 7 * 86400.0
+"""How long the uploads of failed backups are kept for the next attempt."""
+_BLOCKS = ".blocks"
+_OLD_FORMAT = (_BLOCKS, ".index", ".dump")
+
+
+class Pruned(Struct, frozen=True):
+    """The result of a prune: the IDs of the deleted `points`, and a `warning` if damage prevents deleting packs."""
+
+    points: list[str]
+    freed_bytes: int
+    warning: str = ""
+
+
+def require_intact(stack: str, listing: PointListing) -> list[RecoveryPoint]:
+    """Return the points, or raise RepositoryDamaged: a damaged manifest may need any of the stack's data."""
+    for point_id, problem in sorted(listing.damaged.items()):
+        raise RepositoryDamaged(
+            f"{problem}; no data of {stack} is deleted until that object is restored, or `hivemind backup rm {stack}"
+            f" {point_id}` deletes its recovery point, which restic may still be able to read"
+        )
+    return listing.points
+
+
+async def _list_intact(folders: StackFolders, *, reread: bool = False) -> list[RecoveryPoint]:
+    return require_intact(folders.name, await folders.manifests.read_all(folders.name, reread=reread))
+
+
+@asynccontextmanager
+async def open_pruner(folders: StackFolders, at_s: float) -> AsyncIterator[Pruner]:
+    """Load the index of a stack's restic repository for a prune. Raises StoreError."""
+    async with open_blobs(folders.restic, folders.scratch) as blobs:
+        blobs.uses_cached_trees = True
+        yield Pruner(blobs, partial(_list_intact, folders), make_point_id(at_s, ""))
+
+
+def _name_tombstones(points: Sequence[RecoveryPoint]) -> set[str]:
+    shared = (name for point in points for name in point.objects if parse_run(name) != point.id)
+    return {name + EXPIRED for name in (*(each.id for each in points), *shared)}
+
+
+async def expire_points(folders: StackFolders, points: Sequence[RecoveryPoint]) -> list[RecoveryPoint]:
+    """Delete the manifests and snapshots of the unpinned ones among `points`, and return those. Raises StoreError."""
+    if not points:
+        return []
+    await folders.write_tombstones(_name_tombstones(points))
+    expired = await folders.manifests.remove_unpinned(points)
+    await folders.data.remove_many([each.id + EXPIRED for each in points if each not in expired])
+    # Only the manifest says to which point a damaged snapshot belongs.
+    if not await folders.restic.explain_lock(exclusive_only=False):
+        await folders.restic.remove_many(SNAPSHOTS, sorted(name for each in expired for name in each.snapshots))
+    return expired
+
+
+async def expire_unlisted(folders: StackFolders, key: str) -> None:
+    """Release an orphan, or a point with a damaged manifest, at a person's request. Raises PointPinned."""
+    found = await folders.take_inventory(reread=True)
+    if key in found.listing.pinned:
+        raise PointPinned(folders.name, key)
+    if (orphan := found.list_orphans(math.inf).get(key)) is None and key not in found.listing.damaged:
+        raise StoreError(f"{key} of stack {folders.name} has changed meanwhile: try again")
+    # A foreign snapshot has no point ID, but its packs are freed only after a tombstone.
+    await folders.data.touch((parse_run(key) or make_point_id(0, key)) + EXPIRED)
+    await folders.manifests.remove_damaged(f"{folders.name}.{key}")
+    await folders.restic.remove_many(SNAPSHOTS, [] if orphan is None else orphan.snapshots)
+
+
+class StackPrune:
+    """One prune of a stack. Methods raise StoreError. The arguments are those of `Repository.prune`."""
+
+    def __init__(self, folders: StackFolders, last: LastCheck, before_s: float, *, resumes: bool) -> None:
+        self._folders, self._last, self._before_s, self._resumes = folders, last, before_s, resumes
+        self._points: list[RecoveryPoint] = []
+        self._completed: set[str] = set()
+        self._newest: RecoveryPoint | None = None
+        self._pruner: Pruner | None = None
+        self._resources = AsyncExitStack()
+
+    async def run(self, keep: PointRetention, protect: Collection[str], failed: Collection[str]) -> Pruned:
+        folders = self._folders
+        async with self._resources:
+            needs_repair = await self._last.detect_changes(folders.restic)
+            expired = await self._expire(keep, protect)
+            found = await folders.take_inventory()
+            # This listing also has any point that a former leader has completed meanwhile.
+            found.listing = await folders.manifests.read_all(folders.name)
+            require_intact(folders.name, found.listing)
+            # A full store may have refused the tombstones.
+            found.tombstones |= _name_tombstones(expired) | {run + FAILED for run in failed}
+            self._last.deferred |= _name_tombstones(expired)
+            self._completed = found.listing.ids | {each.removesuffix(EXPIRED) for each in found.tombstones}
+            orphans, released = found.list_orphans(self._before_s), set(filter(self._has_ended, found.list_released()))
+            freed_bytes, pending = await self._remove_objects(found, released, orphans.values())
+            freed_bytes += await self._remove_snapshots(found, released)
+            effective = {each for each in found.tombstones if each.rpartition(".")[0] in released}
+            pending |= await self._remove_packs(effective, orphans, needs_repair=needs_repair)
+            overridden = {run + kind for run in found.listing.ids for kind in (EXPIRED, FAILED)} & found.tombstones
+            await folders.data.remove_many(sorted(overridden | (effective - pending)))
+        if self._pruner is None:
+            return Pruned([each.id for each in expired], freed_bytes)
+        return Pruned([each.id for each in expired], freed_bytes + self._pruner.freed_bytes, self._pruner.blocker)
+
+    def _has_ended(self, name: str) -> bool:
+        return name in self._completed or parse_run(name) in self._completed or began_before(name, self._before_s)
+
+    def _is_resumable(self, run: str) -> bool:
+        since_s = max(self._before_s - RESUMABLE_S, parse_id_time(self._newest.id) if self._newest else 0.0)
+        return self._resumes and run not in self._completed and parse_id_time(run) >= since_s
+
+    async def _open_pruner(self) -> Pruner:
+        if self._pruner is None:
+            self._pruner = await self._resources.enter_async_context(open_pruner(self._folders, self._before_s))
+        return self._pruner
+
+    async def _expire(self, keep: PointRetention, protect: Collection[str]) -> list[RecoveryPoint]:
+        folders, last = self._folders, self._last
+        listing = await folders.manifests.read_all(folders.name)
+        if any(each.id not in protect for each in list_expired(listing.points, keep)):
+            # A cached manifest that has since been damaged must not displace an intact one.
+            listing = await folders.manifests.read_all(folders.name, reread=True)
+        points = require_intact(folders.name, listing)
+        self._newest = next((each for each in points if each.complete), None)
+        if due := [each for each in list_expired(points, keep) if each.id not in {*protect, *listing.pinned}]:
+            # Older points may be the only ones that still restore.
+            newest = self._newest or points[0]
+            check_objects(folders.data, newest.objects, await folders.data.list_sizes())
+            if newest.snapshots and (newest.id not in last.whole or is_due(last.collected_s, self._before_s, points)):
+                await (await self._open_pruner()).check_whole(newest)
+        expired = await expire_points(folders, due)
+        self._points = [each for each in points if each not in expired]
+        return expired
+
+    async def _remove_objects(
+        self, found: Inventory, released: set[str], orphans: Iterable[Orphan]
+    ) -> tuple[int, set[str]]:
+        """Delete from the data folder. Returns the freed bytes, and the tombstones that are still needed."""
+        decided = released | found.listing.ids
+        unneeded = found.objects.keys() - list_objects([*self._points, *found.listing.points])
+        unused = {name for name in unneeded if name in released or parse_run(name) in decided}
+        # In the old format, an orphan may use the blocks of any other backup.
+        held = {name for name in unused if name.endswith(_BLOCKS)} if any(not o.snapshots for o in orphans) else set()
+        await self._folders.data.remove_many(sorted(unused - held))
+        await self._folders.data.clear([], self._has_ended)
+        await self._folders.write_tombstones((pending := {name + EXPIRED for name in held}) - found.tombstones)
+        return sum(found.objects[name] for name in unused - held), pending
+
+    async def _remove_snapshots(self, found: Inventory, released: set[str]) -> int:
+        """Delete the released snapshots, write lost ones again, and return the freed bytes."""
+        store, listed = self._folders.restic, found.listing.ids
+        if problem := await store.explain_lock(exclusive_only=False):
+            raise StoreError(problem)
+        unused = [name for name, each in found.strays.items() if each and each.run in released and not each.original]
+        await store.remove_many(SNAPSHOTS, sorted(unused))
+        with tolerate_refusal(str(store)):
+            await store.provide_snapshots([each for each in self._points if each.id in listed], found.snapshots)
+        return sum(found.snapshots[name] for name in unused)
+
+    async def _remove_packs(self, tombstones: set[str], orphans: dict[str, Orphan], *, needs_repair: bool) -> set[str]:
+        """Delete and repair packs if there is a reason to. Returns the tombstones that are still needed."""
+        last, now_s = self._last, self._before_s
+        failed = {parse_run(each) for each in tombstones if each.endswith(FAILED)}
+        expired = {each for each in tombstones if each.endswith(EXPIRED)}
+        if not needs_repair:
+            if not tombstones or not last.packs:
+                return set()
+            if tombstones <= last.deferred and not is_due(last.collected_s, now_s, self._points):
+                return tombstones
+
+        def is_released(run: str) -> bool:
+            if run == make_point_id(now_s, ""):
+                # This prune has indexed the pack, whose backup was interrupted.
+                return bool(tombstones)
+            # An expired point may have been the last user of any earlier pack.
+            return run in failed or (bool(expired) and (not run or self._has_ended(run)))
+
+        pruner = await self._open_pruner()
+        await pruner.prune(self._points, is_released, self._is_resumable, _hold_for(orphans))
+        last.record_walk(now_s, (each.id for each in self._points if pruner.is_whole), pruner.pack_sizes)
+        # One tombstone is enough for a later prune to delete the packs that had to stay.
+        last.collected_s, last.deferred = now_s, set(sorted(expired)[-1:] if orphans or pruner.blocker else ())
+        return last.deferred | {run + FAILED for run in failed if self._is_resumable(run)}
+
+
+def _hold_for(orphans: dict[str, Orphan]) -> Callable[[str], bool]:
+    """Return a test of whether orphans may need the packs of a backup, since their snapshots may be absent too."""
+    runs = {
+        key: orphan
+        for key, orphan in orphans.items()
+        if parse_run(key) and (orphan.snapshots or not any(name.endswith(_OLD_FORMAT) for name in orphan.objects))
+    }
+    holds_all, newest = any(not each.snapshots for each in runs.values()), max(runs, default=None)
+    return lambda run: holds_all or (newest is not None and parse_id_time(run or newest) <= parse_id_time(newest))

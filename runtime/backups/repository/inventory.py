@@ -1,0 +1,128 @@
+"""Lists the objects of one stack in one incarnation, and accounts for those that no manifest names.
+
+A missing manifest proves nothing: it may have been lost, or not copied yet. So the decision to delete is stored, as an
+empty *tombstone* in the stack's data folder. It is written before the manifest is deleted, and deleted after the data.
+
+    POINT.expired     retention or a person has expired this recovery point
+    POINT.failed      the cluster has recorded this backup as failed
+    OBJECT.expired    an expired point has used this `.blocks` object of an earlier backup
+
+A manifest or a pin overrides a tombstone. Data with neither a manifest nor a tombstone is an *orphan*, which only a
+person deletes.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from consensus.model.recovery_point import POINT_ID, RecoveryPoint, parse_id_time
+from runtime.backups.repository.manifests import Manifests, PointListing
+from runtime.backups.repository.restic.store import SNAPSHOTS, ResticStore, Snapshot, run_each
+from runtime.backups.repository.sealed_store import SealedStore
+from runtime.volumes.backups.retries import tolerate_refusal
+
+EXPIRED, FAILED = ".expired", ".failed"
+_SHORT_ID_LENGTH = 8
+"""As `restic snapshots` prints IDs."""
+
+
+def parse_run(name: str) -> str:
+    """Return the point ID with which an object's name begins, or ""."""
+    return match[0] if (match := re.match(POINT_ID, name)) else ""
+
+
+def began_before(run: str, before_s: float) -> bool:
+    """Return whether a backup began before a time. IDs have whole seconds, so that very second does not count."""
+    return parse_id_time(run) + 1 <= before_s
+
+
+@dataclass
+class Orphan:
+    """The names of an orphan's objects in the data folder, and of its restic snapshots."""
+
+    objects: list[str] = field(default_factory=list)
+    snapshots: list[str] = field(default_factory=list)
+
+
+@dataclass
+class Inventory:
+    """The listed objects of a stack.
+
+    Attributes:
+        objects, snapshots: the sizes of the data folder's objects, without tombstones, and of the restic snapshots.
+        strays: the snapshots that no manifest names; None for a damaged one.
+    """
+
+    listing: PointListing
+    objects: dict[str, int]
+    tombstones: set[str]
+    snapshots: dict[str, int] = field(default_factory=dict)
+    strays: dict[str, Snapshot | None] = field(default_factory=dict)
+
+    def list_released(self) -> set[str]:
+        """Return the point IDs and object names whose tombstones are in effect."""
+        return {each.rpartition(".")[0] for each in self.tombstones} - self.listing.ids - self.listing.pinned
+
+    def list_orphans(self, before_s: float) -> dict[str, Orphan]:
+        """Return the orphans by point ID, except for backups that began after `before_s` and may still run.
+
+        A snapshot that is damaged, or that a person has made or changed with restic, has its short ID as the key.
+        """
+        listed, pinned, needed = self.listing.ids, self.listing.pinned, list_objects(self.listing.points)
+        explained = listed | self.list_released()
+        orphans = defaultdict(Orphan, {run: Orphan() for run in pinned - listed})
+        for name in sorted(self.objects.keys() - needed - explained):
+            if (run := parse_run(name)) and run not in explained:
+                orphans[run].objects.append(name)
+        for name, snapshot in sorted(self.strays.items()):
+            if snapshot is None or not snapshot.run or (snapshot.original and snapshot.run not in listed):
+                orphans[name[:_SHORT_ID_LENGTH]].snapshots.append(name)
+            elif snapshot.run not in explained:
+                orphans[snapshot.run].snapshots.append(name)
+        return {
+            key: orphan
+            for key, orphan in sorted(orphans.items())
+            if key in pinned or not parse_run(key) or began_before(key, before_s)
+        }
+
+
+@dataclass(frozen=True)
+class StackFolders:
+    """The stores of one stack in one incarnation. Methods raise StoreError."""
+
+    name: str
+    manifests: Manifests
+    data: SealedStore
+    restic: ResticStore
+    scratch: Path | None
+
+    async def take_inventory(self, *, reread: bool = False, with_snapshots: bool = True) -> Inventory:
+        """List manifests, tombstones and snapshots. In this order, a concurrent prune produces no false orphans."""
+        listing, sizes = await self.manifests.read_all(self.name, reread=reread), await self.data.list_sizes()
+        tombstones = {name for name in sizes if name.endswith((EXPIRED, FAILED)) and parse_run(name)}
+        found = Inventory(listing, {name: size for name, size in sizes.items() if name not in tombstones}, tombstones)
+
+        async def read_stray(name: str) -> None:
+            snapshot = await self.restic.read_snapshot(name)
+            if snapshot is not None or name in await self.restic.list_sizes(SNAPSHOTS):
+                found.strays[name] = snapshot
+
+        if with_snapshots:
+            found.snapshots = await self.restic.list_sizes(SNAPSHOTS)
+            named = {name for point in listing.points for name in point.snapshots}
+            await run_each(read_stray, sorted(found.snapshots.keys() - named))
+        return found
+
+    async def write_tombstones(self, names: Iterable[str]) -> None:
+        """Write tombstones if the store accepts them. A full store must still be pruned."""
+        with tolerate_refusal(self.data.describe("")):
+            await run_each(self.data.touch, sorted(names))
+
+
+def list_objects(points: Iterable[RecoveryPoint]) -> set[str]:
+    """Return the objects that these points need in their stack's data folder."""
+    return {name for point in points for name in point.objects}

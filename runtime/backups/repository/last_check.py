@@ -1,0 +1,59 @@
+"""Remembers the last walk over all trees of a stack, so that a large stack needs only one a day."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+
+from consensus.model.recovery_point import RecoveryPoint
+from runtime.backups.repository.restic.store import DATA, INDEX, MARKS, ResticStore
+
+SMALL_COST = 10_000
+"""The number of files up to which a walk is cheap enough for every backup."""
+_POINT_COST = 500
+_INTERVAL_S = 22 * 3600.0
+"""Less than a day, so that every daily backup qualifies, even across a daylight saving change."""
+
+
+def is_due(last_s: float, now_s: float, points: Iterable[RecoveryPoint]) -> bool:
+    """Return whether to repeat work whose cost grows with the number of points."""
+    return abs(now_s - last_s) >= _INTERVAL_S or is_small(points)
+
+
+def is_small(points: Iterable[RecoveryPoint]) -> bool:
+    """Return whether walking these points is cheap. Each MiB counts as a file."""
+    costs = (_POINT_COST + (each.size_bytes >> 20) + sum(v.data.files for v in each.volumes) for each in points)
+    return sum(costs) <= SMALL_COST
+
+
+@dataclass
+class LastCheck:
+    """In-memory results for one stack. Losing them only causes more checks.
+
+    Attributes:
+        walked_s, whole, packs: when the trees were walked, the IDs of the points that had all their blobs, and the
+            size of each pack. A new point is added to `whole`, since its backup has checked the same.
+        read_s: when the snapshots and records were read and found intact.
+        collected_s, deferred: when unused packs were deleted, and the tombstones that wait for the next time.
+    """
+
+    walked_s: float = -math.inf
+    whole: set[str] = field(default_factory=set)
+    packs: dict[str, int] = field(default_factory=dict)
+    read_s: float = -math.inf
+    collected_s: float = -math.inf
+    deferred: set[str] = field(default_factory=set)
+
+    def record_walk(self, at_s: float, whole: Iterable[str], packs: dict[str, int]) -> None:
+        self.walked_s, self.whole, self.packs = at_s, set(whole), dict(packs)
+
+    async def detect_changes(self, store: ResticStore) -> bool:
+        """Return whether the listings suggest damage, and if so, forget the last walk. Raises StoreError."""
+        indexes, marks, packs = [await store.list_sizes(folder) for folder in (INDEX, MARKS, DATA)]
+        # Each pack has its own index file.
+        has_changed = bool(marks) or len(indexes) != len(packs) or not self.packs.items() <= packs.items()
+        self.packs = packs
+        if has_changed:
+            self.whole = set()
+        return has_changed

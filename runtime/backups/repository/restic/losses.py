@@ -1,0 +1,62 @@
+"""Finds the snapshots that have lost blobs, and the packs that held those."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+import trio
+
+from runtime.backups.repository.restic.blobs import Blobs, split_batches
+from runtime.backups.repository.restic.crypto import Corrupt
+from runtime.backups.repository.restic.index import run_blocking
+from runtime.backups.repository.restic.packs import make_key
+from runtime.backups.repository.restic.store import DATA
+
+
+async def map_losses(blobs: Blobs, roots: Collection[str]) -> dict[str, frozenset[str]]:
+    """Return the locations of the missing or damaged packs that each root tree needs. Raises StoreError."""
+    are_trees_intact = True
+    for root in roots:
+        try:
+            await run_blocking(blobs.require_tree, root)
+        except Corrupt:
+            are_trees_intact = False
+    survey = await run_blocking(blobs.index.survey)
+    if are_trees_intact and survey.is_safe:
+        return {}
+    # A marked pack may be mostly intact, or readable again.
+    readable = set[bytes]()
+    for batch in split_batches(each for each in survey.endangered if each.exists and not each.pack.is_sound):
+        readable.update(await blobs.read(batch, is_sealed=True))
+    return await run_blocking(_attribute, blobs, roots, readable)
+
+
+def _attribute(blobs: Blobs, roots: Collection[str], readable: set[bytes]) -> dict[str, frozenset[str]]:
+    """Visit each tree once, in post-order. Directories may be nested too deeply for recursion."""
+
+    def name_packs(key: bytes) -> set[str]:
+        # If the index file is lost too, the name of the pack is unknown.
+        return {blobs.store.describe(DATA, each.pack.id) for each in blobs.locate(key)} or {f"{blobs.store}/{DATA}"}
+
+    def read(tree: str) -> tuple[set[str], list[str]]:
+        lost, children = set[str](), list[str]()
+        try:
+            for node in blobs.read_tree(tree):
+                children += [node.subtree] if node.subtree else []
+                for key in (make_key("data", each) for each in node.content or ()):
+                    if key not in readable and not any(each.pack.is_sound for each in blobs.locate(key)):
+                        lost |= name_packs(key)
+        except Corrupt:
+            lost |= name_packs(make_key("tree", tree))
+        return lost, children
+
+    done, opened, waiting = dict[str, frozenset[str]](), dict[str, tuple[set[str], list[str]]](), list(roots)
+    while waiting:
+        trio.from_thread.check_cancelled()
+        if (tree := waiting.pop()) in opened:
+            lost, children = opened.pop(tree)
+            done[tree] = frozenset(lost.union(*(done[each] for each in children)))
+        elif tree not in done:
+            opened[tree] = read(tree)
+            waiting += [tree, *opened[tree][1]]
+    return {root: done[root] for root in roots}

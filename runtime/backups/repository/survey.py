@@ -1,0 +1,100 @@
+"""Finds the damaged recovery points and the orphans of a stack, without downloading intact file data."""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from collections.abc import Sequence
+
+from consensus.model.recovery_point import RecoveryPoint
+from runtime.backups.repository.errors import RepositoryDamaged
+from runtime.backups.repository.findings import Findings
+from runtime.backups.repository.image_blobs import ImageBlobs
+from runtime.backups.repository.inventory import Inventory, StackFolders
+from runtime.backups.repository.last_check import LastCheck, is_due
+from runtime.backups.repository.restic.blobs import open_blobs
+from runtime.backups.repository.restic.losses import map_losses
+from runtime.backups.repository.restic.store import SNAPSHOTS, run_each
+from runtime.volumes.backups.retries import tolerate_refusal
+
+
+class StackSurvey:
+    """One survey of a stack. Methods raise StoreError."""
+
+    def __init__(self, folders: StackFolders, images: ImageBlobs, last: LastCheck, before_s: float) -> None:
+        self._folders, self._images, self._last, self._before_s = folders, images, last, before_s
+        self._damaged: dict[str, set[str]] = defaultdict(set)
+
+    async def run(self, *, rereads: bool) -> Findings:
+        """Return the findings. With `rereads`, also download each point's manifest, records and snapshot files."""
+        folders, damaged = self._folders, self._damaged
+        found = await folders.take_inventory(reread=rereads)
+        points = found.listing.points
+        if rereads:
+            await run_each(self._read_records, points)
+            await self._repair_snapshots(points)
+            self._last.read_s = -math.inf if damaged else self._before_s
+        for point_id in found.listing.damaged:
+            damaged[point_id].add(folders.manifests.describe(f"{folders.name}.{point_id}"))
+        digests = sorted({digest for point in points for digest in point.image_blobs})
+        lost_blobs = {digest: await self._images.list_damaged(digest) for digest in digests}
+        for point in points:
+            wrong = (name for name, size in point.objects.items() if found.objects.get(name) != size)
+            damaged[point.id].update(map(folders.data.describe, wrong))
+            # An incomplete point may name images that were never stored.
+            damaged[point.id].update(*(lost_blobs[each] for each in point.image_blobs if point.complete))
+        await self._check_trees([each for each in points if each.snapshots])
+        # A point that was deleted meanwhile is not damaged, and one that was completed is no orphan.
+        listed = (await folders.manifests.read_all(folders.name)).ids
+        return Findings(
+            checked=frozenset(found.listing.ids & listed),
+            damaged={key: tuple(sorted(names)) for key, names in sorted(damaged.items()) if names and key in listed},
+            orphans={key: names for key, names in self._describe_orphans(found).items() if key not in listed},
+        )
+
+    def _describe_orphans(self, found: Inventory) -> dict[str, tuple[str, ...]]:
+        data, restic = self._folders.data, self._folders.restic
+        return {
+            key: (*(restic.describe(SNAPSHOTS, name) for name in each.snapshots), *map(data.describe, each.objects))
+            for key, each in found.list_orphans(self._before_s).items()
+        }
+
+    async def _read_records(self, point: RecoveryPoint) -> None:
+        for record in filter(None, (point.contents, *(each.sync_base for each in point.volumes))):
+            try:
+                async with self._folders.data.read(record.name) as pieces:
+                    async for _ in pieces:
+                        pass
+            except RepositoryDamaged:
+                self._damaged[point.id].add(self._folders.data.describe(record.name))
+
+    async def _repair_snapshots(self, points: Sequence[RecoveryPoint]) -> None:
+        """Write damaged snapshot files again from their manifests. Only restic needs them."""
+        folders, store = self._folders, self._folders.restic
+
+        async def repair(point: RecoveryPoint) -> None:
+            intact = [name for name in point.snapshots if await store.read_snapshot(name) is not None]
+            if len(intact) < len(point.snapshots) and point.id in (await folders.manifests.read_all(folders.name)).ids:
+                with tolerate_refusal(str(store)):
+                    await store.provide_snapshots([point], intact)
+
+        await run_each(repair, points)
+
+    async def _check_trees(self, points: Sequence[RecoveryPoint]) -> None:
+        last, store = self._last, self._folders.restic
+        if not points:
+            return
+        if not is_due(last.walked_s, self._before_s, points):
+            await last.detect_changes(store)
+            if last.whole.issuperset(each.id for each in points):
+                return
+        async with open_blobs(store, self._folders.scratch) as blobs:
+            blobs.uses_cached_trees = True
+            losses = await map_losses(blobs, {data.tree for each in points for data in each.snapshots.values()})
+            whole = []
+            for point in points:
+                if lost := {name for data in point.snapshots.values() for name in losses.get(data.tree, ())}:
+                    self._damaged[point.id] |= lost
+                else:
+                    whole.append(point.id)
+            last.record_walk(self._before_s, whole, blobs.pack_sizes)
