@@ -5,12 +5,17 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+import trio
+
 from api.deps import Deps
 from api.dispatch.call import Call
 from api.http.errors import Conflict
 from consensus.model.recovery_point import RepositoryAccess
+from consensus.queries.stack_backups import explain_suspension, get_stack_backup
+from runtime.backups.checks import CHECK_BACKUPS, REQUEST_WAIT_S
 from runtime.backups.opening import Repositories
 from runtime.backups.repository.repository import Repository
+from runtime.container_access import GatewayError
 from runtime.volumes.backups.retries import fail_fast
 from runtime.volumes.backups.store import StoreError
 
@@ -27,3 +32,23 @@ def use_repository(call: Call, access: RepositoryAccess | None = None) -> Iterat
             yield call.services.get_shared(_make_repositories).open(access)
     except StoreError as error:
         raise Conflict(str(error)) from error
+
+
+async def check_backups(call: Call, stacks: list[str]) -> list[str]:
+    """Have the leader check the recovery points of stacks. Returns a warning unless `call.state` has all results."""
+    stacks = [each for each in stacks if get_stack_backup(call.state, each).last is not None]
+    problem = (explain_suspension(call.state) or await _request_check(call, stacks)) if stacks else ""
+    return [f"the backup status has the last known results, because {problem}"] if problem else []
+
+
+async def _request_check(call: Call, stacks: list[str]) -> str:
+    if (leader := call.deps.cluster.leader_id) is None:
+        return "the cluster has no leader"
+    try:
+        progress = await call.deps.nodes.call(leader, CHECK_BACKUPS, stacks)
+    except GatewayError as error:
+        return f"the leader is unreachable or not upgraded yet: {error}"
+    with trio.move_on_after(REQUEST_WAIT_S):
+        await call.deps.replica.watch.wait_until(lambda: call.deps.replica.index >= progress.index)
+        return progress.problem
+    return "this node is behind the leader"

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from api.containers.each_node import ask_nodes
 from api.dispatch.call import Call, refuse_problems
-from api.dispatch.repositories import use_repository
+from api.dispatch.repositories import check_backups, use_repository
 from api.http.errors import Conflict, InvalidRequest, NotFound
 from api.http.responses import Message, Response
 from api.resources.route import Route
@@ -131,7 +131,10 @@ async def init_backups(call: Call) -> Response:
     )
     warnings += await _probe_nodes(call, access)
     await call.propose(replace(command, access=access, repository_id=repository.id))
-    if known is not None and known.repository_id != repository.id:
+    if known is not None and known.repository_id == repository.id:
+        # The location may be an outdated copy.
+        warnings += await check_backups(call, sorted(call.state.stack_backups))
+    elif known is not None:
         place = describe_target(known.access.target)
         warnings.append(f"the earlier recovery points stay in {place}; `hivemind backup restore --from` reads them")
     if known is not None and known.exposed_to:

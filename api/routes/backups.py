@@ -5,14 +5,13 @@ from __future__ import annotations
 import re
 import sys
 from collections.abc import Iterable, Iterator
-from contextlib import aclosing
 
 import trio
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from api.dispatch.call import Call, refuse_problems
-from api.dispatch.repositories import use_repository
+from api.dispatch.repositories import check_backups, use_repository
 from api.http.errors import Conflict, InvalidRequest, NotFound, translate_refusal
 from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response
@@ -39,14 +38,12 @@ from consensus.store import lookups
 from consensus.store.state import State
 from consensus.store.tables import list_keys
 from runtime.backups.capture.services import PROGRESS, Progress, Step
-from runtime.backups.presence import check_presence
 from runtime.backups.repository.errors import PointPinned
 from runtime.backups.repository.repository import Repository, Unlisted
 from runtime.backups.repository.wal import remove_stack_wal
 from runtime.volumes.results import VolumeError
 
-_CHECK = Parameter("check", Kind.BOOLEAN, "look for each last good backup in the repository now")
-_CHECK_S = 5.0
+_CHECK = Parameter("check", Kind.BOOLEAN, "check the recovery points again first, waiting up to 5 seconds")
 
 
 class BackupRunBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -115,31 +112,8 @@ async def _measure_progress(call: Call, stacks: list[str]) -> dict[str, Progress
     return sums
 
 
-async def _check_repository(call: Call, stacks: list[str]) -> State:
-    """Return the state with what the repository has now. The leader records that only every few minutes."""
-    expected, problems = stack_backups.map_expected_points(call.state, stacks), dict[str, str]()
-    if not expected:
-        return call.state
-    reason = "it did not respond in time"
-    try:
-        # The indexes of large stacks may take longer. Then only their manifests were checked.
-        with trio.move_on_after(_CHECK_S), use_repository(call) as repository:
-            async with aclosing(check_presence(repository, expected, with_data=True)) as results:
-                async for stack, problem in results:
-                    problems[stack] = problem
-    except Conflict as error:
-        reason = error.message
-    if not problems:
-        call.warnings.append(f"these are the last known results, because the repository cannot be checked: {reason}")
-    state = call.state
-    rows = state.stack_backups
-    for stack in problems.keys() & rows.keys():
-        rows = rows.set(stack, stack_backups.apply_presence(rows[stack], expected[stack], problems[stack]))
-    return replace(state, stack_backups=rows)
-
-
-def _view(call: Call, state: State, stack: str, progress: Progress | None) -> StackBackupItem:
-    item = view_stack_backup(state, stack, call.now_s)
+def _view(call: Call, stack: str, progress: Progress | None) -> StackBackupItem:
+    item = view_stack_backup(call.state, stack, call.now_s)
     return item if progress is None else replace(item, done_bytes=progress.done_bytes, total_bytes=progress.total_bytes)
 
 
@@ -148,15 +122,17 @@ async def list_stack_backups(call: Call) -> Response:
     running = list(filter(call.reach.holds, call.state.find(lookups.RUNNING_BACKUPS, True)))
     progress = await _measure_progress(call, running)
     stacks = list_own_stacks(call)
-    state = await _check_repository(call, stacks) if call.query.boolean(_CHECK.name) else call.state
-    return await call.paginate(stacks, lambda stack: _view(call, state, stack, progress.get(stack)))
+    if call.query.boolean(_CHECK.name):
+        name = call.query.text("name")
+        call.warnings += await check_backups(call, [each for each in stacks if each == name] or stacks)
+    return await call.paginate(stacks, lambda stack: _view(call, stack, progress.get(stack)))
 
 
 async def get_backup_status(call: Call) -> Response:
     """Get the backup status and settings of a stack."""
     stack = _require_stack(call)
     progress = await _measure_progress(call, [stack])
-    return Response(_view(call, call.state, stack, progress.get(stack)))
+    return Response(_view(call, stack, progress.get(stack)))
 
 
 async def set_backup_settings(call: Call) -> Response:
@@ -225,7 +201,7 @@ async def list_recovery_points(call: Call) -> Response:
             points += [each for each in listing.points if call.reach.everywhere or has_same_owner(call.state, each)]
             call.warnings += listing.problems
             pinned |= listing.pinned
-    return await call.paginate(points, lambda point: view_point(point, pinned))
+    return await call.paginate(points, lambda point: view_point(call.state, point, pinned))
 
 
 async def pin_recovery_point(call: Call) -> Response:

@@ -6,7 +6,7 @@ import math
 from collections.abc import Collection, Iterable, Mapping
 from typing import Literal
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from api.views.backup import S3Body, describe_target, hide_secret_key
 from api.views.container import time_or_none
@@ -15,7 +15,8 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.backup import DirectoryTarget
 from consensus.model.backup_policy import OFF, BackupPolicy, PointResult, StackBackup, StackBackupSettings
 from consensus.model.recovery_point import Consistency, PointRetention, RecoveryPoint
-from consensus.queries import stack_backups
+from consensus.queries import backup_checks, stack_backups
+from consensus.queries.backup_checks import CheckStatus
 from consensus.queries.verify_budget import plan_downloads
 from consensus.store.state import State
 
@@ -81,6 +82,20 @@ class StackBackupResult(Struct, frozen=True, kw_only=True):
     uncovered: list[UnprotectedData] = []
 
 
+class RepositoryCheck(Struct, frozen=True, kw_only=True):
+    """The recorded result of looking for the objects of recovery points. Only a restore test reads their file data.
+
+    Attributes:
+        status: ``unchecked`` if there is no result, or if the last attempt has failed.
+        checked_at: when the last check was completed.
+        problems: what is damaged or has no manifest, and why there is no current result.
+    """
+
+    status: CheckStatus = "unchecked"
+    checked_at: str | None = None
+    problems: list[str] = []
+
+
 class StackBackupItem(Struct, frozen=True, kw_only=True):
     """The backups of a stack, or of the apps, jobs and volumes of another namespace.
 
@@ -92,6 +107,8 @@ class StackBackupItem(Struct, frozen=True, kw_only=True):
         consistency: the weakest method of that backup; null without volumes.
         uncovered: what the stack needs and `last_good_point` lacks.
         done_bytes: how much of `total_bytes` the running backup has read.
+        check: of all recovery points that this cluster has made of the stack.
+        orphaned_points: the IDs of the recovery points that have data but no manifest.
     """
 
     name: str
@@ -109,6 +126,8 @@ class StackBackupItem(Struct, frozen=True, kw_only=True):
     uncovered: list[UnprotectedData] = []
     done_bytes: int | None = None
     total_bytes: int | None = None
+    check: RepositoryCheck = field(default_factory=RepositoryCheck)
+    orphaned_points: list[str] = []
 
 
 class PointVolume(Struct, frozen=True):
@@ -130,6 +149,7 @@ class RecoveryPointItem(Struct, frozen=True, kw_only=True):
         bytes: the size of its data.
         added_bytes: what it has added to the repository.
         pinned: whether it is kept until it is unpinned.
+        check: whether the repository still has its objects, which `complete` does not say.
     """
 
     id: str
@@ -144,6 +164,7 @@ class RecoveryPointItem(Struct, frozen=True, kw_only=True):
     volumes: list[PointVolume]
     uncovered: list[UnprotectedData]
     pinned: bool = False
+    check: RepositoryCheck = field(default_factory=RepositoryCheck)
 
 
 def view_policy(state: State, policy: BackupPolicy, now_s: float, warnings: Iterable[str] = ()) -> BackupPolicyDetail:
@@ -188,7 +209,28 @@ def view_stack_backup(state: State, stack: str, now_s: float) -> StackBackupItem
         settings=row.settings,
         restore_test=view_restore_test(state, row, now_s),
         last=None if row.last is None else _view_result(row.last),
+        check=_view_check(state, row),
+        orphaned_points=list(row.check.report.orphans),
     )
+
+
+def _view_check(state: State, row: StackBackup) -> RepositoryCheck:
+    problems = (
+        backup_checks.describe_damage(row),
+        backup_checks.describe_orphans(row.stack, row.check.report),
+        backup_checks.explain_unchecked(state, row),
+    )
+    return RepositoryCheck(
+        status=backup_checks.get_stack_status(row),
+        checked_at=time_or_none(row.check.checked_at_s),
+        problems=list(filter(None, problems)),
+    )
+
+
+def _view_point_check(row: StackBackup, point: str) -> RepositoryCheck:
+    status, problem = backup_checks.get_point_status(row, point)
+    checked_at_s = row.check.checked_at_s if point in row.check.report.points else None
+    return RepositoryCheck(status=status, checked_at=time_or_none(checked_at_s), problems=[problem] if problem else [])
 
 
 def _describe_status(state: State, row: StackBackup, *, is_due: bool) -> tuple[_Status, str]:
@@ -225,7 +267,7 @@ def _view_result(result: PointResult) -> StackBackupResult:
     )
 
 
-def view_point(point: RecoveryPoint, pinned: Collection[str]) -> RecoveryPointItem:
+def view_point(state: State, point: RecoveryPoint, pinned: Collection[str]) -> RecoveryPointItem:
     return RecoveryPointItem(
         id=point.id,
         stack=point.name,
@@ -235,6 +277,7 @@ def view_point(point: RecoveryPoint, pinned: Collection[str]) -> RecoveryPointIt
         consistency=_find_weakest(each.consistency for each in point.volumes),
         complete=point.complete,
         pinned=point.id in pinned,
+        check=_view_point_check(stack_backups.get_stack_backup(state, point.name), point.id),
         bytes=point.size_bytes,
         added_bytes=point.added_bytes,
         volumes=[

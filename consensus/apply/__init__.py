@@ -256,6 +256,7 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.EndStackBackup: backup_policy.end,
     commands.ForgetRecoveryPoint: backup_policy.forget_point,
     commands.MarkRepositoryExposed: backup_policy.mark_exposed,
+    commands.RecordBackupCheck: backup_policy.record_check,
     commands.RecordPointPresence: backup_policy.record_presence,
     commands.ForgetStackBackup: backup_policy.forget_stack,
     commands.RecordStateUpload: backup_policy.record_upload,

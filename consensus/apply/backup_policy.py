@@ -9,16 +9,26 @@ from consensus.apply import alert
 from consensus.apply.draft import Draft
 from consensus.log.features import CORRECTED_TIMES, RECORDED_FAILURES
 from consensus.model.alert import AlertKind, Severity
-from consensus.model.backup_policy import POLICY_ID, BackupPolicy, PointResult, PointRun, StackBackup
+from consensus.model.backup_policy import (
+    POLICY_ID,
+    BackupCheck,
+    BackupPolicy,
+    CheckReport,
+    PointResult,
+    PointRun,
+    StackBackup,
+)
 from consensus.model.event import EventType
 from consensus.model.namespace import short
 from consensus.model.recovery_point import make_point_id
 from consensus.outcomes import AnyOutcome, Done, conflict, not_found
+from consensus.queries.backup_checks import describe_damage, describe_orphans
 from consensus.queries.stack_backups import (
     NO_POLICY,
     apply_presence,
     describe_loss,
     explain_suspension,
+    find_expected,
     get_stack_backup,
     is_covered,
     list_data_volumes,
@@ -26,12 +36,17 @@ from consensus.queries.stack_backups import (
 
 _FAILED = AlertKind.STACK_BACKUP_FAILED
 _KEPT_FAILURES = 20
+_REOPENED = "`hivemind backup init` has run since the last check"
 
 
 def set_policy(draft: Draft, command: commands.SetBackupPolicy) -> AnyOutcome:
     known = draft.state.backup_policy
     if known is not None and known.repository_id == command.repository_id:
         draft.put(replace(known, access=command.access, settings=command.settings))
+        # The location may be an outdated copy of the repository.
+        for _, row in sorted(draft.state.stack_backups.items()):
+            if row.last_check is not None:
+                draft.put(replace(row, last_check=replace(row.last_check, error=_REOPENED)))
     else:
         _forget_results(draft)
         draft.put(BackupPolicy(**asdict(command), created_at_s=draft.time_s))
@@ -66,12 +81,14 @@ def _forget_results(draft: Draft) -> None:
         )
         alert.resolve_kind(draft, AlertKind.RESTORE_TEST_FAILED, stack)
         alert.resolve_kind(draft, _FAILED, stack)
+        _update_check_alerts(draft, stack)
 
 
 def forget_cluster(draft: Draft) -> None:
     """Drop the work of the cluster from whose state a new one is restored."""
     for _, row in sorted(draft.state.stack_backups.items()):
-        draft.put(replace(row, running=None, is_requested=False))
+        draft.put(replace(row, running=None, is_requested=False, last_check=None))
+        _update_check_alerts(draft, row.stack)
 
 
 def set_settings(draft: Draft, command: commands.SetStackBackupSettings) -> AnyOutcome:
@@ -126,9 +143,11 @@ def end(draft: Draft, command: commands.EndStackBackup) -> AnyOutcome:
         draft.put(replace(row, running=None, last=result, last_good=result, failures=0, lost=None))
         _emit(draft, EventType.STACK_BACKUP_COMPLETED, stack, result.point, report.warning)
         alert.resolve_kind(draft, _FAILED, stack)
+        _store_check(draft, stack, command.check)
         return Done()
     draft.put(replace(row, running=None, last=result, failures=row.failures + 1))
     _emit(draft, EventType.STACK_BACKUP_FAILED, stack, result.point, report.error)
+    _store_check(draft, stack, command.check)
     if row.failures or not report.is_interrupted:
         message = f"the backup of stack {stack} failed: {report.error}. `hivemind backup run {stack}` tries again"
         alert.raise_kind(draft, _FAILED, stack, Severity.WARNING, f"stack-backup/{stack}", message)
@@ -138,20 +157,64 @@ def end(draft: Draft, command: commands.EndStackBackup) -> AnyOutcome:
 def forget_point(draft: Draft, command: commands.ForgetRecoveryPoint) -> AnyOutcome:
     row = get_stack_backup(draft.state, command.stack)
     if row.last_good is not None and row.last_good.point == command.point:
-        draft.put(replace(row, last_good=None))
+        draft.put(row := replace(row, last_good=None))
+    if (check := row.last_check) is not None:
+        report = CheckReport(
+            points=tuple(each for each in check.report.points if each != command.point),
+            damaged={each: reason for each, reason in check.report.damaged.items() if each != command.point},
+            orphans=tuple(each for each in check.report.orphans if each != command.point),
+        )
+        draft.put(replace(row, last_check=replace(check, report=report)))
+        _update_check_alerts(draft, row.stack)
     return Done()
 
 
 def record_presence(draft: Draft, command: commands.RecordPointPresence) -> AnyOutcome:
-    stack, known = command.stack, get_stack_backup(draft.state, command.stack)
-    if (row := apply_presence(known, command.point, command.problem)) == known:
-        return Done()
+    _store_presence(draft, command.stack, command.point, command.problem)
+    return Done()
+
+
+def _store_presence(draft: Draft, stack: str, point: str, problem: str) -> None:
+    known = get_stack_backup(draft.state, stack)
+    if (row := apply_presence(known, point, problem)) == known:
+        return
     draft.put(row)
     if row.lost is not None:
         alert.raise_kind(draft, _FAILED, stack, Severity.WARNING, f"stack-backup/{stack}", describe_loss(row))
     elif not row.failures:
         alert.resolve_kind(draft, _FAILED, stack)
+
+
+def record_check(draft: Draft, command: commands.RecordBackupCheck) -> AnyOutcome:
+    row = get_stack_backup(draft.state, command.stack)
+    if row.last is None or row.next_number != command.next_number:
+        return conflict(f"the backups of stack {row.stack} have changed during the check")
+    if command.report is None:
+        draft.put(replace(row, last_check=replace(row.check, error=command.error)))
+    _store_check(draft, row.stack, command.report)
     return Done()
+
+
+def _store_check(draft: Draft, stack: str, report: CheckReport | None) -> None:
+    """Store a new report, if any. The last good backup and the alerts change with it, so they never disagree."""
+    if report is not None:
+        row = get_stack_backup(draft.state, stack)
+        draft.put(replace(row, last_check=BackupCheck(report=report, checked_at_s=draft.time_s)))
+        if (good := find_expected(row)) is not None and good.point in report.points:
+            _store_presence(draft, stack, good.point, report.damaged.get(good.point, ""))
+    _update_check_alerts(draft, stack)
+
+
+def _update_check_alerts(draft: Draft, stack: str) -> None:
+    row = get_stack_backup(draft.state, stack)
+    for kind, message in (
+        (AlertKind.BACKUP_DAMAGED, describe_damage(row)),
+        (AlertKind.BACKUP_ORPHANED, describe_orphans(stack, row.check.report)),
+    ):
+        if message:
+            alert.raise_kind(draft, kind, stack, Severity.WARNING, f"stack-backup/{stack}", message)
+        else:
+            alert.resolve_kind(draft, kind, stack)
 
 
 def forget_stack(draft: Draft, command: commands.ForgetStackBackup) -> AnyOutcome:
@@ -159,6 +222,7 @@ def forget_stack(draft: Draft, command: commands.ForgetStackBackup) -> AnyOutcom
         alert.resolve_kind(draft, _FAILED, command.stack)
         alert.resolve_kind(draft, AlertKind.RESTORE_TEST_FAILED, command.stack)
         draft.delete(StackBackup, command.stack)
+        _update_check_alerts(draft, command.stack)
     return Done()
 
 

@@ -104,6 +104,7 @@ from consensus.commands.backup_policy import (
     ForgetRecoveryPoint,
     ForgetStackBackup,
     MarkRepositoryExposed,
+    RecordBackupCheck,
     RecordPointPresence,
     RecordStateUpload,
     RequestStackBackups,
@@ -477,6 +478,7 @@ AnyCommand = (
     | ForgetRecoveryPoint
     | MarkRepositoryExposed
     | RecordPointPresence
+    | RecordBackupCheck
     | ForgetStackBackup
     | RecordStateUpload
     | CreateNetworkPolicy

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from consensus.commands.base import Command
-from consensus.model.backup_policy import PointReport, PolicySettings, StackBackupSettings
+from consensus.model.backup_policy import CheckReport, PointReport, PolicySettings, StackBackupSettings
 from consensus.model.ownership import Person
 from consensus.model.recovery_point import RepositoryAccess
 
@@ -51,9 +51,12 @@ class BeginStackBackup(Command, frozen=True):
 
 
 class EndStackBackup(Command, frozen=True):
+    """Records the result of a backup. `check` is what it has found in the repository, if it has looked."""
+
     stack: str
     point: str
     report: PointReport
+    check: CheckReport | None = None
 
 
 class ForgetRecoveryPoint(Command, frozen=True):
@@ -69,6 +72,18 @@ class RecordPointPresence(Command, frozen=True):
     stack: str
     point: str
     problem: str = ""
+
+
+class RecordBackupCheck(Command, frozen=True):
+    """Records a check of a stack's recovery points, or without a `report` the `error` that prevented it.
+
+    It is refused if backup `next_number` has begun meanwhile.
+    """
+
+    stack: str
+    next_number: int
+    report: CheckReport | None = None
+    error: str = ""
 
 
 class ForgetStackBackup(Command, frozen=True):

@@ -65,6 +65,7 @@ from consensus.commands.backup_policy import (
     ForgetRecoveryPoint,
     ForgetStackBackup,
     MarkRepositoryExposed,
+    RecordBackupCheck,
     RecordPointPresence,
     RecordStateUpload,
     RequestStackBackups,
@@ -424,6 +425,8 @@ STARTABLE_SUCCESSORS = 7
 """From this level on, no operation stops a serving replica whose successor could not start."""
 GUARDED_BACKUPS = 7
 """From this level on, a policy keeps all recent points, and restore tests that prove nothing raise an alert."""
+RECORDED_CHECKS = 8
+"""The state has the last check of each stack's recovery points, and alerts about its findings."""
 PROJECT_SNAPSHOTS = 8
 """Recovery points have a restic snapshot of their compose project, which an older leader would prune."""
 RECORDED_FAILURES = 8
@@ -628,6 +631,7 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     EndStackBackup: BACKUP_POLICY,
     ForgetRecoveryPoint: BACKUP_POLICY,
     MarkRepositoryExposed: GUARDED_BACKUPS,
+    RecordBackupCheck: RECORDED_CHECKS,
     RecordPointPresence: GUARDED_BACKUPS,
     ForgetStackBackup: BACKUP_POLICY,
     RecordStateUpload: BACKUP_POLICY,
@@ -667,6 +671,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (StackBackupSettings, "images"): RESTIC_FORMAT,
     (StackBackupSettings, "include"): SELECTED_FILES,
     (SetStackBackupSettings, "included_by"): SELECTED_FILES,
+    (EndStackBackup, "check"): RECORDED_CHECKS,
     (PointReport, "host_paths"): SELECTED_FILES,
     (ReportFetch, "has_kept"): SELECTED_FILES,
     **{(VolumeRestore, name): SELECTED_FILES for name in ("keeps", "has_kept")},
@@ -902,6 +907,8 @@ ALERT_KINDS_SINCE: Mapping[str, int] = {
     AlertKind.UNRESOLVED_SECRET: 6,
     AlertKind.DAEMON_RESTARTING: 6,
     AlertKind.STACK_BACKUP_FAILED: BACKUP_POLICY,
+    AlertKind.BACKUP_DAMAGED: RECORDED_CHECKS,
+    AlertKind.BACKUP_ORPHANED: RECORDED_CHECKS,
     AlertKind.OUT_OF_MEMORY: 6,
     AlertKind.RESTORE_TEST_FAILED: 6,
     AlertKind.TARGET_SHARED: 6,

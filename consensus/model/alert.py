@@ -79,6 +79,8 @@ class AlertKind(enum.StrEnum):
     DAEMON_RESTARTING = "daemon-restarting"
     RESTORE_TEST_FAILED = "restore-test-failed"
     STACK_BACKUP_FAILED = "stack-backup-failed"
+    BACKUP_DAMAGED = "backup-damaged"
+    BACKUP_ORPHANED = "backup-orphaned"
     OUT_OF_MEMORY = "out-of-memory"
     TARGET_SHARED = "target-shared"
     OPERATION_WAITS = "operation-waits"

@@ -21,6 +21,8 @@ TITLES: Mapping[AlertKind, str] = {
     AlertKind.PORT_CLOSED: "A published port is closed on {subject}",
     AlertKind.BACKUP_FAILED: "Backup of {resource} failed",
     AlertKind.RESTORE_TEST_FAILED: "Restore test of stack {subject} failed",
+    AlertKind.BACKUP_DAMAGED: "Stack {subject} has damaged recovery points",
+    AlertKind.BACKUP_ORPHANED: "Stack {subject} has backup data without a manifest",
     AlertKind.STACK_BACKUP_FAILED: "Backup of stack {subject} failed",
     AlertKind.OVERLAY_EXHAUSTED: "The overlay has run out of addresses",
     AlertKind.VULNERABLE_IMAGE: "Vulnerable image in {resource}",

@@ -191,6 +191,28 @@ class LostBackup(Struct, frozen=True):
     reason: str
 
 
+class CheckReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """What a check of a stack's recovery points has found in the repository.
+
+    Attributes:
+        points: the IDs of the checked points, including the damaged ones.
+        damaged: why a point cannot be restored completely, by its ID.
+        orphans: the IDs of the points that have data but no manifest, newest first.
+    """
+
+    points: tuple[str, ...] = ()
+    damaged: dict[str, str] = {}
+    orphans: tuple[str, ...] = ()
+
+
+class BackupCheck(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The last completed check of a stack. `error` says why its result is no longer confirmed, or is ""."""
+
+    report: CheckReport = CheckReport()
+    checked_at_s: float | None = None
+    error: str = ""
+
+
 class StackBackup(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The backups of one stack. A stack without a row has these defaults.
 
@@ -214,8 +236,13 @@ class StackBackup(Struct, frozen=True, kw_only=True, omit_defaults=True):
     tests: RestoreTests = RestoreTests()
     lost: LostBackup | None = None
     unstored: tuple[str, ...] = ()
+    last_check: BackupCheck | None = None
 
     @property
     def failed_points(self) -> set[str]:
         """The point IDs of the recorded failures. Below feature level 8, only the last one is known."""
         return {*self.unstored, *([self.last.point] if self.last and not self.last.report.is_stored else ())}
+
+    @property
+    def check(self) -> BackupCheck:
+        return self.last_check or BackupCheck()

@@ -79,5 +79,6 @@ protection.py       whether copies or backups protect the data of apps
 backup_images.py    the images that a recovery point needs or lacks, and how a restore does without one
 host_path_backups.py  which node holds an included host path, and whether backups may read it
 stack_backups.py    what the backup policy covers, when each stack is due, and which data has no backup
+backup_checks.py    the recorded check of recovery points, as the API and alerts describe it
 verify_budget.py    how much each scheduled restore test may download
 """

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 
 from msgspec.structs import replace
 
@@ -108,10 +108,6 @@ def find_last_point(state: State, volume: Volume) -> PointResult | None:
 def find_expected(row: StackBackup) -> PointResult | None:
     """Return the good backup that the repository should have."""
     return row.last_good if row.lost is None else row.lost.result
-
-
-def map_expected_points(state: State, stacks: Iterable[str]) -> dict[str, str]:
-    return {stack: good.point for stack in stacks if (good := find_expected(get_stack_backup(state, stack)))}
 
 
 def apply_presence(row: StackBackup, point: str, problem: str) -> StackBackup:

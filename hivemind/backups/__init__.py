@@ -1,6 +1,7 @@
 """The leader's side of the backup policy. Nodes read the volumes: see `runtime.backups.capture`.
 
 driver.py       starts due backups, and records their results
+checker.py      keeps the recorded checks of recovery points current between backups
 run.py          one backup: waits for deploys, has the volumes captured, writes the manifest, prunes
 consistency.py  captures a stack's volumes by the best method that works
 images.py       has nodes store a stack's registry images

@@ -11,8 +11,9 @@ import structlog
 import trio
 
 from consensus import clock
-from consensus.commands import BeginStackBackup, EndStackBackup, ForgetStackBackup
-from consensus.model.backup_policy import PointReport, PointRun
+from consensus.commands import BeginStackBackup, EndStackBackup, ForgetStackBackup, RecordBackupCheck
+from consensus.log.features import RECORDED_CHECKS
+from consensus.model.backup_policy import CheckReport, PointReport, PointRun
 from consensus.queries import stack_backups
 from consensus.queries.host_path_backups import plan_host_paths
 from consensus.queries.stack_backups import get_stack_backup
@@ -21,6 +22,7 @@ from consensus.replica.proposer import Proposer
 from hivemind.backups.run import RunDeps, StackRun
 from hivemind.orchestrator.leading import while_leading
 from hivemind.orchestrator.raft_view import RaftView
+from runtime.backups.checks import summarize
 from runtime.supervision.containment import contain, contained, explain
 from runtime.volumes.backups.retries import fail_fast
 
@@ -132,12 +134,19 @@ class _Term:
                 report = await self._make(stack, run, work)
                 log.info("stack_backup_ended", stack=stack, point=run.point, problem=report.error)
                 self._active[stack] = set()
-                await insist(self._proposer, EndStackBackup(stack, run.point, report))
+                await insist(self._proposer, EndStackBackup(stack, run.point, report, self._report_check(work)))
                 # The remains of failed backups may be what has filled the target.
                 with fail_fast():
                     if not report.is_stored and (warning := await work.prune()):
                         log.info("stack_backup_not_pruned", stack=stack, reason=warning)
+                if not report.is_stored and (check := self._report_check(work)) is not None:
+                    await insist(self._proposer, RecordBackupCheck(stack, run.number + 1, check))
         del self._active[stack]
+
+    def _report_check(self, work: StackRun) -> CheckReport | None:
+        if work.findings is None or self._fsm.state.feature_level < RECORDED_CHECKS:
+            return None
+        return summarize(work.findings)
 
     async def _make(self, stack: str, run: PointRun, work: StackRun) -> PointReport:
         """Stop if the cluster forgets the backup, as it does when the stack or the policy is deleted."""

@@ -7,6 +7,7 @@ from functools import partial
 
 import msgspec
 
+from hivemind.backups.checker import BackupChecker
 from hivemind.cluster.orchestrator_deps import LeaderRaft
 from hivemind.credentials.sealing import MemberKeys
 from hivemind.node.core import NodeCore
@@ -14,6 +15,7 @@ from hivemind.orchestrator.leading import while_leading
 from hivemind.recovery import portable_settings, progress
 from hivemind.recovery.lost_images import LostImages
 from hivemind.recovery.state_backups import StateBackups
+from runtime.backups.checks import CHECK_BACKUPS
 from runtime.backups.repository.repository import Repository
 from runtime.registry.content import Content
 from runtime.supervision.supervisor import Part
@@ -27,11 +29,14 @@ class RecoveryParts:
         settings = portable_settings.collect(core.config)
         self._backups = StateBackups(core.fsm, core.leader_proposer, open_repository, content, member_keys, settings)
         self._images = LostImages(core.node_id, core.fsm, core.leader_proposer, open_repository, content)
+        self._checker = BackupChecker(core.fsm, core.leader_proposer, open_repository)
+        core.nodes.serve(CHECK_BACKUPS, self._checker.request)
         core.channel.serve(progress.SERVICE, self._serve_progress)
 
     def list_parts(self) -> list[Part]:
         return [
             Part("state-backups", partial(while_leading, self._raft, self._backups.lead), outbound=True),
+            Part("backup-checks", partial(while_leading, self._raft, self._checker.lead), outbound=True),
             Part("lost-images", partial(while_leading, self._raft, self._images.lead)),
         ]
 

@@ -4,24 +4,20 @@ from __future__ import annotations
 
 import math
 from collections.abc import Awaitable, Callable, Mapping
-from contextlib import aclosing
 from functools import partial
 
 import structlog
 import trio
 
 from consensus import clock
-from consensus.commands import RecordPointPresence, RecordStateUpload
+from consensus.commands import RecordStateUpload
 from consensus.model.alert import AlertKind, Severity
 from consensus.model.backup_policy import StackBackup
 from consensus.queries.alerts import Problem, match_alert
 from consensus.queries.stack_backups import (
-    apply_presence,
     compute_due_s,
     explain_exposure,
-    get_stack_backup,
     is_covered,
-    map_expected_points,
 )
 from consensus.replica.attempts import insist, try_commands
 from consensus.replica.proposer import Proposer
@@ -33,7 +29,6 @@ from runtime.backups.clusters import saved_states
 from runtime.backups.clusters.incarnations import SAVE_INTERVAL_S, describe_duplicate
 from runtime.backups.clusters.saved_states import Incarnation, Lineage, SavedState
 from runtime.backups.images import prune_images, store_images
-from runtime.backups.presence import check_presence
 from runtime.backups.repository.image_blobs import ImageBlobs
 from runtime.backups.repository.repository import Repository
 from runtime.registry.collection import is_orphaned
@@ -46,7 +41,7 @@ log = structlog.get_logger()
 CHECK_S = 30.0
 """Changes are collected for this time, so that a busy cluster does not upload its state continuously."""
 WATCH_S = 300.0
-"""How often the repository is checked for another copy of this cluster, and for backups that have disappeared."""
+"""How often the repository is checked for another copy of this cluster, and for saved states that have disappeared."""
 _STATE, _IMAGES = "cluster.state", "cluster.images"
 _PRUNING = "cluster.retention"
 _RESUMED_FAILURES = 7 * 24
@@ -88,7 +83,7 @@ class StateBackups:
                     nursery.start_soon(keep_running, "images", self._keep_images)
                     nursery.start_soon(keep_running, "retention", self._keep_pruning)
                     nursery.start_soon(keep_running, "other clusters", self._watch_others)
-                    nursery.start_soon(keep_running, "presence", self._watch_presence)
+                    nursery.start_soon(keep_running, "saved states", self._watch_states)
                 await self._fsm.watch.wait_until(partial(self._has_other_access, access))
                 nursery.cancel_scope.cancel()
 
@@ -188,23 +183,16 @@ class StateBackups:
                 await self._set_alert(AlertKind.TARGET_SHARED, _STATE, problem)
             await trio.sleep(WATCH_S)
 
-    async def _watch_presence(self) -> None:
+    async def _watch_states(self) -> None:
         while True:
             await trio.sleep(WATCH_S)
             try:
-                await self._record_presence()
+                repository = self._open()
+                if not await saved_states.list_times_s(repository, repository.incarnation, exact=False):
+                    self._due_s = -math.inf
             except StoreError as error:
                 # The uploads raise the alert about an unreachable repository.
-                log.info("backups_not_checked", reason=str(error))
-
-    async def _record_presence(self) -> None:
-        repository, expected = self._open(), map_expected_points(self._fsm.state, self._fsm.state.stack_backups)
-        async with aclosing(check_presence(repository, expected)) as results:
-            async for stack, problem in results:
-                if apply_presence(row := get_stack_backup(self._fsm.state, stack), expected[stack], problem) != row:
-                    await insist(self._proposer, RecordPointPresence(stack, expected[stack], problem))
-        if not await saved_states.list_times_s(repository, repository.incarnation, exact=False):
-            self._due_s = -math.inf
+                log.info("saved_states_not_checked", reason=str(error))
 
     async def _list_others(self) -> list[Incarnation]:
         repository = self._open()

@@ -6,7 +6,7 @@ image_archives.py   converts between an engine's image archives and a repository
 repository/   the encrypted repository of recovery points
 clusters/     the clusters of a repository, and their saved states
 opening.py   opens repositories with the cluster's keys
-presence.py  whether a repository still has the points that the cluster remembers
+checks.py    checks a stack's recovery points for the recorded status
 capture/     captures this node's volumes for a recovery point
 host_paths/  opens and restores the host paths that stacks include
 restore/     restores volumes to this node

@@ -52,6 +52,7 @@ from hivemind.orchestrator.dry_run import explain_homeless
 from hivemind.orchestrator.restore_forecast import foresee_restore
 from runtime.addresses.services import ADDRESS_PROBE, ADDRESS_STATUS
 from runtime.adoption.survey import FIND_PROJECT
+from runtime.backups.checks import CHECK_BACKUPS
 from runtime.container_access import (
     ContainerGone,
     ContainerStats,
@@ -322,6 +323,7 @@ class FakeNodes:
             FORMER: lambda node, request: world.containers.former(node, **asdict(request)),
             READ_USAGE: lambda node, query: world.usage.read(node, query),
             READ_REQUESTS: lambda node, query: world.requests.read(node, query),
+            CHECK_BACKUPS: self._fail,
             READ_LOG: self._fail,
             POLL_ONCE: self._fail,
             FIND_PATHS: self._fail,

@@ -53,6 +53,7 @@ def test_backup_restore_and_undo(open_page, cluster, tmp_path):
     expect(main).to_contain_text("daily 14")
     click(page, "Back up now")
     expect(page.locator("tr.opens", has_text="store")).to_contain_text("succeeded")
+    expect(page.locator("tr.opens", has_text="store")).to_contain_text("passed last checked")
     assert faults(page) == []
 
     with cluster.client(1) as client:

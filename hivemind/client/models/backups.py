@@ -98,6 +98,20 @@ class StoredBackup(Struct, frozen=True, kw_only=True):
     warning: str | None = None
 
 
+class RepositoryCheck(Struct, frozen=True, kw_only=True):
+    """The recorded result of looking for the objects of recovery points. Only a restore test reads their file data.
+
+    Attributes:
+        status: ``unchecked`` if there is no result, or if the last attempt has failed.
+        checked_at: when the last check was completed.
+        problems: what is damaged or has no manifest, and why there is no current result.
+    """
+
+    status: str = ""
+    checked_at: datetime | None = None
+    problems: list[str] = field(default_factory=list)
+
+
 class RestoreTest(Struct, frozen=True, kw_only=True):
     """The current or last restore test of a stack.
 
@@ -152,6 +166,8 @@ class StackBackup(Struct, frozen=True, kw_only=True):
         consistency: the weakest method of that backup; null without volumes.
         uncovered: what the stack needs and `last_good_point` lacks.
         done_bytes: how much of `total_bytes` the running backup has read.
+        check: of all recovery points that this cluster has made of the stack.
+        orphaned_points: the IDs of the recovery points that have data but no manifest.
     """
 
     name: str
@@ -169,6 +185,8 @@ class StackBackup(Struct, frozen=True, kw_only=True):
     uncovered: list[UnprotectedData] = field(default_factory=list)
     done_bytes: int | None = None
     total_bytes: int | None = None
+    check: RepositoryCheck | None = None
+    orphaned_points: list[str] = field(default_factory=list)
 
 
 class RequestedBackups(Struct, frozen=True, kw_only=True):
@@ -202,6 +220,7 @@ class RecoveryPoint(Struct, frozen=True, kw_only=True):
         bytes: the size of its data.
         added_bytes: what it has added to the repository.
         pinned: whether it is kept until it is unpinned.
+        check: whether the repository still has its objects, which `complete` does not say.
     """
 
     id: str
@@ -216,3 +235,4 @@ class RecoveryPoint(Struct, frozen=True, kw_only=True):
     volumes: list[PointVolume]
     uncovered: list[UnprotectedData]
     pinned: bool = False
+    check: RepositoryCheck | None = None

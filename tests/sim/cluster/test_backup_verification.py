@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import random
-import shutil
 import time
 
 import pytest
@@ -14,11 +13,9 @@ from consensus.replica import snapshot
 from consensus.replica.restoring import restore_image
 from consensus.store.tables import TABLES
 from hivemind.recovery import lacks
-from hivemind.recovery.state_backups import WATCH_S
 from runtime.backups.repository.restic import packs
 from tests.consensus.making import CLUSTER
 from tests.sim.cluster import test_clones
-from tests.sim.cluster.test_backup_policy import Owner
 from tests.sim.cluster.test_clones import ROOMY
 from tests.support.waiting import wait_until
 
@@ -73,32 +70,6 @@ def test_scheduled_tests_stay_within_the_budget_and_reach_all_data(shop, monkeyp
     damage(pack := list_packs(shop)[2])
     wait_until(lambda: get_tests().last.status == "failed", 6 * 60, poll_s=2)
     assert pack.name in get_tests().last.message
-
-
-def test_the_status_shows_backups_that_have_left_the_repository(simulate, tmp_path):
-    owner = Owner(simulate(nodes=1), tmp_path)
-    owner.deploy("shop", uploads=1)
-    (owner.locate("uploads") / "logo").write_bytes(b"x" * 1000)
-    owner.init()
-    owner.run("backup", "set", "shop", "--schedule", "off")
-    (made,) = owner.read("backup", "run", "shop")
-    away = tmp_path / "away"
-    for pattern in ("hivemind-repository.json", "clusters", "*/*/points/shop.*", "*/*/restic/shop/data", "*/*/data"):
-        (path,) = owner.target.glob(pattern)
-        shutil.move(path, away)
-        status = owner.get_status("shop")
-        assert (status["status"], status["last_good_point"]) == ("failed", None), pattern
-        assert [each["name"] for each in status["unprotected"]] == ["uploads"]
-        shutil.move(away, path)
-        assert owner.get_status("shop")["last_good_point"] == made["point"]
-
-    # Nobody has to ask.
-    shutil.move(owner.target / "clusters", away)
-    wait_until(owner.list_alerts, WATCH_S + 60, poll_s=60)
-    wait_until(lambda: list(owner.target.glob("*/*/state/2*")), 60, poll_s=10)
-    assert "shop: no backup of uploads" in owner.run("status")
-    owner.run("backup", "run", "shop")
-    assert not owner.list_alerts()
 
 
 @pytest.mark.usefixtures("overlay")

@@ -205,7 +205,16 @@ def test_everything_returns_together_and_an_undo_reverses_it(open_shop):
 def test_a_restore_that_cannot_finish_leaves_the_stack_running(open_shop, tmp_path, monkeypatch):
     shop = open_shop()
     shop.release("old", web={"ports": ["18080:80/udp"]})
-    shop.back_up()
+    volume_packs, write_project = [], Repository.write_project
+
+    def note_packs(*arguments):
+        """Only restic needs the packs that the compose project adds."""
+        volume_packs[:] = shop.target.glob("*/*/restic/shop/data/*/*")
+        return write_project(*arguments)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Repository, "write_project", note_packs)
+        shop.back_up()
     shop.release("new")
     before = shop.describe()
 
@@ -215,7 +224,7 @@ def test_a_restore_that_cannot_finish_leaves_the_stack_running(open_shop, tmp_pa
     assert "no restore" in shop.run("backup", "undo", "shop", fails=True)
 
     objects = [each for each in shop.target.glob("*/*/data/shop/*") if each.is_file()]
-    objects += shop.target.glob("*/*/restic/shop/data/*/*")
+    objects += volume_packs
     assert len(objects) > 3
     for path in objects:
         intact = path.read_bytes()

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from hivemind.cli.commands.backups.status import describe_stack_gaps
+from hivemind.cli.commands.backups.status import CHECK_COLUMNS, describe_stack_gaps, flatten_check
 from hivemind.cli.commands.volumes.losses import add_yes_option, confirm
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.client.address import path_part
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 _SIZES = {"CONSISTENCY": "consistency", "SIZE": "size", "ADDED": "added"}
 _RESULTS = {"STACK": "stack", "STATUS": "status", "POINT": "point", **_SIZES}
-_POINTS = {"STACK": "stack", "POINT": "id", "CREATED": "created_at", "COMPLETE": "complete", **_SIZES}
+_POINTS = {"STACK": "stack", "POINT": "id", "CREATED": "created_at", "COMPLETE": "complete", **_SIZES, **CHECK_COLUMNS}
 
 
 def _show_sized(session: Session, rows: Sequence[Mapping[str, Any]], columns: dict[str, str]) -> None:
@@ -69,6 +69,9 @@ def list_points(session: Session, stack: str | None) -> None:
         return points, warnings
 
     points, warnings = session.ask(fetch)
+    if session.output == "table":
+        points = list(map(flatten_check, points))
+        warnings += (f"{each['stack']} {each['id']}: {text}" for each in points for text in each["problems"])
     has_several = len({each["cluster_id"] for each in points}) > 1
     columns = _POINTS | ({"PINNED": "pinned"} if any(each.get("pinned") for each in points) else {})
     _show_sized(session, points, columns | ({"CLUSTER": "cluster_id"} if has_several else {}))

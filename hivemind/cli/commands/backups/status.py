@@ -18,7 +18,8 @@ from hivemind.terminal.terminal_text import escape_controls
 if TYPE_CHECKING:
     from hivemind.client._async.requests import AsyncRequests
 
-_SUMMARY = {"STACK": "name", "BACKUP": "status", "LAST GOOD": "last_success_at"}
+CHECK_COLUMNS = {"CHECK": "check_status", "CHECKED": "checked_at"}
+_SUMMARY = {"STACK": "name", "BACKUP": "status", "LAST GOOD": "last_success_at", **CHECK_COLUMNS}
 _COLUMNS = {
     **_SUMMARY,
     "CONSISTENCY": "consistency",
@@ -65,11 +66,12 @@ def _describe_downloads(policy: Mapping[str, Any]) -> str:
 
 @click.command()
 @click.argument("stack", required=False)
+@click.option("--check", is_flag=True, help="Check the repository again first, waiting up to 5 seconds.")
 @pass_session
-def status(session: Session, stack: str | None) -> None:
-    """Show each stack's last successful backup that the repository has, and any data without a backup."""
+def status(session: Session, stack: str | None, check: bool) -> None:
+    """Show each stack's last good backup, the last check of its recovery points, and any data without a backup."""
     policy = session.ask(fetch_policy)
-    if not (stacks := _fetch_checked(session, stack)) and stack is not None:
+    if not (stacks := _fetch_stacks(session, stack, check=check)) and stack is not None:
         stacks = [session.ask(lambda client: client.get(f"/backups/stacks/{path_part(stack)}"))]
     if session.output != "table":
         show(session.output, {"policy": policy, "stacks": stacks})
@@ -79,6 +81,7 @@ def status(session: Session, stack: str | None) -> None:
     rows = list(map(_make_row, stacks))
     show("table", rows, _COLUMNS | ({"HOST PATHS": "included"} if any(each["included"] for each in rows) else {}))
     remarks = [f"{e['name']}: {e['message']}" for e in stacks if e["message"] and e["status"] != "unprotected"]
+    remarks += (f"{e['name']}: {text}" for e in rows for text in e["problems"])
     remarks += (f"{e['name']}: restore test: {text}" for e in stacks if (text := e["restore_test"]["message"]))
     if policy is not None and policy["state_error"]:
         remarks.append(f"the last upload of the cluster state failed: {policy['state_error']}")
@@ -86,13 +89,21 @@ def status(session: Session, stack: str | None) -> None:
         print_remark(escape_controls(remark))
 
 
-def _fetch_checked(session: Session, stack: str | None) -> list[dict[str, Any]]:
+def flatten_check(item: Mapping[str, Any]) -> dict[str, Any]:
+    """Add the fields for CHECK_COLUMNS, and `problems`, to a stack or recovery point. Older nodes report no check."""
+    check = item.get("check", {"status": "unchecked", "checked_at": None, "problems": []})
+    return {**item, "check_status": check["status"], "checked_at": check["checked_at"], "problems": check["problems"]}
+
+
+def _fetch_stacks(session: Session, stack: str | None, *, check: bool) -> list[dict[str, Any]]:
     def print_warnings(page: Mapping[str, Any]) -> None:
         for text in page.get("warnings", ()):
             warn(text)
 
     try:
-        rows = fetch_all_rows(session, "/backups/stacks", "stacks", look=print_warnings, check=True)
+        rows = fetch_all_rows(
+            session, "/backups/stacks", "stacks", look=print_warnings, name=stack, check=check or None
+        )
     except ApiError as error:
         if error.status != 400:
             raise
@@ -105,7 +116,7 @@ def _make_row(stack: Mapping[str, Any]) -> dict[str, Any]:
     test, excluded = stack["restore_test"], ", ".join(stack["settings"]["exclude"])
     included = ", ".join(stack["settings"].get("include", ()))
     return {
-        **stack,
+        **flatten_check(stack),
         "excluded": excluded,
         "included": included,
         "tested": test["status"],
@@ -121,9 +132,16 @@ def print_backup_summary(session: Session) -> None:
         if error.status not in (401, 403, 404):
             raise
         return
-    stacks = [_add_uncovered(each, lists_excluded=False) for each in stacks]
+    stacks = [_add_uncovered(flatten_check(each), lists_excluded=False) for each in stacks]
     stacks = [each for each in stacks if each["unprotected"] or each["status"] != "unprotected"]
-    stacks.sort(key=lambda each: (each["status"] != "failed", not each["unprotected"], each["last_success_at"] or ""))
+    stacks.sort(
+        key=lambda each: (
+            each["status"] != "failed",
+            not each["problems"],
+            not each["unprotected"],
+            each["last_success_at"] or "",
+        )
+    )
     if any(each["status"] != "unprotected" for each in stacks):
         show("table", stacks[:_MOST_STACKS], _SUMMARY)
     for remark in _describe_gaps(stacks[:_MOST_STACKS]):

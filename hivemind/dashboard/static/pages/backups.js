@@ -9,7 +9,7 @@ import { Loading, Problem, RunStatus } from "../parts/state.js";
 import { Table } from "../parts/table.js";
 import { Policy } from "./backups/policy.js";
 import { RestoreFrom } from "./backups/restores.js";
-import { LastTime, RunBackup, StackBackups, TestStatus, fetchPoints, listGaps } from "./backups/stack.js";
+import { CHECK, LastTime, RunBackup, StackBackups, TestStatus, fetchPoints, listGaps } from "./backups/stack.js";
 import { Schedules } from "./volumes/schedules.js";
 
 /** @type {import("../parts/table.js").Column[]} */
@@ -17,6 +17,7 @@ const COLUMNS = [
   { title: "Stack", value: (row) => row.name },
   { title: "Status", wraps: true, value: (row) => row.status, show: (row) => html`<${RunStatus} of=${row.status} why=${row.status === "unprotected" ? "" : row.message} />` },
   { title: "Last good backup", value: (row) => row.last_success_at, show: (row) => html`<${LastTime} at=${row.last_success_at} />` },
+  CHECK,
   { title: "Without a backup", wraps: true, value: (row) => listGaps(row).map((/** @type {any} */ data) => data.name).join(", ") },
   { title: "Restore test", value: (row) => row.restore_test.status, show: (row) => html`<${TestStatus} test=${row.restore_test} />` },
 ];

@@ -17,6 +17,9 @@ import { Clone, Restore, RestoreHostPath, Restores, RollBackData, Warnings, poin
 /** @type {Record<string, string>} */
 const TEST_TONES = { passed: "good", running: "busy", untested: "quiet", data_verified: "quiet" };
 
+/** @type {Record<string, string>} */
+const CHECK_TONES = { passed: "good", damaged: "bad", unchecked: "quiet" };
+
 /** @param {string} stack */
 const locate = (stack) => `/backups/stacks/${part(stack)}`;
 
@@ -25,6 +28,14 @@ export const LastTime = ({ at }) => (at ? html`<${Ago} at=${at} />` : "never");
 
 /** @param {{test: any}} props */
 export const TestStatus = ({ test }) => html`<${Status} of=${test.status} tone=${TEST_TONES[test.status]} />`;
+
+/** The recorded check of a stack or a recovery point. Older nodes report none. @param {{check?: any}} props */
+export const CheckStatus = ({ check = { status: "unchecked", problems: [] } }) =>
+  html`<${Status} of=${check.status} tone=${CHECK_TONES[check.status]} /> ${check.checked_at && html`<span class="faint">last checked <${Ago} at=${check.checked_at} /></span>`}
+    ${check.problems.map((/** @type {string} */ text) => html`<p key=${text} class="caution" role="note">${prose(text)}</p>`)}`;
+
+/** @type {import("../../parts/table.js").Column} */
+export const CHECK = { title: "Check", wraps: true, value: (row) => row.check?.status, show: (row) => html`<${CheckStatus} check=${row.check} />` };
 
 /** Without `stack`, for all stacks. @param {{stack?: string}} props */
 export const RunBackup = ({ stack }) =>
@@ -46,6 +57,7 @@ const Summary = ({ backup }) => html`<${Facts} rows=${[
     ["Status", html`<${RunStatus} of=${backup.status} />`],
     ["Progress", backup.total_bytes > 0 && html`<${Meter} part=${backup.done_bytes} whole=${backup.total_bytes} label="Progress" text=${`${bytes(backup.done_bytes)} of ${bytes(backup.total_bytes)}`} />`],
     ["Last good backup", html`<${LastTime} at=${backup.last_success_at} />`],
+    ["Check", backup.last && html`<${CheckStatus} check=${backup.check} />`],
     ["Consistency", backup.consistency],
     ["Next backup", exactly(backup.next_backup_at)],
     ["Restore test", isTestable(backup) && html`<${TestStatus} test=${backup.restore_test} />`],
@@ -82,7 +94,7 @@ export function StackBackups({ stack }) {
     <${Problem} error=${isMissing ? null : error} />
     ${backup && html`<${Panel} title="Backups" actions=${html`<${Settings} stack=${stack} settings=${backup.settings} />`}><${Summary} backup=${backup} /><//>`}
     <${Restores} stack=${stack} />
-    ${(backup || isMissing) && hasPolicy && html`<${Points} number=${backup?.last?.number} stack=${stack} />`}
+    ${(backup || isMissing) && hasPolicy && html`<${Points} version=${JSON.stringify([backup?.last?.number, backup?.check])} stack=${stack} />`}
   <//>`;
 }
 
@@ -108,9 +120,10 @@ const POINTS = [
     title: "Contents",
     wraps: true,
     value: (point) => point.consistency,
-    show: (point) => html`<${Status} of=${point.complete ? "complete" : "incomplete"} tone=${point.complete ? "good" : "bad"}
+    show: (point) => html`<${Status} of=${point.complete ? "complete" : "incomplete"} tone=${point.complete ? "quiet" : "bad"}
       why=${[point.pinned && "pinned", point.consistency, ...point.uncovered.map((/** @type {any} */ data) => `without ${data.name}`)].filter(Boolean).join(", ")} />`,
   },
+  CHECK,
   { title: "Size", value: (point) => point.bytes, show: (point) => bytes(point.bytes), number: true },
 ];
 
@@ -124,11 +137,11 @@ export async function fetchPoints(query) {
   }
 }
 
-/** @param {{stack: string, number?: number}} props `number`: of the last backup */
-function Points({ stack, number }) {
+/** @param {{stack: string, version: string}} props `version`: changes with each backup and each check */
+function Points({ stack, version }) {
   const [changes, setChanges] = useState(0);
   const reload = () => setChanges((/** @type {number} */ count) => count + 1);
-  const { data, error } = useResponse(() => fetchPoints({ stack }), [stack, number, changes]);
+  const { data, error } = useResponse(() => fetchPoints({ stack }), [stack, version, changes]);
   const buttons = actions(({ id, pinned, volumes }) => html`<${Verify} stack=${stack} point=${id} /><${Clone} stack=${stack} point=${id} /><${Restore} stack=${stack} point=${id} /><${RestoreHostPath} stack=${stack} point=${id} volumes=${volumes} />
     ${pinned
       ? html`<${Action} needs="POST /backups/stacks/{stack_name}/points/{point_id}/unpin" namespace=${stack} label="Unpin" title=${`Unpin recovery point ${id}?`} done="Recovery point unpinned"

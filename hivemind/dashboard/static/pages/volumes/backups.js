@@ -7,7 +7,7 @@ import { to } from "../../core/router.js";
 import { may } from "../../core/session.js";
 import { Facts, Panel } from "../../parts/page.js";
 import { Loading, Problem, RunStatus, prose } from "../../parts/state.js";
-import { LastTime, NoPolicy, SetUpLink } from "../backups/stack.js";
+import { CheckStatus, LastTime, NoPolicy, SetUpLink } from "../backups/stack.js";
 import { NewSchedule, Schedules } from "./schedules.js";
 
 /** @param {{volume: any}} props */
@@ -42,6 +42,7 @@ function Coverage({ volume, backup }) {
     ["Covered by", `the backups of ${backup.name}`],
     ["Status", html`<${RunStatus} of=${backup.status} />`],
     ["Last good backup", gap ? "none with this volume yet" : html`<${LastTime} at=${backup.last_success_at} />`],
+    ["Check", backup.last && html`<${CheckStatus} check=${backup.check} />`],
     ["Note", backup.message && prose(backup.message)],
   ]} />`;
 }

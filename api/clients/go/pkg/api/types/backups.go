@@ -150,6 +150,10 @@ type StackBackup struct {
 	// DoneBytes: how much of TotalBytes the running backup has read.
 	DoneBytes  *int `json:"done_bytes"`
 	TotalBytes *int `json:"total_bytes"`
+	// Check: of all recovery points that this cluster has made of the stack.
+	Check RepositoryCheck `json:"check"`
+	// OrphanedPoints: the IDs of the recovery points that have data but no manifest.
+	OrphanedPoints []string `json:"orphaned_points"`
 }
 
 // UnprotectedData is a volume, host path or image without a backup. Pending: whether the next backup will have it.
@@ -208,6 +212,17 @@ type RestoreTest struct {
 	NextTestAt   *time.Time `json:"next_test_at"`
 }
 
+// RepositoryCheck is the recorded result of looking for the objects of recovery points. Only a restore test reads their
+// file data.
+type RepositoryCheck struct {
+	// Status: unchecked if there is no result, or if the last attempt has failed.
+	Status string `json:"status"`
+	// CheckedAt: when the last check was completed.
+	CheckedAt *time.Time `json:"checked_at"`
+	// Problems: what is damaged or has no manifest, and why there is no current result.
+	Problems []string `json:"problems"`
+}
+
 // RequestedBackups is returned by POST /backups/run. Backups that will start as soon as possible.
 type RequestedBackups struct {
 	// Numbers: by stack. Its backup has ended when last.number has reached this number.
@@ -235,6 +250,8 @@ type RecoveryPoint struct {
 	Uncovered  []UnprotectedData `json:"uncovered"`
 	// Pinned: whether it is kept until it is unpinned.
 	Pinned bool `json:"pinned"`
+	// Check: whether the repository still has its objects, which Complete does not say.
+	Check RepositoryCheck `json:"check"`
 }
 
 // PointVolume is a volume in a recovery point, or with HostPath a host path.

@@ -1,0 +1,190 @@
+"""Keeps the recorded checks of recovery points current between backups, while this node leads.
+
+Each backup checks its stack. A check reads the stack's whole index, so in between, the leader only lists the manifests
+regularly. It checks a stack again if that listing, a restore test, an open problem or the result's age gives a reason.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Collection, Mapping
+
+import structlog
+import trio
+from msgspec.structs import replace
+
+from consensus import clock
+from consensus.commands import RecordBackupCheck, RecordPointPresence
+from consensus.log.features import RECORDED_CHECKS
+from consensus.model.backup_policy import CheckReport, StackBackup
+from consensus.model.recovery_point import RepositoryAccess
+from consensus.queries.stack_backups import apply_presence, find_expected, get_stack_backup
+from consensus.replica.attempts import insist
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import StateMachine
+from runtime.backups.checks import REQUEST_WAIT_S, CheckProgress, add_expected, list_manifests, summarize
+from runtime.backups.repository.repository import Repository
+from runtime.supervision.containment import contained
+from runtime.volumes.backups.retries import StoreUnavailable, fail_fast
+from runtime.volumes.backups.store import StoreError
+
+log = structlog.get_logger()
+
+POLL_S = 300.0
+MAX_AGE_S = 25 * 3600.0
+"""A little over a day, so that a stack with daily backups needs no other check."""
+_PAUSE_FACTOR = 100
+"""Checks that nobody has requested take at most a hundredth of the time for each stack."""
+_MAX_ERROR_CHARACTERS = 2000
+
+
+class _Request:
+    """A check that users wait for. `problem` says why it has no result."""
+
+    def __init__(self) -> None:
+        self.ended = trio.Event()
+        self.problem = "the check is still running"
+
+    def end(self, problem: str) -> None:
+        self.problem = problem
+        self.ended.set()
+
+
+class BackupChecker:
+    """Checks one stack at a time. `open_repository` opens the policy's repository."""
+
+    def __init__(self, fsm: StateMachine, proposer: Proposer, open_repository: Callable[[], Repository]) -> None:
+        self._fsm, self._proposer, self._open = fsm, proposer, open_repository
+        self._requests: dict[str, _Request] = {}
+        self._requested = trio.Event()
+        self._paused_until_s: dict[str, float] = {}
+
+    async def request(self, stacks: list[str]) -> CheckProgress:
+        """Serve CHECK_BACKUPS. Requests that wait for the same stack share a check."""
+        requests = [self._requests.setdefault(stack, _Request()) for stack in stacks]
+        self._requested.set()
+        with trio.move_on_after(REQUEST_WAIT_S):
+            for each in requests:
+                await each.ended.wait()
+        return CheckProgress(self._fsm.index, next((each.problem for each in requests if each.problem), ""))
+
+    async def lead(self, _term: int) -> None:
+        while True:
+            requests, self._requests, self._requested = self._requests, {}, trio.Event()
+            with fail_fast():
+                await self._review_all(requests)
+            with trio.move_on_after(POLL_S):
+                await self._requested.wait()
+
+    def _get_access(self) -> RepositoryAccess | None:
+        return None if (policy := self._fsm.state.backup_policy) is None else policy.access
+
+    async def _review_all(self, requests: Mapping[str, _Request]) -> None:
+        if (access := self._get_access()) is None:
+            return
+        # Read before the listing, which therefore has every backup that these rows know of.
+        rows = self._fsm.state.stack_backups
+        self._paused_until_s = {stack: at_s for stack, at_s in self._paused_until_s.items() if stack in rows}
+        listed: Mapping[str, Mapping[str, str]] | StoreError
+        try:
+            listed = await list_manifests(self._open())
+        except StoreError as error:
+            listed = error
+        for stack in dict.fromkeys([*requests, *sorted(rows)]):
+            problem = "the check has failed"
+            with contained(f"check of stack {stack}"):
+                if (row := rows.get(stack)) is None or row.last is None:
+                    problem = ""
+                elif isinstance(listed, StoreError):
+                    is_lost = not isinstance(listed, StoreUnavailable)
+                    problem = await self._record_failure(access, row, listed, is_lost=is_lost)
+                else:
+                    problem = await self._review(access, row, listed.get(stack, {}), is_requested=stack in requests)
+            if stack in requests:
+                requests[stack].end(problem)
+            await trio.lowlevel.checkpoint()
+
+    async def _review(
+        self, access: RepositoryAccess, row: StackBackup, listed: Mapping[str, str], *, is_requested: bool
+    ) -> str:
+        """Check a stack if necessary, and return why that had no result. `listed` has the incarnation of each point."""
+        if change := self._explain_change(access, row):
+            return change
+        repository, stack, began_s, good = self._open(), row.stack, trio.current_time(), find_expected(row)
+        own = {point for point, incarnation in listed.items() if incarnation == repository.incarnation}
+        has_vanished = row.last_good is not None and row.last_good.point not in listed
+        if not (is_requested or has_vanished or self._is_due(row, own)):
+            return ""
+        try:
+            is_doubtful = is_requested or _has_test_failed_since_check(row)
+            findings = await repository.survey(stack, before_s=clock.now_s(), is_doubtful=is_doubtful)
+            # The repository learns of an interrupted backup only from the next one.
+            orphans = {point: names for point, names in findings.orphans.items() if point not in row.failed_points}
+            report = summarize(replace(findings, orphans=orphans))
+            if good is not None and good.point not in report.points:
+                report = await add_expected(repository, stack, report, good.point, listed.get(good.point))
+        except StoreError as error:
+            return await self._record_failure(access, row, error, is_lost=has_vanished)
+        self._paused_until_s[stack] = began_s + _PAUSE_FACTOR * (trio.current_time() - began_s)
+        return await self._record(access, row, report)
+
+    def _is_due(self, row: StackBackup, own: Collection[str]) -> bool:
+        if trio.current_time() < self._paused_until_s.get(row.stack, -math.inf):
+            return False
+        if self._fsm.state.feature_level < RECORDED_CHECKS:
+            return row.lost is not None
+        return _needs_check(row, own, clock.now_s())
+
+    def _explain_change(self, access: RepositoryAccess, row: StackBackup) -> str:
+        """Return why a result for `row` would be out of date; "" if it would not."""
+        now = get_stack_backup(self._fsm.state, row.stack)
+        if now.running is not None:
+            return f"a backup of stack {row.stack} is running, and checks it afterwards"
+        if (self._get_access(), now.last, now.check) != (access, row.last, row.check):
+            return f"the backups of stack {row.stack} have changed during the check"
+        return ""
+
+    async def _record(self, access: RepositoryAccess, row: StackBackup, report: CheckReport) -> str:
+        if change := self._explain_change(access, row):
+            return change
+        if self._fsm.state.feature_level >= RECORDED_CHECKS:
+            await insist(self._proposer, RecordBackupCheck(row.stack, row.next_number, report))
+        elif (good := find_expected(row)) is not None:
+            await self._record_presence(row, report.damaged.get(good.point, ""))
+        return ""
+
+    async def _record_failure(
+        self, access: RepositoryAccess, row: StackBackup, error: StoreError, *, is_lost: bool
+    ) -> str:
+        """Record that a stack cannot be checked. With `is_lost`, its last good backup cannot be restored either."""
+        reason = str(error)[:_MAX_ERROR_CHARACTERS]
+        log.info("backups_not_checked", stack=row.stack, reason=reason)
+        if not self._explain_change(access, row):
+            if self._fsm.state.feature_level >= RECORDED_CHECKS and row.check.error != reason:
+                await insist(self._proposer, RecordBackupCheck(row.stack, row.next_number, error=reason))
+            if is_lost:
+                await self._record_presence(row, reason)
+        return f"the repository cannot be checked: {reason}"
+
+    async def _record_presence(self, row: StackBackup, problem: str) -> None:
+        if (good := find_expected(row)) is not None and apply_presence(row, good.point, problem) != row:
+            await insist(self._proposer, RecordPointPresence(row.stack, good.point, problem))
+
+
+def _has_test_failed_since_check(row: StackBackup) -> bool:
+    """A restore test reads file data, and marks the packs in which it finds damage."""
+    has_failed = row.tests.last is not None and row.tests.last.status == "failed"
+    return has_failed and (row.tests.ended_at_s or 0.0) > (row.check.checked_at_s or 0.0)
+
+
+def _needs_check(row: StackBackup, own: Collection[str], now_s: float) -> bool:
+    """Return whether a stack's recorded check may be out of date. `own` has this incarnation's listed points."""
+    check = row.check
+    if check.checked_at_s is None or abs(now_s - check.checked_at_s) > MAX_AGE_S:
+        return True
+    # Objects may return, as when a copy of the repository is completed.
+    if check.error or check.report.damaged or check.report.orphans or row.lost is not None:
+        return True
+    if _has_test_failed_since_check(row):
+        return True
+    return {*own, *([] if row.last_good is None else [row.last_good.point])} != set(check.report.points)

@@ -1,0 +1,74 @@
+"""Checks a stack's recovery points without downloading file data, and reports the result for the cluster state."""
+
+from __future__ import annotations
+
+import re
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from consensus.model.backup_policy import CheckReport
+from consensus.model.recovery_point import POINT_ID
+from consensus.queries.backup_checks import abbreviate
+from runtime.backups.repository.errors import RepositoryDamaged
+from runtime.backups.repository.findings import Findings
+from runtime.backups.repository.manifests import Manifests
+from runtime.backups.repository.names import POINTS
+from runtime.backups.repository.repository import Repository
+from runtime.peers.nodes import Service
+
+REQUEST_WAIT_S = 5.0
+_MAX_EXPLAINED, _MAX_ORPHANS, _MAX_REASON_CHARACTERS = 50, 1000, 2000
+"""These bound the size of the log entry: one lost pack can damage every point of a stack."""
+
+
+class CheckProgress(Struct, frozen=True):
+    """`index` is the log index with the results so far. `problem` says why some are missing; "" if none is."""
+
+    index: int
+    problem: str = ""
+
+
+CHECK_BACKUPS = Service("backups.check", list[str], CheckProgress)
+"""Has the leader check these stacks and record the results. It responds within REQUEST_WAIT_S, and then continues."""
+
+
+async def list_manifests(repository: Repository) -> dict[str, dict[str, str]]:
+    """Return the incarnation of each recovery point, by stack and ID, in a few requests. Raises StoreError."""
+    await repository.check()
+    found: dict[str, dict[str, str]] = {}
+    for incarnation in await repository.list_incarnations():
+        for name in await repository.open_folder(POINTS, incarnation=incarnation).list_sizes():
+            stack, _, point = name.rpartition(".")
+            if re.fullmatch(POINT_ID, point):
+                found.setdefault(stack, {})[point] = incarnation
+    return found
+
+
+def summarize(findings: Findings) -> CheckReport:
+    newest_first = sorted(findings.damaged, reverse=True)
+    damaged = dict.fromkeys(newest_first, "objects are missing or damaged")
+    for point in newest_first[:_MAX_EXPLAINED]:
+        objects = sorted(findings.damaged[point])
+        damaged[point] = f"{abbreviate(objects)} {'is' if len(objects) == 1 else 'are'} missing or damaged"
+    orphans = sorted(findings.orphans, reverse=True)[:_MAX_ORPHANS]
+    return CheckReport(points=tuple(sorted(findings.checked)), damaged=damaged, orphans=tuple(orphans))
+
+
+async def add_expected(
+    repository: Repository, stack: str, report: CheckReport, point: str, incarnation: str | None
+) -> CheckReport:
+    """Add the last good backup to the report of a survey that did not find it. Raises StoreError.
+
+    A restored cluster's first one belongs to an earlier `incarnation`, which is None if its manifest is not listed.
+    """
+    damaged = dict(report.damaged)
+    if incarnation is None:
+        damaged[point] = f"recovery point {point} is missing in {repository.location}"
+    else:
+        manifests = Manifests(repository.open_folder(POINTS, incarnation=incarnation), incarnation)
+        try:
+            await repository.check_point(await manifests.read(f"{stack}.{point}"))
+        except RepositoryDamaged as error:
+            damaged[point] = str(error)[:_MAX_REASON_CHARACTERS]
+    return replace(report, points=tuple(sorted((*report.points, point))), damaged=damaged)

@@ -1,0 +1,199 @@
+"""The status, the list of recovery points and the alerts show one recorded check, on whole daemons."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import time
+from contextlib import contextmanager
+
+import pytest
+import trio
+
+from hivemind.backups import checker, driver
+from hivemind.backups.checker import POLL_S
+from runtime.backups.repository.repository import Repository
+from runtime.volumes.backups.retries import StoreUnavailable
+from tests.sim.cluster.test_backup_policy import SQLITE, Owner
+from tests.support.leaders import leader, wait_all_voting
+from tests.support.restic import run_restic
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.slow
+FAILED, DAMAGED, ORPHANED = "stack-backup-failed", "backup-damaged", "backup-orphaned"
+
+
+class Shop(Owner):
+    """A stack that is only backed up on request."""
+
+    def __init__(self, cluster, home):
+        super().__init__(cluster, home)
+        self.deploy("shop", uploads=1, backup={"schedule": "off"})
+        self.init("--verify-schedule", "off")
+
+    def back_up(self, text):
+        """Return the new point, and the packs and records that it has added."""
+        (self.locate("uploads") / "logo").write_text(text * 1000)
+        before = self._list_data()
+        return self.read("backup", "run", "shop")[0]["point"], sorted(self._list_data() - before)
+
+    def _list_data(self):
+        return {*self.target.glob("*/*/restic/shop/data/*/*"), *self.target.glob("*/*/data/shop/*.contents")}
+
+    def map_alerts(self):
+        alerts = self.read("alert", "ls")
+        return {each["kind"]: each["message"] for each in alerts if each["kind"] in (FAILED, DAMAGED, ORPHANED)}
+
+    def check(self):
+        """Check now, and return the status, which must also be the recorded one."""
+        (status,) = self.read("backup", "status", "shop", "--check")["stacks"]
+        assert status == self.get_status("shop")
+        return status
+
+    def observe(self):
+        """Return the last good point, the check of the stack, those of its points, and the kinds of alerts."""
+        status, points = self.get_status("shop"), self.read("backup", "ls")
+        checks = [each["check"]["status"] for each in points]
+        return status["last_good_point"], status["check"]["status"], checks, set(self.map_alerts())
+
+    @contextmanager
+    def hide(self, path):
+        shutil.move(path, self.home / "away")
+        yield
+        shutil.move(self.home / "away", path)
+
+
+@pytest.fixture
+def shop(simulate, tmp_path):
+    return Shop(simulate(nodes=1), tmp_path)
+
+
+def test_each_lost_object_is_named_everywhere_until_it_returns(shop):
+    (old, old_objects), (new, new_objects) = shop.back_up("a"), shop.back_up("b")
+    intact = (new, "passed", ["passed", "passed"], set())
+    assert shop.observe() == intact
+    for path in new_objects:
+        with shop.hide(path):
+            status = shop.check()
+            assert (status["status"], status["message"]) == ("failed", shop.map_alerts().get(FAILED)), path
+            assert shop.observe() == (None, "damaged", ["damaged", "passed"], {FAILED})
+            assert path.name in status["message"]
+    for path in old_objects:
+        with shop.hide(path):
+            (problem,) = shop.check()["check"]["problems"]
+            assert (problem, path.name in problem, old in problem) == (shop.map_alerts()[DAMAGED], True, True)
+    shop.check()
+    assert shop.observe() == intact
+
+    # A backup finds the loss by itself.
+    old_objects[0].unlink()
+    newest, _ = shop.back_up("c")
+    assert shop.observe() == (newest, "damaged", ["passed", "passed", "damaged"], {DAMAGED})
+    assert all(old_objects[0].name in shop.run("backup", command) for command in ("ls", "status"))
+    assert "damaged" in shop.run("status")
+    shop.run("backup", "rm", "shop", old)
+    assert shop.observe() == (newest, *intact[1:])
+
+
+@pytest.mark.parametrize("is_upgraded", [True, pytest.param(False, marks=pytest.mark.soak)])
+def test_the_status_shows_backups_that_have_left_the_repository(shop, monkeypatch, is_upgraded):
+    for module in () if is_upgraded else (checker, driver):
+        monkeypatch.setattr(module, "RECORDED_CHECKS", 1000)
+    point, _ = shop.back_up("a")
+    for pattern in ("hivemind-repository.json", "clusters", "*/*/points/shop.*", "*/*/restic/shop/data", "*/*/data"):
+        with shop.hide(*shop.target.glob(pattern)):
+            status = shop.check()
+            assert (status["status"], status["last_good_point"]) == ("failed", None), pattern
+            assert [each["name"] for each in status["unprotected"]] == ["uploads"]
+        status = shop.check()
+        assert (status["last_good_point"], status["check"]["status"] == "passed") == (point, is_upgraded), pattern
+
+    # Nobody has to ask.
+    shutil.rmtree(shop.target / "clusters")
+    wait_until(shop.list_alerts, POLL_S + 60, poll_s=60)
+    wait_until(lambda: list(shop.target.glob("*/*/state/2*")), 60, poll_s=10)
+    assert "shop: no backup of uploads" in shop.run("status")
+    shop.back_up("b")
+    assert not shop.map_alerts()
+
+
+def test_an_outdated_copy_and_snapshots_without_a_manifest(shop, tmp_path):
+    old, _ = shop.back_up("a")
+    copy = shutil.copytree(shop.target, tmp_path / "copy")
+    shop.back_up("b")
+    shop.target = copy
+    shop.init()
+    assert shop.observe() == (None, "damaged", ["passed"], {FAILED})
+
+    next(copy.glob(f"*/*/points/shop.{old}")).unlink()
+    new, _ = shop.back_up("c")
+    assert shop.get_status("shop")["orphaned_points"] == [old]
+    assert f"`hivemind backup rm shop {old}`" in shop.map_alerts()[ORPHANED]
+    shop.run("backup", "rm", "shop", old)
+    assert shop.observe() == (new, "passed", ["passed"], set())
+    assert not shop.check()["orphaned_points"]
+
+
+@pytest.mark.parametrize("nodes", [1, pytest.param(3, marks=pytest.mark.soak)])
+def test_a_check_that_fails_or_takes_long_is_not_a_pass(simulate, tmp_path, monkeypatch, nodes):
+    wait_all_voting(cluster := simulate(nodes=nodes))
+    shop, survey = Shop(cluster, tmp_path), Repository.survey
+    shop.at = leader(cluster).number % nodes + 1
+    point, objects = shop.back_up("a")
+
+    async def fail(*_, **__):
+        raise StoreUnavailable("the store is down")
+
+    async def delay(*arguments, **options):
+        await trio.sleep(20)
+        return await survey(*arguments, **options)
+
+    monkeypatch.setattr(Repository, "survey", fail)
+    assert "the store is down" in shop.check()["check"]["problems"][0]
+    assert shop.observe() == (point, "unchecked", ["unchecked"], set())
+
+    monkeypatch.setattr(Repository, "survey", delay)
+    objects[0].unlink()
+    assert "the check is still running" in shop.run("backup", "status", "--check")
+    wait_until(shop.list_alerts, 60, poll_s=10)
+
+
+@pytest.mark.soak
+def test_the_leader_checks_again_only_for_a_reason(shop):
+    (old, _), (_, objects) = shop.back_up("a"), shop.back_up("b")
+    before = shop.get_status("shop")["check"]
+    time.sleep(2 * POLL_S)
+    assert shop.get_status("shop")["check"] == before
+    with shop.hide(*shop.target.glob(f"*/*/points/shop.{old}")):
+        wait_until(lambda: ORPHANED in shop.map_alerts(), POLL_S + 60, poll_s=60)
+    wait_until(lambda: not shop.map_alerts(), POLL_S + 60, poll_s=60)
+    objects[0].unlink()
+    shop.run("backup", "verify", "shop", fails=True)
+    wait_until(shop.list_alerts, POLL_S + 60, poll_s=60)
+
+
+@pytest.mark.soak
+def test_the_snapshots_of_an_interrupted_backup_are_no_orphans(shop, monkeypatch):
+    monkeypatch.setattr(Repository, "write_point", lambda *_: trio.sleep_forever())
+    shop.run("backup", "run", "shop", "--detach")
+    wait_until(lambda: list(shop.target.glob("*/*/restic/shop/snapshots/*")), 60)
+    shop.cluster.node(1).kill9()
+    time.sleep(2)  # Point IDs have whole seconds.
+    shop.cluster.node(1).start()
+    wait_until(lambda: shop.get_status("shop")["status"] == "failed", 60, poll_s=2)
+    assert (shop.check()["orphaned_points"], shop.map_alerts()) == ([], {})
+
+
+@pytest.mark.needs("restic")
+def test_restic_sees_the_project_and_which_point_is_incomplete(shop):
+    good, _ = shop.back_up("a")
+    (shop.locate("uploads") / "state").write_bytes(SQLITE)
+    shop.run("backup", "run", "shop", fails=True)
+    (folder,) = shop.target.glob("*/*/restic/shop")
+    snapshots = json.loads(run_restic(folder, "snapshots", "--json", passphrase="correct horse"))
+    assert sorted((each["hostname"], each["tags"][0] == good, *each["tags"][1:]) for each in snapshots) == [
+        ("shop", True, "hivemind:project"),
+        ("shop", True, "uploads"),
+        ("shop:incomplete", False, "hivemind:project", "hivemind:incomplete"),
+        ("shop:incomplete", False, "uploads", "hivemind:incomplete"),
+    ]
