@@ -251,7 +251,8 @@ class Dispatcher(Struct, frozen=True):
         If it depends on the State alone (`Route.of_state`), it is cached for that State.
         """
         if not call.route.of_state:
-            return await run_handler(call)
+            response = await run_handler(call)
+            return response if call.route.listing is None else _add_warnings(response, call.warnings)
         answers, state = self.services.answers, call.deps.cluster.add_observations(call.state)
         key = (call.target, call.reach, call.identity.reach(SEE_ENV), *call.path.values(), *call.query.values.items())
         known = answers.find(key, state)

@@ -289,6 +289,7 @@ def _page(listing: Listing, schema_of: Mapping[Any, Any]) -> dict[str, Any]:
             listing.key: {"type": "array", "items": items},
             "total": {"type": "integer"},
             "pagination": schema_of[Pagination],
+            "warnings": {"type": "array", "items": {"type": "string"}},
         },
     }
 

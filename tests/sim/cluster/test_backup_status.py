@@ -125,7 +125,10 @@ def test_an_outdated_copy_and_snapshots_without_a_manifest(shop, tmp_path):
     shop.init()
     assert shop.observe() == (None, "damaged", ["passed"], {FAILED})
 
-    next(copy.glob(f"*/*/points/shop.{old}")).unlink()
+    (manifest := next(copy.glob(f"*/*/points/shop.{old}"))).write_bytes(b"damaged")
+    assert manifest.name in shop.check()["check"]["problems"][0]
+    assert manifest.name in shop.run("backup", "ls")
+    manifest.unlink()
     new, _ = shop.back_up("c")
     assert shop.get_status("shop")["orphaned_points"] == [old]
     assert f"`hivemind backup rm shop {old}`" in shop.map_alerts()[ORPHANED]
@@ -174,7 +177,10 @@ def test_the_leader_checks_again_only_for_a_reason(shop):
 
 @pytest.mark.soak
 def test_the_snapshots_of_an_interrupted_backup_are_no_orphans(shop, monkeypatch):
-    monkeypatch.setattr(Repository, "write_point", lambda *_: trio.sleep_forever())
+    async def hang(*_):
+        await trio.sleep_forever()
+
+    monkeypatch.setattr(Repository, "write_point", hang)
     shop.run("backup", "run", "shop", "--detach")
     wait_until(lambda: list(shop.target.glob("*/*/restic/shop/snapshots/*")), 60)
     shop.cluster.node(1).kill9()
