@@ -7,6 +7,7 @@ that reconnects automatically. A stream carries bytes both ways.
 
 - `channel`: `PeerChannel`, which other code uses.
 - `calls`, `links`, `stream`: the calling side of the three kinds. `inbound`: their accepting side.
+- `resumption`: lets calls survive a connection reset.
 - `client`: dials a peer. `server`: accepts connections, with limits and deadlines.
 - `services`: the handlers that this node has registered.
 - `lost_machines`: ends streams to machines without power.

@@ -11,13 +11,14 @@ from hivemind.peer.config import PeerConfig
 from hivemind.peer.connection import Connection, ConnectionLost
 from hivemind.peer.messages import Cancel, Failure, Message, Ping, Pong, Refused, Request, Response
 from hivemind.peer.outbox import Outbox
-from runtime.peers.errors import PeerError, PeerRefusal, PeerUnreachable
+from runtime.peers.errors import ConnectionReset, PeerError, PeerRefusal, PeerUnreachable
 
 
 class OutgoingCall:
     """A call. `settled` is set once it has a result or an error."""
 
-    def __init__(self, service: str, request: Any, index: int = 0) -> None:
+    def __init__(self, service: str, request: Any, index: int = 0, *, token: bytes = b"") -> None:
+        self.token = token
         self.index = index
         self.service = service
         self.request = request
@@ -81,7 +82,7 @@ class CallConnection:
     async def _call(self, connection: Connection, call: OutgoingCall) -> Any:
         self._last_id += 1
         call_id = self._last_id
-        frame = connection.encode(Request(call_id, call.service, call.request, call.index))
+        frame = connection.encode(Request(call_id, call.service, call.request, call.index, call.token))
         self._pending[call_id] = call
         try:
             await self._outbox.put(frame)
@@ -130,11 +131,14 @@ class CallConnection:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._write, connection, nursery.cancel_scope)
             nursery.start_soon(self._ping, connection)
-            reason = await self._read(connection)
-            self.failure = PeerUnreachable(self.node_id, reason, ambiguous=True)
+            try:
+                self.failure = PeerUnreachable(self.node_id, await self._read(connection), ambiguous=True)
+            except ConnectionLost as error:
+                self.failure = ConnectionReset(self.node_id, str(error), ambiguous=True)
             nursery.cancel_scope.cancel()
 
     async def _read(self, connection: Connection) -> str:
+        """Handle responses, and return why this side ends the connection. Raises ConnectionLost."""
         silent_since_s = trio.current_time()
         while True:
             messages: list[Message] | None = None
@@ -143,10 +147,7 @@ class CallConnection:
             else:
                 scope = self._rest = trio.move_on_at(self._activity_s + self._config.rpc_idle_s)
             with scope:
-                try:
-                    messages = await connection.receive_batch()
-                except ConnectionLost as error:
-                    return str(error)
+                messages = await connection.receive_batch()
             now_s = trio.current_time()
             if not scope.cancelled_caught:
                 silent_since_s = now_s
@@ -164,7 +165,7 @@ class CallConnection:
     def _handle(self, messages: list[Message] | None) -> str:
         """Handle received messages. Returns the reason for the end of the connection, or "" if it continues."""
         if messages is None:
-            return "it closed the connection"
+            raise ConnectionLost("it closed the connection")
         for message in messages:
             match message:
                 case Response(call_id, body):

@@ -20,6 +20,7 @@ from hivemind.peer.lost_machines import LostMachines
 from hivemind.peer.messages import Claim, Request, plain_copy
 from hivemind.peer.metrics import Counters, PeerMetrics
 from hivemind.peer.removal_notices import RemovalNotices
+from hivemind.peer.resumption import ResumableCalls
 from hivemind.peer.server import PeerServer
 from hivemind.peer.services import CallHandler, ClaimCheck, LinkReceiver, Services, StreamHandler, unknown_service
 from hivemind.peer.stream import PeerStream, memory_duplex_pair, serve_to_end
@@ -60,12 +61,10 @@ class PeerChannel:
         self._dialler = Dialler(self._trust, resolve, self._config, self._counters, claim)
         self._links = Links(self._dialler, self._services, self._config, self._counters, rng)
         self._lost = LostMachines()
-        self._server = PeerServer(
-            self._trust, self._services, self._config, self._counters, self._links.peer_seen, self._lost
-        )
         self._dial_limits: dict[str, trio.CapacityLimiter] = {}
         self._open_streams = 0
         self._calls: CallPool | None = None
+        self._resumable: ResumableCalls | None = None
         self._nursery: trio.Nursery | None = None
         self._scope = trio.CancelScope()
         self._ended = trio.Event()
@@ -159,6 +158,9 @@ class PeerChannel:
     async def call(self, node_id: str, service: str, body: Any, *, timeout_s: float, index: int = 0) -> Any:
         """Call a service at another node, or at this one. Another node first waits for the log index `index`.
 
+        A call with an `index`, which every node operation has, survives connection resets. The other calls, such as
+        forwarded writes and probes, are frequent and are repeated by their callers.
+
         Raises:
             PeerUnreachable: no connection, or it was lost. If `ambiguous`, the call may have been handled.
             PeerTimeout: no answer within `timeout_s`.
@@ -171,6 +173,8 @@ class PeerChannel:
             if node_id == self.node_id:
                 call.sent = True
                 return plain_copy(await self._services.call(node_id, service, plain_copy(body)))
+            if index and self._resumable is not None:
+                return await self._resumable.call(node_id, call)
             return await self._pool(node_id).call(node_id, call)
         raise PeerTimeout(node_id, service, timeout_s, ambiguous=call.sent)
 
@@ -233,13 +237,23 @@ class PeerChannel:
                 async with trio.open_nursery() as nursery:
                     self._nursery = nursery
                     self._calls = CallPool(self._dialler, self._config, nursery)
+                    self._resumable = resumable = ResumableCalls(self._calls, self._services, self._config, nursery)
+                    server = PeerServer(
+                        self._trust,
+                        self._services,
+                        resumable,
+                        self._config,
+                        self._counters,
+                        self._links.peer_seen,
+                        self._lost,
+                    )
                     self._links.start(nursery)
                     nursery.start_soon(self._lost.run)
                     for listener in listeners:
-                        nursery.start_soon(self._server.serve, listener)
+                        nursery.start_soon(server.serve, listener)
                     task_status.started()
         finally:
-            self._calls = self._nursery = None
+            self._calls = self._resumable = self._nursery = None
             self._links.stop()
             self._ended.set()
 

@@ -34,6 +34,8 @@ class PeerConfig(msgspec.Struct, frozen=True):
     """A link is down after this time without a message. Three ping intervals: two answers may be lost."""
     rpc_silence_s: float = 5.0
     """As link_silence_s, for calls. Longer, because callers have timeouts of their own."""
+    resume_s: float = 4.0
+    """How long a resumable call waits for its caller after a lost connection. Longer than connect_timeout_s."""
     redial_min_s: float = 0.1
     redial_max_s: float = 2.0
     link_queue_frames: int = 16_384

@@ -21,6 +21,7 @@ from hivemind.peer.messages import (
 )
 from hivemind.peer.metrics import Counters
 from hivemind.peer.outbox import Outbox
+from hivemind.peer.resumption import ResumableCalls
 from hivemind.peer.services import LinkReceiver, Services
 from hivemind.peer.stream import PeerStream, serve_to_end
 from runtime.network.send_queue import widen_send_queue
@@ -33,14 +34,22 @@ class InboundCalls:
     """Serves the calls on one connection. Handlers run concurrently, up to a limit."""
 
     def __init__(
-        self, connection: Connection, peer: str, services: Services, config: PeerConfig, counters: Counters
+        self,
+        connection: Connection,
+        peer: str,
+        services: Services,
+        resumable: ResumableCalls,
+        config: PeerConfig,
+        counters: Counters,
     ) -> None:
+        self._resumable = resumable
         self._connection = connection
         self._peer = peer
         self._services = services
         self._config = config
         self._counters = counters
-        self._running: dict[int, trio.CancelScope] = {}
+        self._running: dict[int, tuple[trio.CancelScope, bytes]] = {}
+        """The scope and the token of each call, by its ID."""
         self._slots = trio.Semaphore(config.max_handlers_per_connection)
         self._outbox = Outbox(
             max_frames=4 * config.max_calls_per_peer,
@@ -85,11 +94,13 @@ class InboundCalls:
                 await self._outbox.put(self._connection.encode(busy))
             case Request() as request:
                 scope = trio.CancelScope()
-                self._running[request.id] = scope
+                self._running[request.id] = scope, request.token
                 nursery.start_soon(self._handle, request, scope)
             case Cancel(call_id):
                 if call_id in self._running:
-                    self._running[call_id].cancel()
+                    scope, token = self._running[call_id]
+                    scope.cancel()
+                    self._resumable.cancel(self._peer, token)
             case Ping():
                 self._outbox.offer(self._connection.encode(Pong()))
             case Refused(_, text):
@@ -112,7 +123,10 @@ class InboundCalls:
         if (reason := self._services.why_removed(self._peer)) is not None:
             return self._connection.encode(Failure(request.id, REMOVED, reason))
         try:
-            body = await self._services.call(self._peer, request.service, request.body, request.index)
+            if request.token:
+                body = await self._resumable.serve(self._peer, request)
+            else:
+                body = await self._services.call(self._peer, request.service, request.body, request.index)
             return self._connection.encode(Response(request.id, body))
         except PeerRefusal as refusal:
             return self._connection.encode(Failure(request.id, refusal.code, refusal.message))

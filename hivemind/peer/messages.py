@@ -75,13 +75,15 @@ class Refused(msgspec.Struct, frozen=True, array_like=True, tag=2):
 class Request(msgspec.Struct, frozen=True, array_like=True, tag=3):
     """A call; or, with id 0, the first message on a stream.
 
-    `index` is the log index that the receiver should have applied before it handles the request.
+    `index` is the log index that the receiver should have applied before it handles the request. `token` identifies
+    a resumable call across connections.
     """
 
     id: int
     service: str
     body: Any
     index: int = 0
+    token: bytes = b""
 
 
 class Response(msgspec.Struct, frozen=True, array_like=True, tag=4):

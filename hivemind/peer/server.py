@@ -16,6 +16,7 @@ from hivemind.peer.lost_machines import LostMachines
 from hivemind.peer.messages import DUPLICATE, MET, REMOVED, Failure, Hello, Refused, Request, Response, Welcome
 from hivemind.peer.metrics import Counters
 from hivemind.peer.names import CertificateName
+from hivemind.peer.resumption import ResumableCalls
 from hivemind.peer.services import Services, guarded
 from hivemind.peer.tls import TlsFailed, TlsRefused, handshake, linger, tune
 from hivemind.peer.tls_stream import TlsStream
@@ -33,6 +34,7 @@ class PeerServer:
         self,
         trust: Trust,
         services: Services,
+        resumable: ResumableCalls,
         config: PeerConfig,
         counters: Counters,
         peer_seen: Callable[[str], None],
@@ -40,6 +42,7 @@ class PeerServer:
     ) -> None:
         self._trust = trust
         self._services = services
+        self._resumable = resumable
         self._config = config
         self._counters = counters
         self._peer_seen = peer_seen
@@ -141,7 +144,9 @@ class PeerServer:
         await connection.send(answer)
         self._peer_seen(client.node_id)
         if hello.kind == "rpc":
-            await InboundCalls(connection, hello.node_id, self._services, self._config, self._counters).run()
+            await InboundCalls(
+                connection, hello.node_id, self._services, self._resumable, self._config, self._counters
+            ).run()
         elif hello.kind == "stream":
             with self._admission.stream(client.address), self._lost.watched(connection.stream.transport_stream):
                 await serve_stream(connection, hello.node_id, self._services, self._config)

@@ -4,6 +4,7 @@
 
     PeerError
     ├── PeerUnreachable        no connection, or it was lost            (temporary)
+    │   ├── ConnectionReset    an open connection was closed or reset
     │   ├── PortClosed         nothing listens at the address
     │   ├── PeerUntrusted      a certificate or a fingerprint is wrong
     │   ├── NameInUse          another daemon may have this node's identity
@@ -37,6 +38,10 @@ class PeerUnreachable(PeerError):
         self.node_id = node_id
         self.reason = reason
         self.ambiguous = ambiguous
+
+
+class ConnectionReset(PeerUnreachable):
+    """An open connection was closed or reset. The peer's daemon may still be running."""
 
 
 class PortClosed(PeerUnreachable):

@@ -1,0 +1,180 @@
+"""Resumes calls after a connection reset, so that a backup or an image pull does not fail while both daemons run.
+
+A resumable request carries a random token. Its handler runs outside of the connection's tasks, and its result is kept
+briefly. After a reset, the caller redials and asks for the result by the token. Meanwhile the callee asks whether the
+caller is still waiting, and cancels the handler if it is not, or does not return in time.
+
+A handler runs at most once: a request is resent only if the callee's records show that it never arrived. Older
+versions ignore the token and lack both services, so their calls fail with the connection.
+"""
+
+from __future__ import annotations
+
+import math
+import secrets
+from collections import deque
+from typing import Any
+
+import msgspec
+import trio
+
+from hivemind.peer.calls import CallPool, OutgoingCall
+from hivemind.peer.config import PeerConfig
+from hivemind.peer.messages import Request
+from hivemind.peer.services import Services
+from runtime.peers.errors import ConnectionReset, PeerError, PeerRefusal, PeerUnreachable, PortClosed
+
+RESUME_SERVICE = "call.resume"
+AWAITED_SERVICE = "call.awaited"
+_MAX_RESULTS = 64
+_MAX_ATTEMPTS = 100
+"""Ends a call whose own request or response breaks each connection."""
+_REDIAL_S = 1.0
+"""How long after a reset a failed dial is repeated."""
+
+_Key = tuple[str, bytes]
+"""The calling node and the token."""
+
+
+class _Resumed(msgspec.Struct, frozen=True):
+    """The response of `RESUME_SERVICE`. Without a result, the request has not arrived in the last `unseen_s`."""
+
+    has_result: bool = False
+    body: Any = None
+    unseen_s: float = 0.0
+
+
+class _Execution(msgspec.Struct):
+    """One run of a handler. `waiters` counts the connections that wait for it."""
+
+    scope: trio.CancelScope = msgspec.field(default_factory=trio.CancelScope)
+    ended: trio.Event = msgspec.field(default_factory=trio.Event)
+    waiters: int = 0
+    body: Any = None
+    refusal: tuple[str, str] | None = None
+
+
+class ResumableCalls:
+    """Both sides of resumable calls. Handlers run in `nursery`."""
+
+    def __init__(self, pool: CallPool, services: Services, config: PeerConfig, nursery: trio.Nursery) -> None:
+        self._pool = pool
+        self._services = services
+        self._config = config
+        self._nursery = nursery
+        self._awaited: set[bytes] = set()
+        self._executions: dict[_Key, _Execution] = {}
+        self._ended: deque[tuple[float, _Key]] = deque()
+        self._complete_since_s = trio.current_time()
+        """`_executions` has every request that arrived after this time."""
+
+    # The caller.
+
+    async def call(self, node_id: str, call: OutgoingCall) -> Any:
+        """Make a call as `CallPool.call` does, and resume it if the connection is reset."""
+        call.token, began_s = secrets.token_bytes(12), trio.current_time()
+        self._awaited.add(call.token)
+        try:
+            return await self._pool.call(node_id, call)
+        except ConnectionReset as reset:
+            call.sent = True
+            if (resumed := await self._resume(node_id, call, began_s)).has_result:
+                return resumed.body
+            raise PeerUnreachable(node_id, reset.reason, ambiguous=True) from reset
+        finally:
+            self._awaited.remove(call.token)
+
+    async def _resume(self, node_id: str, call: OutgoingCall, began_s: float) -> _Resumed:
+        reset_s = trio.current_time()
+        for _ in range(_MAX_ATTEMPTS):
+            try:
+                body = await self._pool.call(node_id, OutgoingCall(RESUME_SERVICE, None, token=call.token))
+                resumed = msgspec.convert(body, _Resumed)
+                if resumed.has_result or resumed.unseen_s <= trio.current_time() - began_s:
+                    return resumed
+                again = OutgoingCall(call.service, call.request, call.index, token=call.token)
+                return _Resumed(has_result=True, body=await self._pool.call(node_id, again))
+            except ConnectionReset:
+                reset_s = trio.current_time()
+            except PeerUnreachable as error:
+                if isinstance(error, PortClosed) or trio.current_time() > reset_s + _REDIAL_S:
+                    break
+            except PeerRefusal as refusal:
+                if refusal.code != "unknown_service":
+                    raise
+                break
+            await trio.sleep(self._config.redial_min_s)
+        return _Resumed()
+
+    # The callee.
+
+    async def serve(self, peer: str, request: Request) -> Any:
+        """Return the response to a request with a token. Raises PeerRefusal."""
+        if request.service == AWAITED_SERVICE:
+            return request.token in self._awaited
+        key, is_resumed = (peer, request.token), request.service == RESUME_SERVICE
+        if (execution := self._executions.get(key)) is None:
+            if is_resumed:
+                return _Resumed(unseen_s=trio.current_time() - self._complete_since_s)
+            execution = self._executions[key] = _Execution()
+            self._nursery.start_soon(self._execute, peer, request, execution)
+        await self._wait(key, execution)
+        if execution.refusal is not None:
+            raise PeerRefusal(*execution.refusal)
+        return _Resumed(has_result=True, body=execution.body) if is_resumed else execution.body
+
+    def cancel(self, peer: str, token: bytes) -> None:
+        """Cancel the handler of a call that its caller has given up."""
+        if (execution := self._executions.get((peer, token))) is not None:
+            execution.scope.cancel()
+
+    async def _wait(self, key: _Key, execution: _Execution) -> None:
+        execution.waiters += 1
+        execution.scope.deadline = math.inf
+        try:
+            await execution.ended.wait()
+        finally:
+            execution.waiters -= 1
+            if not (execution.waiters or execution.ended.is_set() or execution.scope.cancel_called):
+                execution.scope.deadline = trio.current_time() + self._config.resume_s
+                self._nursery.start_soon(self._cancel_unless_awaited, *key, execution)
+
+    async def _cancel_unless_awaited(self, peer: str, token: bytes, execution: _Execution) -> None:
+        with trio.move_on_after(self._config.resume_s):
+            while not (execution.waiters or execution.ended.is_set()):
+                try:
+                    is_awaited = await self._pool.call(peer, OutgoingCall(AWAITED_SERVICE, None, token=token))
+                except PortClosed:
+                    is_awaited = False
+                except PeerError:
+                    await trio.sleep(self._config.redial_min_s)
+                    continue
+                if not (is_awaited or execution.waiters):
+                    execution.scope.cancel()
+                return
+
+    async def _execute(self, peer: str, request: Request, execution: _Execution) -> None:
+        with execution.scope:
+            try:
+                execution.body = await self._services.call(peer, request.service, request.body, request.index)
+            except PeerRefusal as refusal:
+                execution.refusal = refusal.code, refusal.message
+        if execution.scope.cancelled_caught:
+            execution.refusal = "cancelled", f"{request.service} was cancelled, because the connection was lost"
+        execution.ended.set()
+        if not self._ended:
+            self._nursery.start_soon(self._expire_results)
+        self._ended.append((trio.current_time(), (peer, request.token)))
+        if len(self._ended) > _MAX_RESULTS:
+            self._forget_oldest()
+
+    async def _expire_results(self) -> None:
+        while self._ended:
+            before_s = trio.current_time()
+            await trio.sleep(self._config.resume_s)
+            while self._ended and self._ended[0][0] <= before_s:
+                self._forget_oldest()
+
+    def _forget_oldest(self) -> None:
+        self._complete_since_s, key = self._ended.popleft()
+        del self._executions[key]
