@@ -1,4 +1,7 @@
-"""The replicated log: PySyncObj embedded in trio, with durable storage and fixes for its bugs.
+"""The replicated log: a Raft implementation on trio, built on PySyncObj's `SyncObj` class.
+
+Elections, replication, commitment, membership changes, snapshots, storage and transport are implemented here. PySyncObj
+supplies the node's state variables, its command queue and some state transitions.
 
 Create a `RaftNode` with `RaftLinks`, which carry its messages, and a `StateMachine`, to which it applies entries.
 
@@ -13,7 +16,7 @@ Create a `RaftNode` with `RaftLinks`, which carry its messages, and a `StateMach
 **The core, without I/O of its own**
 
 - `core`: `Core` passes each message to its handler and orders the work of a tick.
-- `corrections`: what differs from stock PySyncObj, one module per bug.
+- `corrections`: the parts of the Raft protocol, which replace or extend PySyncObj's.
 - `library`, `library_types`, `codec`: PySyncObj's private interface, its types, and msgpack instead of pickle.
 - `messages`: the messages between nodes, and the check of what arrives. `transport`: PySyncObj's transport over links.
 - `relays`: routes through other voters in a partial partition.

@@ -1,4 +1,6 @@
-"""Fixes for PySyncObj's bugs, one module each.
+"""This project's implementation of the Raft protocol, one module per part.
+
+Most modules replace PySyncObj's version of their part. `fan_out`, `transfer` and `relaying` add features that it lacks.
 
 Each module has a subclass of `Library` that overrides the few private methods concerned. `core.Core` combines them, and
 passes each message to the correction that handles it.
