@@ -1,12 +1,15 @@
-"""Reports this node's facts again when its engine was upgraded or answered late, or its upgrade is confirmed."""
+"""Reports this node's facts again when its engine returns, its machine is resized, or its upgrade is confirmed."""
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from pathlib import Path
 
+import psutil
 import structlog
 import trio
+from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus.commands import ReportFacts
@@ -15,6 +18,7 @@ from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
 from hivemind.node import engine_memory
 from runtime.engine.base import Engine, EngineInfo
+from runtime.engine.emulation import emulated_architectures
 from runtime.engine.errors import EngineError
 from runtime.node.conditions import NodeConditions
 from runtime.node.reporter import NodeReporter
@@ -22,7 +26,31 @@ from runtime.waiting import wait_first
 
 log = structlog.get_logger()
 
+POLL_S = 30.0
+_SIZE_TOLERANCE = 0.05
+"""Smaller changes are not reported, because ZFS and memory balloons change the totals constantly."""
 _NO_MEMORY_LIMITS = "memory limits are not enforced, since the engine has no memory controller; see `hivemind doctor`"
+
+
+class _Machine(Struct, frozen=True):
+    """The facts that can change on a running machine. Reading them is much cheaper than asking the engine."""
+
+    cpu_cores: int | None
+    emulates: list[str]
+    memory_bytes: int
+    disk_bytes: int
+
+    def differs_from(self, other: _Machine) -> bool:
+        return not (
+            (self.cpu_cores, self.emulates) == (other.cpu_cores, other.emulates)
+            and math.isclose(self.memory_bytes, other.memory_bytes, rel_tol=_SIZE_TOLERANCE)
+            and math.isclose(self.disk_bytes, other.disk_bytes, rel_tol=_SIZE_TOLERANCE)
+        )
+
+
+def _read_machine(data_dir: Path) -> _Machine:
+    memory, disk = psutil.virtual_memory(), psutil.disk_usage(str(data_dir))
+    return _Machine(psutil.cpu_count(), emulated_architectures(), memory.total, disk.total)
 
 
 class FactKeeper:
@@ -53,6 +81,8 @@ class FactKeeper:
         self._conditions = conditions
         self._data_dir = data_dir
         self._outdated = trio.Event()
+        self._machine = _read_machine(data_dir)
+        """The machine when the facts were last gathered."""
 
         def due(node: Node) -> ReportFacts | None:
             return None if node.facts == self._facts else ReportFacts(node_id, boot_id=boot_id, facts=self._facts)
@@ -69,9 +99,15 @@ class FactKeeper:
         self._outdated.set()
 
     async def _refresh_when_outdated(self) -> None:
-        await wait_first(self._engine_returned, self._outdated.wait)
+        await wait_first(self._engine_returned, self._machine_changed, self._outdated.wait)
         self._outdated = trio.Event()
         await self._refresh()
+
+    async def _machine_changed(self) -> None:
+        while True:
+            await trio.sleep(POLL_S)
+            if _read_machine(self._data_dir).differs_from(self._machine):
+                return
 
     async def _engine_returned(self) -> None:
         away = False
@@ -89,7 +125,7 @@ class FactKeeper:
             self._conditions.clear(ConditionKind.NO_MEMORY_LIMITS)
         else:
             self._conditions.set(ConditionKind.NO_MEMORY_LIMITS, _NO_MEMORY_LIMITS)
-        facts = self._gather(info)
+        self._machine, facts = _read_machine(self._data_dir), self._gather(info)
         if facts == self._facts:
             return
         self._facts = facts

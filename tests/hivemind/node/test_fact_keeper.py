@@ -1,7 +1,10 @@
-"""What a node and `doctor` report about an engine that ignores limits of memory."""
+"""What a node and `doctor` report about an engine that ignores limits of memory, and about a resized machine."""
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
+import psutil
 import pytest
 import trio
 from msgspec.structs import replace
@@ -10,7 +13,8 @@ from trio.testing import wait_all_tasks_blocked
 from consensus.model.node import ConditionKind, NodeFacts
 from hivemind.config import DaemonConfig
 from hivemind.machine import examination
-from hivemind.node.fact_keeper import FactKeeper
+from hivemind.node import fact_keeper
+from hivemind.node.fact_keeper import POLL_S, FactKeeper
 from runtime.engine.docker.engine import DockerEngine
 from runtime.node.conditions import NodeConditions
 from tests.runtime.fake_engine import FakeEngine
@@ -42,3 +46,21 @@ async def test_a_missing_memory_controller_is_shown(limits_memory, tmp_path, mon
         DaemonConfig(data_dir=tmp_path, advertise="127.0.0.1", docker_host=f"unix://{tmp_path}/none")
     )
     assert ("cgroup_enable=memory" in str(found)) is not limits_memory
+
+
+@pytest.mark.parametrize("fact", ["cpu_count", "virtual_memory", "disk_usage", "emulated_architectures"])
+async def test_facts_are_gathered_again_after_the_machine_changes(fact, tmp_path, monkeypatch, nursery, autojump_clock):
+    facts, gathered, size = NodeFacts(address="a", api_port=1, peer_port=2), [], SimpleNamespace(total=100)
+    owner, read = {
+        "cpu_count": (psutil, lambda: size.total // 100),
+        "emulated_architectures": (fact_keeper, lambda: ["arm64"] * (size.total // 200)),
+    }.get(fact, (psutil, lambda *_: size))
+    monkeypatch.setattr(owner, fact, read)
+    nodes = {"n1": SimpleNamespace(boot_id="b", facts=facts)}
+    fsm = SimpleNamespace(watch=SimpleNamespace(index=1), state=SimpleNamespace(nodes=nodes))
+    parts = {"gather": lambda _: gathered.append(size.total) or facts, "conditions": NodeConditions()}
+    nursery.start_soon(FactKeeper("n1", "b", fsm, None, FakeEngine(), facts=facts, data_dir=tmp_path, **parts).run)
+    for total in (100, 102, 200):
+        size.total = total
+        await trio.sleep(2.5 * POLL_S)
+    assert gathered == [100, 200]
