@@ -56,6 +56,7 @@ class DaemonConfig(Struct, frozen=True, kw_only=True):
         tls: ``optional``: TLS and plain HTTP; ``required``: plain HTTP only from this machine; ``auto``: only TLS;
             ``off``: only plain HTTP. With `tls_cert`, the port speaks only TLS.
         first_start: names of the given settings that matter only when founding or joining a cluster.
+        is_address_automatic: whether `advertise` was detected, because neither it nor `bind` names an address.
     """
 
     name: str | None = None
@@ -105,6 +106,7 @@ class DaemonConfig(Struct, frozen=True, kw_only=True):
     reboot_command: tuple[str, ...] = ()
     safe_mode: bool = False
     first_start: tuple[str, ...] = ()
+    is_address_automatic: bool = False
 
     @property
     def speaks_tls(self) -> bool:
@@ -307,10 +309,12 @@ def _build(values: dict[str, Any]) -> DaemonConfig:
             except BadSecretFile as error:
                 if not is_member:
                     raise ConfigError(f"{secret}_file {error}") from error
+    bind, is_automatic = values.get("bind", "0.0.0.0"), False
     if "advertise" not in values:
-        values["advertise"] = own_address(values.get("bind", "0.0.0.0"))
+        values["advertise"] = own_address(bind)
+        is_automatic = values["advertise"] != bind
     fields = {_BY_NAME[name].field: value for name, value in values.items()}
-    config = DaemonConfig(**fields, first_start=first_start)
+    config = DaemonConfig(**fields, first_start=first_start, is_address_automatic=is_automatic)
     config.validate()
     if not is_member:
         config.validate_first_start()
@@ -340,5 +344,5 @@ def generated_name(hostname: str) -> str:
 def redacted(config: DaemonConfig) -> dict[str, Any]:
     """The settings for the log, without secrets."""
     shown = msgspec.structs.asdict(config)
-    del shown["first_start"]
+    del shown["first_start"], shown["is_address_automatic"]
     return {key: "…" if key in SECRETS and value else value for key, value in shown.items()}

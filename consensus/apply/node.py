@@ -220,6 +220,7 @@ def remove(draft: Draft, command: RemoveNode) -> AnyOutcome:
         if kind.id_of(node.id) in draft.state.alerts:
             alert.resolve(draft, ResolveAlert(kind.id_of(node.id)))
     alert.resolve_kind(draft, AlertKind.DISK_SLOW, node.id)
+    alert.resolve_kind(draft, AlertKind.UDP_BLOCKED, node.id)
     subnets.settle(draft)
     return Done()
 

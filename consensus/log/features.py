@@ -275,6 +275,8 @@ from consensus.store.tables import TABLES, find_command_table
 
 LEVEL = 8
 """The latest release supports level 7. Changes before the next release belong to level 8."""
+UDP_ALERTS = 8
+"""From this level on, a node raises an alert while its gossip works only over TCP."""
 RESTIC_FORMAT = 7
 """From this level on, backups store volumes and dumps in restic's format, and restores resume and salvage them."""
 NAMES_PER_NAMESPACE = 3
@@ -886,6 +888,7 @@ ALERT_KINDS_SINCE: Mapping[str, int] = {
     AlertKind.QUORUM_LOST: PARTIAL_PARTITIONS,
     AlertKind.NODE_UNREACHABLE: PARTIAL_PARTITIONS,
     AlertKind.LINK_BROKEN: PARTIAL_PARTITIONS,
+    AlertKind.UDP_BLOCKED: UDP_ALERTS,
     AlertKind.DISK_SLOW: PARTIAL_PARTITIONS,
     AlertKind.POOL_FAILED: WRITERS_STAY_UP,
     AlertKind.POOL_DAMAGED: VERIFIED_POOLS,

@@ -25,6 +25,7 @@ class AlertKind(enum.StrEnum):
     QUORUM_LOST = "quorum-lost"
     NODE_UNREACHABLE = "node-unreachable"
     LINK_BROKEN = "link-broken"
+    UDP_BLOCKED = "udp-blocked"
     DISK_SLOW = "disk-slow"
     APP_FAILING = "app-failing"
     ROLLOUT_FAILED = "rollout-failed"

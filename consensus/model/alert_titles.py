@@ -12,6 +12,7 @@ TITLES: Mapping[AlertKind, str] = {
     AlertKind.QUORUM_LOST: "Node {resource} has no quorum",
     AlertKind.NODE_UNREACHABLE: "Node {subject} is unreachable",
     AlertKind.LINK_BROKEN: "Nodes cannot connect to each other",
+    AlertKind.UDP_BLOCKED: "UDP is blocked at {subject}",
     AlertKind.DISK_SLOW: "Disk of {subject} is slow",
     AlertKind.APP_FAILING: "App {subject} is failing",
     AlertKind.ROLLOUT_FAILED: "Update of {subject} failed",

@@ -14,6 +14,7 @@ orchestrator_deps.py  Raft, gossip and containers, as the orchestrator needs the
 own_daemon.py         calls a daemon from its own machine, without a login
 clock_watch.py        compares this node's clock with the others
 link_watch.py         reports broken links and unreachable nodes, and moves the leadership around them
+udp_watch.py          raises an alert while gossip works only over TCP
 quorum_watch.py       this node's alert about a lost quorum; slow_disk_watch.py: that about its slow disk
 last_time.py          keeps the last credible time on disk; future_times.py: corrects what a fast clock has stamped
 reversion_watch.py    reports nodes whose log reverted to an earlier state

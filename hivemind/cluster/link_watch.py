@@ -105,7 +105,7 @@ class LinkWatch:
                 problem = describe_links(state, lasting) if lasting else None
                 commands += match_alert(state, AlertKind.LINK_BROKEN, "", problem, clock.now_s())
             await try_commands(self._proposer, commands)
-            if now_s >= next_move_s and any(raft.node_id in link for link in lasting):
+            if now_s >= next_move_s and should_move(state, raft.node_id, lasting):
                 await self._move_leadership(broken)
                 next_move_s = trio.current_time() + _MOVE_PAUSE_S
 
@@ -158,6 +158,20 @@ class LinkWatch:
         return failed
 
 
+def should_move(state: State, leader_id: str, broken: Collection[Link]) -> bool:
+    """Return whether the leadership should move now because of the `broken` links.
+
+    A move interrupts backups and restore tests, so it waits for them while relays carry the log. It does not wait if a
+    cut-off node writes a fenced volume, because leases are not relayed.
+    """
+    cut_off = {node_id for link in broken if leader_id in link for node_id in link} - {leader_id}
+    if not cut_off:
+        return False
+    if any(group.writer in cut_off and group.fence == "armed" for group in state.volume_groups.values()):
+        return True
+    return not any(row.running or row.tests.namespace for row in state.stack_backups.values())
+
+
 def describe_links(state: State, links: Collection[Link]) -> Problem:
     """Return the one alert about all broken links."""
     pairs = sorted(link for link in links if link[0] < link[1] or link[::-1] not in links)
@@ -179,5 +193,6 @@ def describe_links(state: State, links: Collection[Link]) -> Problem:
 def _describe_unreachable(node: Node, leader_id: str) -> str:
     return (
         f"it has no connection with the leader {leader_id}, directly or through another voter, so it gets no new"
-        f" containers; check its routes, and that firewalls allow TCP port {node.facts.peer_port} in both directions"
+        f" containers; check that it still has the address {node.facts.address} (see `hivemind help recovery` if not),"
+        f" its routes, and that firewalls allow TCP port {node.facts.peer_port} in both directions"
     )

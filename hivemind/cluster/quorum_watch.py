@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 import structlog
 import trio
@@ -42,12 +42,26 @@ class _Loss(Struct, frozen=True):
 
 
 class QuorumWatch:
-    """`restart_grace_s`: how long a daemon that has announced its restart may be away."""
+    """Derives the alert while this node has no leader.
 
-    def __init__(self, raft: RaftNode, fsm: StateMachine, members: MemberSource, *, restart_grace_s: float) -> None:
+    Args:
+        explain_address: returns what to do if this machine has lost its address; otherwise "".
+        restart_grace_s: how long a daemon that has announced its restart may be away.
+    """
+
+    def __init__(
+        self,
+        raft: RaftNode,
+        fsm: StateMachine,
+        members: MemberSource,
+        explain_address: Callable[[], str],
+        *,
+        restart_grace_s: float,
+    ) -> None:
         self._raft = raft
         self._fsm = fsm
         self._members = members
+        self._explain_address = explain_address
         self._restart_grace_s = restart_grace_s
         self._loss: _Loss | None = None
         self._polled = trio.Event()
@@ -73,7 +87,7 @@ class QuorumWatch:
         missing = self._raft.list_missing_voters()
         if self._raft.leader_id is not None or not self._lacks_majority(missing):
             return ""
-        return describe_missing(self._raft.node_id, missing, len(self._raft.voters))
+        return self._describe_lost_address() or describe_missing(self._raft.node_id, missing, len(self._raft.voters))
 
     def add_observations(self, state: State) -> State:
         """Return `state` as users should see it: during a loss, with the alert, and the silent nodes as unreachable."""
@@ -129,7 +143,7 @@ class QuorumWatch:
             id=kind.id_of(),
             severity=Severity.CRITICAL,
             resource=f"node/{raft.node_id}",
-            message=message,
+            message=self._describe_lost_address() or message,
             created_at_s=clock.now_s() if before is None else before.alert.created_at_s,
             kind=kind,
         )
@@ -152,12 +166,17 @@ class QuorumWatch:
         is_lost = node is not None and node.status is NodeStatus.LOST
         return self._restart_grace_s if restarts or (view is not None and view.restarting and not is_lost) else 0.0
 
+    def _describe_lost_address(self) -> str:
+        cause = self._explain_address()
+        return cause and f"node {self._raft.node_id} has no leader, and {cause}"
+
     def _describe_failed_elections(self) -> str:
         is_slow = self._raft.flush_s >= SLOW_S
         return (
             f"node {self._raft.node_id} reaches a majority of the voters, but has no leader, so it cannot accept"
-            f" changes{', and its own disk is slow' * is_slow}. Check that the disks of {', '.join(self._raft.voters)}"
-            " are neither full nor slow, and that these nodes can connect to each other in both directions"
+            f" changes{', and its own disk is slow' * is_slow}. Check that {', '.join(self._raft.voters)} and this"
+            " node can connect to each other in both directions, at the addresses in `hivemind node ls`, and that their"
+            " disks are neither full nor slow"
         )
 
 

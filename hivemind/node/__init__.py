@@ -24,6 +24,7 @@ data_values.py        the values of secrets and configs for the node's container
 container_network.py  starts and removes this node's part of the overlay
 predecessors.py       ends the proxy and the addresses of an earlier node of this machine
 heap.py               the settings of malloc and of the garbage collector
+address_change.py     detects that the machine has a new address; restart.py: restarts the daemon in its process
 signals.py            SIGTERM, SIGINT and SIGHUP
 lockfile.py           one daemon for each data-dir; data_dir.py: makes one fit for a new node
 """

@@ -24,6 +24,7 @@ from hivemind.credentials.identity_keeper import IdentityKeeper
 from hivemind.lifecycle.listening import listening
 from hivemind.node.core import NodeCore
 from hivemind.node.crashes import Crashes
+from hivemind.node.restart import Restart
 from hivemind.observability.loop_lag import LoopLag
 from hivemind.peer.channel import PeerChannel
 from hivemind.peer.identity import Identity
@@ -47,6 +48,7 @@ def make_core(
     passwords: Argon2Hasher,
     loop_lag: LoopLag,
     crashes: Crashes,
+    restart: Restart,
 ) -> NodeCore:
     """`known_peers`: where to find the other members until gossip or the replicated state says it."""
     rng, fsm, boot_id = random.SystemRandom(), StateMachine(), claim.boot_id
@@ -91,6 +93,7 @@ def make_core(
         passwords=passwords,
         loop_lag=loop_lag,
         crashes=crashes,
+        restart=restart,
         rng=rng,
     )
 

@@ -26,6 +26,7 @@ from hivemind.cluster.reversion_watch import report_reversions
 from hivemind.cluster.seed_search import SeedSearch
 from hivemind.cluster.slow_disk_watch import SlowDiskWatch, time_sync
 from hivemind.cluster.state_check import StateCheck
+from hivemind.cluster.udp_watch import watch_udp
 from hivemind.cluster.view import ClusterView
 from hivemind.credentials import password_reset
 from hivemind.lifecycle import leaving
@@ -34,6 +35,7 @@ from hivemind.lifecycle.leaving import Leaving
 from hivemind.lifecycle.presence import Presence
 from hivemind.lifecycle.removal import Removal
 from hivemind.lifecycle.shutdown import Shutdown
+from hivemind.node.address_change import AddressChange
 from hivemind.node.core import NodeCore
 from hivemind.node.crashes import report_crashes
 from hivemind.node.failure_reporter import FailureReporter
@@ -77,7 +79,11 @@ class ClusterParts:
         self.state_check = _state_check(core, membership)
         core.raft.image_failed = self.state_check.report_damage
         self.members = GossipMembers(membership)
-        self.quorum = QuorumWatch(core.raft, fsm, self.members, restart_grace_s=config.restart_grace_s)
+        self._address = AddressChange(config, fsm, core.restart.original_address, core.restart.request)
+        self._watch_udp = partial(watch_udp, node_id, fsm, core.proposer, membership.health)
+        self.quorum = QuorumWatch(
+            core.raft, fsm, self.members, self._address.explain_loss, restart_grace_s=config.restart_grace_s
+        )
         self.view = ClusterView(
             core.raft,
             membership,
@@ -183,6 +189,8 @@ class ClusterParts:
             Part("duplicates", self._duplicates.run, optional=False),
             Part("clocks", self.clocks.run, optional=False),
             Part("quorum-watch", self.quorum.run, optional=False),
+            Part("address-change", self._address.run, optional=False),
+            Part("udp-watch", self._watch_udp),
             Part("link-watch", self._link_watch.run),
             Part("slow-disk-watch", self._slow_disk_watch.run),
             Part("last-time", self._keep_time, optional=False),

@@ -17,6 +17,7 @@ from hivemind.cluster.leader_calls import LeaderCalls
 from hivemind.config import DaemonConfig
 from hivemind.credentials.identity_keeper import IdentityKeeper
 from hivemind.node.crashes import Crashes
+from hivemind.node.restart import Restart
 from hivemind.observability.loop_lag import LoopLag
 from hivemind.peer.channel import PeerChannel
 from hivemind.peer.identity import Identity
@@ -55,6 +56,7 @@ class NodeCore(Struct, frozen=True, kw_only=True):
     passwords: Argon2Hasher
     loop_lag: LoopLag
     crashes: Crashes
+    restart: Restart
     rng: random.Random
 
     @property

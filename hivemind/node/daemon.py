@@ -55,7 +55,7 @@ class Daemon:
         self._refusal: StartupError | None = None
 
     async def run(self, stop: trio.Event) -> None:
-        """Run until `stop`, or until this node has left the cluster.
+        """Run until `stop` or a requested restart, or until this node has left the cluster.
 
         Raises:
             StartupError, StorageError, OSError: the node cannot start, or cannot go on.
@@ -71,7 +71,7 @@ class Daemon:
             try:
                 async with trio.open_nursery() as nursery:
                     await self._start(parts, nursery)
-                    await wait_first(stop.wait, self._left.wait)
+                    await wait_first(stop.wait, self._left.wait, self.core.restart.requested.wait)
                     has_left = self._left.is_set()
                     await self._stop(parts, left=has_left)
                     nursery.cancel_scope.cancel()
@@ -130,6 +130,7 @@ class Daemon:
         return [
             self._make_vital("removal", partial(self._watch_removal, parts)),
             self._make_vital("clone-check", self._watch_duplicate),
+            Part("child-reaper", self.core.restart.reap_children, optional=False),
             Part("gossip-join", meet, optional=False),
             self._make_vital("presence", announce),
         ]
@@ -217,7 +218,9 @@ class Daemon:
         if not left:
             await parts.addresses.prepare_stop()
             await parts.cluster.shutdown.hand_over()
-        service_manager.stopping()
+        if not self.core.restart.requested.is_set():
+            # systemd would kill a process that goes on after this notice.
+            service_manager.stopping()
         parts.api.shutdown.set()
         if left:
             await self._clean_up(parts)

@@ -23,7 +23,7 @@ from consensus.model.network import OverlayMode
 from consensus.model.node import NodeFacts
 from consensus.raft import StorageError
 from hivemind.cluster import known_peers
-from hivemind.config import DaemonConfig, redacted, unknown_variables
+from hivemind.config import DaemonConfig, has_identity, redacted, unknown_variables
 from hivemind.exception_groups import first_error
 from hivemind.lifecycle import first_steps
 from hivemind.lifecycle.errors import StartupError
@@ -36,6 +36,7 @@ from hivemind.node.data_dir import place_pool, refuse_foreign_files
 from hivemind.node.engine import EngineInUse, NodeEngine, find_engine
 from hivemind.node.lockfile import AlreadyRunning, locked
 from hivemind.node.predecessors import end_predecessors
+from hivemind.node.restart import Restart
 from hivemind.observability import logs
 from hivemind.observability.loop_lag import LoopLag
 from hivemind.own_address import LOOPBACK, await_network
@@ -72,9 +73,12 @@ def run_daemon(config: DaemonConfig, read_again: Callable[[], DaemonConfig]) -> 
     _raise_file_limit()
     _protect_from_oom_killer()
     heap.tune_malloc()
-    lag = LoopLag()
+    lag, stop, restart = LoopLag(), trio.Event(), Restart(config, read_again)
     with convert_startup_errors():
-        trio.run(_main, config, lag, reload, instruments=[lag], strict_exception_groups=True)
+        trio.run(_main, config, lag, reload, stop, restart, instruments=[lag], strict_exception_groups=True)
+        # A node that has just left its cluster has no identity, and would create a new cluster.
+        if restart.requested.is_set() and not stop.is_set() and has_identity(config.data_dir):
+            restart.execute()
 
 
 @contextmanager
@@ -113,20 +117,21 @@ def _protect_from_oom_killer() -> None:
         )
 
 
-async def _main(config: DaemonConfig, lag: LoopLag, reload: Callable[[], None]) -> None:
+async def _main(
+    config: DaemonConfig, lag: LoopLag, reload: Callable[[], None], stop: trio.Event, restart: Restart
+) -> None:
     config.data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
     refuse_foreign_files(config.data_dir)
     with locked(config.data_dir):
         place_pool(config.data_dir, config.pool_dir)
         async with trio.open_nursery() as nursery:
-            stop = trio.Event()
             await nursery.start(signals.watch, stop, nursery.cancel_scope, reload)
-            await run_node(config, lag, stop)
+            await run_node(config, lag, stop, restart)
             nursery.cancel_scope.cancel()
 
 
-async def run_node(config: DaemonConfig, lag: LoopLag, stop: trio.Event) -> None:
-    """Run a node in the current event loop until `stop`. The caller has locked its data directory."""
+async def run_node(config: DaemonConfig, lag: LoopLag, stop: trio.Event, restart: Restart) -> None:
+    """Run a node in the current event loop until `stop` or `restart`. The caller has locked its data directory."""
     for name in unknown_variables(os.environ):
         log.warning("unknown_setting", variable=name, expected="the variables that hivemind daemon --help names")
     log.info("daemon_starting", version=VERSION, **_loggable(redacted(config)))
@@ -162,6 +167,7 @@ async def run_node(config: DaemonConfig, lag: LoopLag, stop: trio.Event) -> None
             engine=engine.engine,
             passwords=passwords,
             loop_lag=lag,
+            restart=restart,
             crashes=crashes.Crashes(ages_s),
         )
         await Daemon(core, steps).run(stop)

@@ -35,7 +35,7 @@ class SettingsReload:
             log.error("settings_not_reread", reason=str(error))
             return
         self._threshold.level = config.log_level
-        followed = {"log_level", "first_start", *FIRST_START}
+        followed = {"log_level", "first_start", "is_address_automatic", *FIRST_START}
         waiting = [
             name
             for name in DaemonConfig.__struct_fields__

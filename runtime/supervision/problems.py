@@ -27,6 +27,7 @@ DESCRIPTIONS: Mapping[str, tuple[str, str]] = {
     "certificate_unavailable": ("cannot read a domain's certificate", "upload or request the certificate again"),
     "container_not_removed": ("cannot remove a container of its former node", "remove it with `docker rm -f`"),
     "copies_not_cleaned": ("cannot delete unused replicas", _DISK),
+    "daemon_not_restarted": ("cannot restart its daemon to use its new address", "correct its settings"),
     "data_not_renewed": ("cannot update a container's secrets or config files", "check them, and redeploy its app"),
     "dns_not_serving": ("serves no DNS to its containers", "stop the program that uses the port"),
     "engine_rules_not_put_back": ("cannot restore Docker's firewall rules", "restart Docker"),

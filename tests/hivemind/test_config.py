@@ -157,7 +157,11 @@ _NEEDED = {"tls_cert": "tls_key", "tls_key": "tls_cert", "tls_client_ca": "tls",
 
 
 def test_every_field_of_the_config_has_a_setting() -> None:
-    missing = {*DaemonConfig.__struct_fields__} - {setting.field for setting in SETTINGS} - {"first_start"}
+    missing = (
+        {*DaemonConfig.__struct_fields__}
+        - {setting.field for setting in SETTINGS}
+        - {"first_start", "is_address_automatic"}
+    )
     assert not missing, f"hivemind/settings.py: add rows to SETTINGS for {', '.join(sorted(missing))}"
 
 

@@ -22,7 +22,7 @@ async def test_a_daemon_refuses_a_directory_whose_files_it_would_delete(
     file.write_text("mine")
     monkeypatch.setattr(process, "locked", lambda data_dir: pytest.fail("the daemon goes on"))
     with pytest.raises(StartupError, match=f"the files in {file.parent} would be deleted"):
-        await process._main(load({"data_dir": str(tmp_path), "bind": "127.0.0.1"}, {}), None, None)
+        await process._main(load({"data_dir": str(tmp_path), "bind": "127.0.0.1"}, {}), None, None, None, None)
     assert os.listdir(tmp_path) == ["pipelines"]
 
 

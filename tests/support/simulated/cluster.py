@@ -47,6 +47,7 @@ from hivemind.lifecycle.errors import StartupError
 from hivemind.node import engine as engine_choice
 from hivemind.node import heap, process
 from hivemind.node.lockfile import locked
+from hivemind.node.restart import Restart
 from hivemind.observability.loop_lag import LoopLag
 from hivemind.peer.tls_stream import TlsStream
 from runtime.data_mounts import memory_folder
@@ -164,7 +165,7 @@ class SimulatedNode(Node):
             config = load(flags, clean_environment(), path)
             config.data_dir.mkdir(mode=0o700, exist_ok=True)
             with process.convert_startup_errors(), locked(config.data_dir), self._scope:
-                await process.run_node(config, LoopLag(), self._stop)
+                await process.run_node(config, LoopLag(), self._stop, Restart(config, lambda: config))
         except Exception as error:
             self.error = error
             is_expected = isinstance(error, ConfigError | StartupError)

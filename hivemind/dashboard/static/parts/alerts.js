@@ -53,6 +53,7 @@ export const REMEDIES = {
   "quorum-lost": ["Start the missing nodes, or repair the network. Containers keep running, but nothing can be changed.", ""],
   "node-unreachable": ["Check the node's routes and firewall. Its containers keep running, but it gets no new ones.", "nodes"],
   "link-broken": ["Check the routes and firewalls between the nodes that the alert names.", ""],
+  "udp-blocked": ["Allow UDP on the peer port between all nodes, in both directions.", "nodes"],
   "disk-slow": ["Reduce the load on the node's disk, check it for errors and throttling, or use faster storage.", "nodes"],
   "reboot-failed": ["Check the node, and activate it if it is still drained. hivemind node reboot --cancel resolves the alert.", "nodes"],
   "mass-node-loss": ["The network between the nodes is the likely cause. Nothing is moved until a majority is back.", ""],

@@ -1,0 +1,53 @@
+"""Keeps an alert raised while this node's gossip probes are acknowledged only over TCP.
+
+The TCP fallback keeps the cluster stable, so nothing else shows the fault. Dead peers acknowledge nothing, and a lossy
+network lets some datagrams through, so neither raises the alert.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import trio
+
+from consensus import clock
+from consensus.log.features import UDP_ALERTS
+from consensus.model.alert import AlertKind, Severity
+from consensus.model.node import Node
+from consensus.queries.alerts import Problem, match_alert
+from consensus.replica.attempts import try_commands
+from consensus.replica.proposer import Proposer
+from consensus.replica.state_machine import StateMachine
+from membership import Health
+
+LASTING_S = 30.0
+_POLL_S = 5.0
+_MIN_FALLBACKS = 5
+
+
+async def watch_udp(node_id: str, fsm: StateMachine, proposer: Proposer, read_health: Callable[[], Health]) -> None:
+    """Run until cancelled. `read_health` returns gossip's counters."""
+    working, since_s = read_health(), trio.current_time()
+    while True:
+        await trio.sleep(_POLL_S)
+        health, now_s, node = read_health(), trio.current_time(), fsm.state.nodes.get(node_id)
+        if node is None or fsm.state.feature_level < UDP_ALERTS:
+            continue
+        fallbacks = health.fallback_acks - working.fallback_acks
+        # Only a direct acknowledgement over UDP records a round trip.
+        if health.rtt_counts != working.rtt_counts or len(fsm.state.nodes) == 1:
+            working, since_s, problem = health, now_s, None
+        elif fallbacks >= _MIN_FALLBACKS and now_s >= since_s + LASTING_S:
+            problem = _describe(node)
+        else:
+            since_s = since_s if fallbacks else now_s
+            continue
+        await try_commands(proposer, match_alert(fsm.state, AlertKind.UDP_BLOCKED, node_id, problem, clock.now_s()))
+
+
+def _describe(node: Node) -> Problem:
+    message = (
+        f"node {node.id} reaches the other nodes over TCP, but not over UDP, so failure detection is slower and load"
+        f" metrics are stale. Check that firewalls allow UDP port {node.facts.peer_port} in both directions"
+    )
+    return Problem(Severity.WARNING, f"node/{node.id}", message)

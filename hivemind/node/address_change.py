@@ -1,0 +1,79 @@
+"""Detects that the machine's address has been replaced, as by a new DHCP lease.
+
+Gossip, the overlay, the API's certificate and the engine all get the address at the start, so the daemon restarts to
+change it. Containers keep running. An address that is still on an interface is never given up, with one exception: the
+daemon returns to its original address, in case it moved to a backup link during a long outage.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from ipaddress import ip_address
+
+import structlog
+import trio
+
+from consensus.replica.state_machine import StateMachine
+from hivemind.config import DaemonConfig
+from hivemind.own_address import LOOPBACK, find_link, own_address
+
+log = structlog.get_logger()
+
+POLL_S = 2.0
+SETTLE_S = 10.0
+"""How long the same replacement must last. Restarting an interface or renewing a lease takes less."""
+
+
+class AddressChange:
+    """Watches the advertised address.
+
+    Args:
+        original: the address that this process advertised before its first restart.
+        restart: asks for a restart of the daemon.
+    """
+
+    def __init__(self, config: DaemonConfig, fsm: StateMachine, original: str, restart: Callable[[], None]) -> None:
+        self._config = config
+        self._fsm = fsm
+        self._original = original
+        self._restart = restart
+        self._was_local = find_link(config.advertise) is not None
+        """False behind NAT, where no interface ever has the address."""
+
+    async def run(self) -> None:
+        """Run until cancelled, unless the settings fix the address."""
+        candidate, since_s = None, 0.0
+        while self._config.is_address_automatic:
+            await trio.sleep(POLL_S)
+            found, now_s = self._find_replacement(), trio.current_time()
+            if found != candidate:
+                candidate, since_s = found, now_s
+            elif found is not None and now_s >= since_s + SETTLE_S:
+                log.info("address_replaced", old=self._config.advertise, new=found, action="restarting the daemon")
+                self._restart()
+                since_s = now_s
+
+    def explain_loss(self) -> str:
+        """Return what to do if the machine has lost the advertised address; otherwise ""."""
+        address = self._config.advertise
+        if not self._was_local or find_link(address) is not None:
+            return ""
+        if self._config.is_address_automatic:
+            advice = "Check its network; the daemon switches to a new address automatically"
+        else:
+            advice = "Restore that address, or correct the settings `advertise` and `bind` and restart the daemon"
+        return f"its machine no longer has the address {address}. {advice}"
+
+    def _find_replacement(self) -> str | None:
+        current, found, state = self._config.advertise, own_address(self._config.bind), self._fsm.state
+        # Without a lease, an interface may be left with a link-local or a floating address.
+        if found in (current, LOOPBACK) or ip_address(found).is_link_local or found in state.addresses:
+            return None
+        if current == LOOPBACK:
+            # The network came up long after the daemon. That matters only if there are members on other machines.
+            is_replaced = len(state.nodes) > 1 and any(
+                not ip_address(node.facts.address).is_loopback for node in state.nodes.values()
+            )
+        else:
+            is_replaced = found == self._original or find_link(current) is None
+        return found if is_replaced else None

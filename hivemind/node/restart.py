@@ -1,0 +1,67 @@
+"""Restarts the daemon by exec. The process keeps its ID, so this works under any service manager, and without one."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Callable
+from typing import NoReturn
+
+import psutil
+import structlog
+import trio
+
+from hivemind.config import ConfigError, DaemonConfig
+from runtime.supervision.problems import note_problem
+
+log = structlog.get_logger()
+
+_ORIGINAL_ADDRESS = "_HIVEMIND_ORIGINAL_ADDRESS"
+_REAP_S = 1.0
+
+
+class Restart:
+    """A daemon's request to be restarted. Create it before the daemon starts any child process.
+
+    Attributes:
+        requested: set when the daemon should stop, so that `execute` can follow.
+        original_address: the address that this process advertised before its first restart.
+    """
+
+    def __init__(self, config: DaemonConfig, read_settings: Callable[[], DaemonConfig]) -> None:
+        self.requested = trio.Event()
+        inherited = os.environ.pop(_ORIGINAL_ADDRESS, None)
+        self.original_address = inherited or config.advertise
+        self._children = [child.pid for child in psutil.Process().children()] if inherited else []
+        self._read_settings = read_settings
+
+    def request(self) -> None:
+        """Ask for a restart, unless the settings have become invalid: the next daemon would not start."""
+        try:
+            self._read_settings()
+        except ConfigError as error:
+            log.error("daemon_not_restarted", reason=str(error))
+            note_problem("daemon_not_restarted", str(error))
+        else:
+            self.requested.set()
+
+    def execute(self) -> NoReturn:
+        """Replace this process with a new daemon that has the same arguments. Raises OSError."""
+        sys.stdout.flush()
+        sys.stderr.flush()
+        environment = os.environ | {_ORIGINAL_ADDRESS: self.original_address}
+        os.execve(sys.executable, [sys.executable, *sys.orig_argv[1:]], environment)
+
+    async def reap_children(self) -> None:
+        """Reap the previous daemon's children as they exit. After an ordinary restart, init does that."""
+        while self._children:
+            self._children = [pid for pid in self._children if not _reap(pid)]
+            await trio.sleep(_REAP_S)
+
+
+def _reap(pid: int) -> bool:
+    """Return whether the child is gone."""
+    try:
+        return os.waitpid(pid, os.WNOHANG)[0] == pid
+    except ChildProcessError:
+        return True
