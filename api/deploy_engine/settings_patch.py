@@ -66,6 +66,8 @@ class ServiceChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         database: adds the service as a database, in place of `spec`. Adding a deleted one again finds its data.
     """
 
+    __schema_name__ = "api.deploy_engine.settings_patch.ServiceChange"
+
     variables: VariableChanges = {}
     routes: list[HttpRoute] = []
     remove_routes: list[str] = []

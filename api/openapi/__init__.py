@@ -3,4 +3,5 @@
 document.py  the document
 examples.py  example values for the types
 page.py      the document as an HTML page
+schemas.py   the schemas of the types, under stable names
 """

@@ -8,7 +8,6 @@ from collections.abc import Iterable, Mapping
 from functools import partial
 from typing import Any
 
-import msgspec
 from msgspec.structs import replace
 
 from api.dispatch.sockets import TOKEN, SocketRoute
@@ -18,12 +17,12 @@ from api.http.parameter import NAMESPACE, Kind, Parameter
 from api.http.query import COMMON
 from api.http.responses import JSON
 from api.openapi.examples import example_of
+from api.openapi.schemas import build_schemas
 from api.resources.effects import Effects, classify_effects
 from api.resources.listing import DEFAULT_LIMIT, FIELDS, MAX_LIMIT, Listing, Pagination, map_fields
 from api.resources.route import Route
 from consensus.rights.access import Access
 
-_REF = "#/components/schemas/{name}"
 _TYPES: Mapping[Kind, dict[str, Any]] = {
     Kind.STRING: {"type": "string"},
     Kind.INTEGER: {"type": "integer", "minimum": 0},
@@ -73,10 +72,7 @@ def build(routes: Iterable[Route[Any]], *, version: str, sockets: Iterable[Socke
         item = None if route.listing is None else route.listing.item
         types += [kind for kind in (route.body, route.answer, item) if kind is not None]
         types += [kind for _, kind in route.other_answers]
-    unique = list(dict.fromkeys(types))
-    schemas, components = msgspec.json.schema_components(unique, ref_template=_REF)
-    schema_of = dict(zip(unique, schemas, strict=True))
-    _make_titles_unique(components)
+    schema_of, components = build_schemas(types)
     components |= _event_schemas(schema_of)
     paths: dict[str, dict[str, Any]] = {}
     for route in table:
@@ -102,14 +98,6 @@ def build(routes: Iterable[Route[Any]], *, version: str, sockets: Iterable[Socke
             "responses": {f"Error{status}": _error(status, schema_of) for status in _ERRORS},
         },
     }
-
-
-def _make_titles_unique(components: Mapping[str, dict[str, Any]]) -> None:
-    """Generators name classes by titles. Structs that share a name have keys such as ``api.routes.auth.KeyItem``."""
-    for key, schema in components.items():
-        if "." in key:
-            *_, module, name = key.split(".")
-            schema["title"] = module.title().replace("_", "") + name
 
 
 def _event_schemas(schema_of: Mapping[Any, Any]) -> dict[str, Any]:

@@ -115,6 +115,8 @@ class KeyItem(Struct, frozen=True, kw_only=True):
         tenants: tenant id → the role that the key has in the tenant's namespaces, besides `role`.
     """
 
+    __schema_name__ = "api.routes.auth.KeyItem"
+
     id: str
     name: str
     role: str
@@ -132,6 +134,8 @@ class KeyAnswer(KeyItem, frozen=True, kw_only=True):
     Attributes:
         key: the secret, which only this response contains.
     """
+
+    __schema_name__ = "api.routes.auth.KeyAnswer"
 
     key: str
     message: str

@@ -26,6 +26,8 @@ class KeyItem(Struct, frozen=True, kw_only=True):
         unanswered: members that did not respond.
     """
 
+    __schema_name__ = "api.routes.cluster_keys.KeyItem"
+
     fingerprint: str
     in_use: bool
     used_by: list[str]
@@ -41,6 +43,8 @@ class InstallBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 class KeyAnswer(Struct, frozen=True, kw_only=True):
     """The result of a change of a key."""
+
+    __schema_name__ = "api.routes.cluster_keys.KeyAnswer"
 
     fingerprint: str
     message: str

@@ -35,6 +35,8 @@ _BUILT_IN = {
 
 
 class RoleBody(Struct, frozen=True, forbid_unknown_fields=True):
+    __schema_name__ = "api.routes.roles.RoleBody"
+
     name: RoleName
     permissions: Permissions
     description: Description = ""

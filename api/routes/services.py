@@ -29,6 +29,8 @@ PROTOCOLS = ("http", "https", "tcp", "command")
 class CreateBody(ServiceChange, frozen=True, kw_only=True):
     """A service that belongs to no app. Its endpoints are the given ones, and the replicas of apps that name it."""
 
+    __schema_name__ = "api.routes.services.CreateBody"
+
     name: Reference
     namespace: Name = DEFAULT
 

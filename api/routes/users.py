@@ -55,6 +55,8 @@ class PasswordBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class RoleBody(Struct, frozen=True, forbid_unknown_fields=True):
+    __schema_name__ = "api.routes.users.RoleBody"
+
     role: str
 
 

@@ -43,6 +43,8 @@ class CreateBody(Struct, frozen=True, forbid_unknown_fields=True):
         sync_interval: how often changes are replicated, from 2 s (the default) to half of `max_loss`.
     """
 
+    __schema_name__ = "api.routes.volumes.CreateBody"
+
     name: Reference
     namespace: Name = DEFAULT
     size: Memory | None = None
