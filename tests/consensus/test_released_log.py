@@ -23,18 +23,18 @@ from tests import stored
 from tests.consensus.making import Feed
 from tests.consensus.random_commands import random_command
 from tests.consensus.replay import replay_in_process, replayed
-from tests.support.released import ROOT
+from tests.support.released import RELEASES, ROOT, unpack_release
 
 NOT_RECORDED = {
     *("task_volumes", "volume_adoptions", "discarded_copies", "update_snapshots", "volume_groups"),
     *("mirror_discards", "provider_users", "export_marks", "reboots", "addresses", "image_checks", "previews"),
-    *("upgrades", "image_rollbacks"),
+    *("upgrades", "image_rollbacks", "operations"),
 }
 """Tables whose rows last only moments, or need more machines or servers. test_row_encoding.py generates their rows."""
 each_release = pytest.mark.parametrize("release", stored.RELEASES, ids=lambda path: path.name)
 
 
-@each_release
+@pytest.mark.parametrize("release", [*stored.RELEASES, *stored.SITES], ids=stored.name_folder)
 def test_a_released_log_gives_the_same_fingerprint(tmp_path: Path, release: Path) -> None:
     replayed = replay_entries(*offline.read(stored.unpack_data_dir(release, tmp_path) / "raft"))
     assert replayed.failed == []
@@ -83,6 +83,6 @@ def list_texts(root: Path) -> set[str]:
 
 
 @pytest.mark.slow
-def test_the_texts_of_a_release_are_kept(released_consensus: Path) -> None:
-    """They are part of the fingerprint. Better wording needs a feature level: see consensus/apply/wording.py."""
-    assert list_texts(released_consensus) - list_texts(ROOT) == set()
+def test_the_texts_of_version_0_4_are_kept(tmp_path: Path) -> None:
+    """tests/stored/test_protocol.py checks the texts of later releases, which are recorded."""
+    assert list_texts(unpack_release(tmp_path, RELEASES[4], "consensus")) - list_texts(ROOT) == set()

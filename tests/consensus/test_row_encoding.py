@@ -30,6 +30,7 @@ _LEAVES: Mapping[Any, list[Any]] = {
     bool: [False, True],
     bytes: [b"", _LIKE_A_HEADER],
     types.NoneType: [None],
+    msgspec.UnsetType: [msgspec.UNSET],
     Any: [None, "a", {"a": [1]}],
 }
 RENAMED = {

@@ -12,8 +12,8 @@ from typing import Any
 
 import pytest
 
-from tests.stored import RELEASES, at_time, unpack_data_dir
-from tests.stored.make import NAME, OneNode
+from tests.stored import NAME, RELEASES, at_time, unpack_data_dir
+from tests.stored.make import OneNode
 from tests.stored.nouns import data_of
 from tests.support.waiting import wait_until
 
@@ -58,7 +58,11 @@ def test_a_data_dir_is_read_completely(tmp_path: Path, release: Path) -> None:
             wait_until(lambda: _has_read_secret(cluster, release), 60, "the start of the app with a secret")
 
 
-@pytest.mark.parametrize("release", RELEASES, ids=lambda path: path.name)
+@pytest.mark.parametrize(
+    "release",
+    [pytest.param(each, marks=pytest.mark.soak if each in RELEASES[1:-2] else ()) for each in RELEASES],
+    ids=lambda path: path.name,
+)
 def test_a_backup_can_start_a_new_cluster(tmp_path: Path, release: Path) -> None:
     cluster = OneNode(tmp_path, program=program(release))
     command = ["admin", "restore", str(release / "backup"), "--name", NAME, "--data-dir", str(cluster.node(1).data_dir)]

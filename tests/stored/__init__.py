@@ -3,31 +3,66 @@
 make.py            creates the data with a daemon of the release; nouns.py: the rows in it
 volume_backups.py  records volume backups, dumps and WAL in each format that the release writes
 stack_history.py   creates a stack with deploys and recovery points, and records the backup repository
-public_names.py    records the names of its routes, fields, commands, flags, settings and Go client
+public_names.py    records the names of its routes, fields, schemas, commands, flags, settings and Go client
+docker_site.py     records git and folder stacks with all settings, and a repository with a dump, WAL and a built image
+exports.py         records what the release exports from each recovery point
+peer_messages.py   records the tags and fields of its peer messages; fingerprint_texts.py: the texts of its log
 at_time.py         runs the current Hivemind with the clock at the time of the data, so that no schedule has become due
 release_1/         data of commit 4a334b3: the data directory of a one-node cluster, a backup, and API responses
 release_2/         the same of commit 0e92af48, with rows in every table of feature level 3
 release_3/         the same of commit 6de7d675, with rows in those tables of level 4 that need no second machine
 release_4/         the same of commit 271fd75d, with rows in every table of level 5, volume backups and public names
 release_5/         the same of commit e3e27609, with a deploy history and a backup repository
+release_6/         the same of commit 2ae143df, and in site/ the data of docker_site.py
 
 Each folder's fingerprint.json is the fingerprint that its release computes for the log in the data directory.
 """
 
 from __future__ import annotations
 
+import json
+import lzma
+import subprocess
 import tarfile
+from collections.abc import Sequence
 from pathlib import Path
+from typing import Any
 
 from consensus.raft.snapshot import read_snapshot
 from consensus.replica import snapshot
 from tests.support.archives import unpack
 
 RELEASES = sorted(Path(__file__).parent.glob("release_*"))
-NEWEST, NEWEST_LEVEL = RELEASES[-1], 6
+NEWEST, NEWEST_LEVEL = RELEASES[-1], 7
 FULLY_RECORDED = RELEASES[3:]
-"""The releases whose volume backups and public names are recorded, too."""
+"""The releases whose volume backups, public names and protocol are recorded, too."""
 WITH_REPOSITORY = RELEASES[4:]
+SITES = [release / "site" for release in RELEASES[5:]]
+NAME, PASSWORD = "old-1", "correct horse battery"
+KEPT = ("identity", "known-peers.msgpack", "membership", "raft", "registry")
+"""The stored parts of the data directory. The tasks of the process engine are omitted."""
+_FINGERPRINT = """
+import json, sys, pathlib
+from hivemind.recovery.offline import replay
+machine = replay(pathlib.Path(sys.argv[1]))
+print(json.dumps({"index": machine.index, "chain": machine.fingerprint.chain.hex()}))
+"""
+
+
+def name_folder(folder: Path) -> str:
+    """Return the test id of a release or site."""
+    return "-".join(folder.relative_to(Path(__file__).parent).parts)
+
+
+def pack_data_dir(program: Sequence[str], data_dir: Path, release: Path) -> None:
+    """Store a stopped node's data directory, with the fingerprint that the release's `program` computes for it."""
+    with (release / "fingerprint.json").open("w") as file:
+        subprocess.run([*program[:-2], "-c", _FINGERPRINT, str(data_dir / "raft")], stdout=file, check=True)
+    with tarfile.open(release / "data-dir.tar.xz", "w:xz") as archive:
+        for name in KEPT:
+            # A node that never had a peer lacks the list of peers.
+            if (data_dir / name).exists():
+                archive.add(data_dir / name, name)
 
 
 def unpack_data_dir(release: Path, folder: Path) -> Path:
@@ -35,6 +70,10 @@ def unpack_data_dir(release: Path, folder: Path) -> Path:
     with tarfile.open(release / "data-dir.tar.xz") as archive:
         unpack(archive, folder)
     return folder
+
+
+def read_record(file: Path) -> Any:
+    return json.loads(lzma.decompress(file.read_bytes()))
 
 
 def read_backup(release: Path) -> snapshot.Image:

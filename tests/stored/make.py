@@ -2,8 +2,8 @@
 
     .venv/bin/python -m tests.stored.make COMMIT FOLDER
 
-runs the daemon of COMMIT and writes to FOLDER. It takes four minutes, and needs root, HAProxy, Pebble, the address of a
-Docker engine in HIVEMIND_TEST_DOCKER_HOST, and the path of Trivy in HIVEMIND_TEST_TRIVY.
+runs the daemon of COMMIT and writes to FOLDER. It takes six minutes, and needs root, the programs of the full test
+tier, a Docker engine in HIVEMIND_TEST_DOCKER_HOST, and the path of Trivy in HIVEMIND_TEST_TRIVY.
 """
 
 from __future__ import annotations
@@ -12,21 +12,27 @@ import json
 import os
 import subprocess
 import sys
-import tarfile
 import tempfile
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
-from tests.stored import public_names, stack_history, volume_backups
+from tests.stored import (
+    PASSWORD,
+    docker_site,
+    exports,
+    fingerprint_texts,
+    pack_data_dir,
+    peer_messages,
+    public_names,
+    stack_history,
+    volume_backups,
+)
 from tests.stored.nouns import Nouns, data_of
 from tests.support import trivy
 from tests.support.cluster import Cluster, Node
 from tests.support.released import released_program
 
-NAME, PASSWORD = "old-1", "correct horse battery"
-KEPT = ("identity", "known-peers.msgpack", "membership", "raft", "registry")
-"""The stored parts of the data directory. The tasks of the process engine are omitted."""
 READ = (
     *("/apps/web-server", "/apps/shop", "/apps/database", "/apps/front", "/apps/wiki?namespace=wiki"),
     *("/apps/web-server/history", "/jobs/report", "/jobs/report/runs", "/volumes/data-volume", "/volumes/shop-data"),
@@ -41,12 +47,6 @@ READ = (
     *("/stacks/book", "/apps/book?namespace=book"),
     *("/stacks/diary/deploys", "/stacks/diary/restores", "/stacks/diary/file", "/apps/writer?namespace=diary"),
 )
-_FINGERPRINT = """
-import json, sys, pathlib
-from hivemind.recovery.offline import replay
-machine = replay(pathlib.Path(sys.argv[1]))
-print(json.dumps({"index": machine.index, "chain": machine.fingerprint.chain.hex()}))
-"""
 
 
 class OneNode(Cluster):
@@ -80,14 +80,14 @@ def main(commit: str, folder: Path) -> None:
             answers = {path: data_of(client.get(f"/api{path}")) for path in READ}
         assert node.sigterm() == 0
         (folder / "answers.json").write_text(json.dumps(answers, indent=1, ensure_ascii=False) + "\n")
-        with (folder / "fingerprint.json").open("w") as file:
-            subprocess.run([*program[:-2], "-c", _FINGERPRINT, str(node.data_dir / "raft")], stdout=file, check=True)
-        with tarfile.open(folder / "data-dir.tar.xz", "w:xz") as archive:
-            for name in KEPT:
-                archive.add(node.data_dir / name, name)
+        pack_data_dir(program, node.data_dir, folder)
         stack_history.pack_repository(scratch, folder)
-        for recorder in (public_names, volume_backups):
+        for recorder in (public_names, peer_messages, fingerprint_texts, volume_backups):
             subprocess.run([*program[:-2], str(recorder.__file__), folder], check=True)
+        (scratch / "site").mkdir()
+        docker_site.record(program, scratch / "site", folder / "site")
+        for each in (folder, folder / "site"):
+            exports.record(program, each)
 
 
 if __name__ == "__main__":

@@ -8,6 +8,7 @@ from __future__ import annotations
 import lzma
 import re
 import sys
+from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -52,6 +53,25 @@ def list_rest_names() -> Iterator[str]:
                     yield from list_fields(content.get("schema", {}), f"{route} {part}")
 
 
+def list_openapi_names() -> Iterator[str]:
+    """Yield the names that client generators turn into modules, functions and classes."""
+    document = build(all_routes(), version="0")
+    for path, operations in document["paths"].items():
+        for method, operation in operations.items():
+            route = f"{method.upper()} {re.sub(r'{.*?}', '{}', path)}"
+            yield f"{route} operation {operation['operationId']} tag {operation['tags'][0]}"
+    schemas = document["components"]["schemas"]
+    titles = Counter(schema.get("title") for schema in schemas.values())
+    for name, schema in schemas.items():
+        yield f"schema {name}"
+        # With its fields, a name cannot pass to an unrelated class.
+        yield from (f"schema {name} field {field}" for field in schema.get("properties", ()))
+        for each in (schema, *schema.get("oneOf", ())):
+            # Version 0.5.0 has duplicate titles, from which no class could be generated.
+            if "title" in each and titles[each["title"]] <= 1:
+                yield f"schema {name} title {each['title']}"
+
+
 def list_graphql_names() -> Iterator[str]:
     for name, kind in build_graphql_schema().type_map.items():
         if not name.startswith("__"):
@@ -91,6 +111,7 @@ def list_go_names() -> Iterator[str]:
 
 INTERFACES = {
     "rest": list_rest_names,
+    "openapi": list_openapi_names,
     "graphql": list_graphql_names,
     "cli": list_cli_names,
     "setting": list_setting_names,

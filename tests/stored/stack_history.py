@@ -22,7 +22,7 @@ def unpack_repository(release: Path, folder: Path) -> tuple[str, ...]:
     """Unpack the release's repository below `folder`, and return the arguments that open it."""
     with tarfile.open(release / FILE) as archive:
         unpack(archive, folder)
-    return _name_repository(folder)
+    return name_repository(folder)
 
 
 def pack_repository(folder: Path, release: Path) -> None:
@@ -30,7 +30,7 @@ def pack_repository(folder: Path, release: Path) -> None:
         archive.add(folder / "repository", "repository")
 
 
-def _name_repository(folder: Path) -> tuple[str, ...]:
+def name_repository(folder: Path) -> tuple[str, ...]:
     (folder / "passphrase").write_text(PASSPHRASE)
     return str(folder / "repository"), "--passphrase-file", str(folder / "passphrase")
 
@@ -43,7 +43,7 @@ class StackHistory:
     def create(self) -> None:
         (self._folder / "repository").mkdir()
         (self._folder / "password").write_text(SECRET)
-        self._run("backup", "init", *_name_repository(self._folder))
+        self._run("backup", "init", *name_repository(self._folder))
         for version, files in VERSIONS.items():
             self._deploy(version)
             self._run("stack", "stop", "diary")

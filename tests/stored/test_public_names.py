@@ -1,4 +1,4 @@
-"""The routes, fields, commands, flags, settings and Go declarations of each release still exist."""
+"""The routes, fields, OpenAPI names, commands, flags, settings and Go declarations of each release still exist."""
 
 from __future__ import annotations
 

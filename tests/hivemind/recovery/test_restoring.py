@@ -85,9 +85,9 @@ CHANGED = {
 }
 
 
-def restore_stored(folder: Path, *, with_key: bool = True) -> tuple[Restoration, State]:
-    keys = stored.unpack_data_dir(stored.NEWEST, folder / "old") if with_key else None
-    done = restore(stored.NEWEST / "backup", folder / "new", node_id="new-1", key_from=keys)
+def restore_stored(folder: Path, *, with_key: bool = True, release: Path = stored.NEWEST) -> tuple[Restoration, State]:
+    keys = stored.unpack_data_dir(release, folder / "old") if with_key else None
+    done = restore(release / "backup", folder / "new", node_id="new-1", key_from=keys)
     return done, replay(folder / "new/raft").state
 
 
@@ -110,21 +110,23 @@ def test_each_field_of_the_cluster_is_kept_or_renewed(tmp_path: Path) -> None:
 def upgrade_stacks(state: State, time_s: float) -> State:
     """Return the state with the rows that an upgrade of its cluster would have derived."""
     assert state.cluster is not None
-    assert state.cluster.feature_level < STACK_STATES
+    if state.cluster.feature_level >= STACK_STATES:
+        return state
     draft = Draft(state, index=0, time_s=time_s, command_id=CommandId("upgrade", 1))
     draft.put_cluster(replace(state.cluster, feature_level=LEVEL))
     derive_stack_states(draft)
     return draft.state
 
 
-def test_each_table_is_kept_or_changed_on_purpose(tmp_path: Path) -> None:
+@pytest.mark.parametrize("release", stored.WITH_REPOSITORY, ids=lambda path: path.name)
+def test_each_table_is_kept_or_changed_on_purpose(tmp_path: Path, release: Path) -> None:
     decided = sorted((*KEPT, *EMPTIED, *CHANGED))
     assert decided == sorted(KEYED_TABLES), (
         "decide in consensus/replica/restoring.py what a restore does with a new table"
     )
-    after = restore_stored(tmp_path)[1]
+    after = restore_stored(tmp_path, release=release)[1]
     # Version 0.6.0 has left this rejected migration in place, and the upgrade restores its predecessor.
-    before = upgrade_stacks(stored.read_backup(stored.NEWEST).state, after.apps["diary/migrate"].updated_at_s)
+    before = upgrade_stacks(stored.read_backup(release).state, after.apps["diary/migrate"].updated_at_s)
     assert after.stack_states["diary"].current is not None
     assert [name for name in KEPT if getattr(after, name) != getattr(before, name)] == []
     assert [name for name in EMPTIED if getattr(after, name)] == []

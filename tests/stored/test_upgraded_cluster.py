@@ -1,0 +1,129 @@
+"""Today's daemon continues a released cluster, with its stack settings and its backup repository.
+
+A cluster only writes and prunes its own part of a repository, so these tests start from the stored data directory.
+"""
+
+import json
+import time
+from functools import partial
+
+import pytest
+
+from consensus.log.features import LEVEL
+from runtime.volumes import sealing
+from tests import stored
+from tests.integration.test_stored_state import changed
+from tests.stored import exports
+from tests.stored.docker_site import STACKS
+from tests.stored.nouns import data_of
+from tests.stored.stack_history import VERSIONS, unpack_repository
+from tests.stored.test_repository import read_files
+from tests.support.archives import pack_texts
+from tests.support.simulated import cluster as simulation
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.slow
+
+
+class UpgradedCluster(simulation.SimulatedCluster):
+    def make_node(self, number, address, argv):
+        return simulation.SimulatedNode(number, stored.NAME, address, self.data_dir, argv)
+
+    def run(self, *words):
+        done = self.cli(1, *words)
+        assert done.returncode == 0, f"{words}: {done.stdout}{done.stderr}"
+        return done.stdout
+
+    def ask(self, method, path, **options):
+        with self.client(1, timeout_s=120) as client:
+            return data_of(client.request(method, f"/api{path}", **options))
+
+    def reset_volumes(self, stack):
+        """Start a stack's volumes empty, because the data directory is stored without them."""
+        for volume in self.ask("GET", f"/volumes?namespace={stack}")["volumes"]:
+            if not volume.get("snapshot"):
+                self.ask("POST", f"/volumes/{volume['name']}/reset?namespace={stack}")
+
+
+@pytest.fixture
+def cluster(release, tmp_path, monkeypatch):
+    data_dir = stored.unpack_data_dir(release, tmp_path / "cluster" / stored.NAME)
+    stopped_s = max(path.stat().st_mtime for path in (data_dir / "raft").rglob("*"))
+    # Pruning pauses for a day after a restore.
+    monkeypatch.setattr(simulation, "START_S", stopped_s + 25 * 3600)
+    memory_bytes = sealing.MEMORY_BYTES
+    cluster = UpgradedCluster(data_dir=data_dir.parent, nodes=1, seed=1)
+    cluster.admin_password = stored.PASSWORD
+    try:
+        cluster.open()
+        # The simulation lowers the cost of the key derivation, which is part of the format. It also undoes this.
+        sealing.MEMORY_BYTES = memory_bytes
+        cluster.node(1).start()
+        cluster.wait_ready([1])
+        wait_until(lambda: cluster.ask("GET", "/cluster")["feature_level"] == LEVEL, 60, "the new feature level")
+        yield cluster
+    finally:
+        cluster.stop()
+
+
+def back_up_and_prune(cluster, stack, volume, points):
+    """Add recovery points, and prune some of them and `points[0]`. The other `points` are pinned."""
+    for point in points[1:]:
+        cluster.run("backup", "pin", *point.split())
+    cluster.run("backup", "unpin", *points[0].split())
+    cluster.run("backup", "rm", *points[0].split())
+    cluster.run(
+        "backup", "set", "--keep-last=1", *(f"--keep-{each}=0" for each in ("hours", "daily", "weekly", "monthly"))
+    )
+    added = []
+    for number in range(3):
+        # The new points share blocks with the released ones.
+        files = VERSIONS["second"] | {"index": "Grüße", "new": str(number)}
+        cluster.ask("PUT", f"/volumes/{volume}/restore?namespace={stack}", content=pack_texts(files))
+        time.sleep(2)
+        cluster.run("backup", "run", stack)
+        added.append(cluster.ask("GET", f"/backups/stacks/{stack}")["last_good_point"])
+    cluster.run("backup", "rm", stack, *added[:2])
+    time.sleep(2)
+    cluster.run("backup", "run", stack)
+
+
+@pytest.mark.parametrize("release", [*stored.WITH_REPOSITORY, *stored.SITES], ids=stored.name_folder)
+def test_released_points_restore_exactly_after_new_backups_and_prunes(release, cluster, tmp_path):
+    repository, expected = unpack_repository(release, tmp_path), stored.read_record(release / exports.FILE)
+    objects = set((tmp_path / "repository").glob("clusters/*/data/*/*"))
+    volumes = {"forum": "removed-data", "kiosk": "pages"} if release in stored.SITES else {"diary": "pages"}
+    for stack in volumes:
+        cluster.run("stack", "stop", stack)
+        cluster.reset_volumes(stack)
+        for path in cluster.ask("GET", f"/backups/stacks/{stack}")["settings"].get("include", ()):
+            cluster.run("backup", "set", stack, "--no-include", path)
+    cluster.run("backup", "init", *repository)
+    for stack, volume in volumes.items():
+        points = [each for each in expected if each.startswith(f"{stack} ") and ".base." not in each]
+        back_up_and_prune(cluster, stack, volume, points)
+        del expected[points[0]]
+        assert any(not path.exists() for path in objects if path.parent.name == stack), "released data was pruned"
+
+    export = partial(cluster.run, "backup", "export", *repository)
+    assert set(exports.list_points(export, "--verify")) > set(expected)
+    for point, files in expected.items():
+        assert exports.describe_point(export, point) == files, point
+    if "diary" in volumes:
+        cluster.run("backup", "restore", "diary", "--point", points[-1].split()[1], "--yes")
+        cluster.run("stack", "stop", "diary-copy")
+        cluster.run("stack", "start", "diary")
+        (writer,) = (each for each in cluster.list_running() if "/pages" in each.volumes)
+        assert (writer.env["VERSION"], read_files(writer.volumes["/pages"])) == ("second", VERSIONS["second"])
+
+
+@pytest.mark.parametrize("release", stored.SITES, ids=stored.name_folder)
+def test_stack_settings_are_read_as_by_the_release(release, cluster):
+    for path, before in json.loads((release / "answers.json").read_text()).items():
+        assert list(changed(before, cluster.ask("GET", path), path)) == []
+    for stack in STACKS:
+        body = {"services": {"added": {"variables": {"NEW": "1"}}}, "dry_run": True}
+        plan = cluster.ask("PATCH", f"/stacks/{stack}/settings", json=body)
+        assert [(each["kind"], each["name"]) for each in plan["objects"] if each["change"] != "none"] == [
+            ("app", "added")
+        ]
