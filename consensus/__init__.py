@@ -11,6 +11,7 @@ replica/     one node's replica: applies entries, takes snapshots, and proposes 
 rights/      authorization: roles, permissions and their namespaces
 store/       the replicated state: immutable tables, their indexes, and the names of their rows
 clock.py     the daemon's time source, which tolerates a wrong system clock
+clock_steps.py  the steps of that time, which do not count towards the age of data
 durable.py   replaces a file so that a crash leaves either the old or the new one
 outcomes.py  command results
 steps.py     long work as a generator: the event loop runs other tasks between its steps

@@ -1,20 +1,25 @@
-"""The time by which a daemon decides: its machine's clock, unless that has jumped, or disagrees with the other nodes'.
+"""Cluster time. Follows the system clock, except for a while after a jump, and while other nodes contradict it.
 
 Whatever prunes, expires, signs or stamps by the time reads `now_s`. Until a daemon calls `CLOCK.start`, that is the
 machine's clock, as in the command line and in tests. `hivemind.cluster.clock_watch` compares the clocks.
+
+Code that deletes by age reads `expiry_s` instead, and adds the delay of `get_steps` to the retention.
 """
 
 from __future__ import annotations
 
+import os
+import threading
 import time
 from collections.abc import Callable, Sequence
+from pathlib import Path
 
 from msgspec import Struct
 
-TOLERANCE_S = 10.0
-"""Clocks that are closer agree, and a smaller step of a clock is followed at once."""
+from consensus.clock_steps import NO_STEPS, TOLERANCE_S, Period, Steps
+
 SETTLED_S = 300.0
-"""A clock that no other one confirms or contradicts counts after it has run evenly for so long."""
+"""A clock that has jumped is followed after running evenly for so long. A shorter error therefore has no effect."""
 LEAP_S = 1800.0
 """A daemon that starts this much later than the last recorded time doubts its clock, until that is reliable."""
 DOUBTED_PAUSE_S = 10.0
@@ -28,12 +33,42 @@ class Reading(Struct, frozen=True):
         machine_s, agreed_s: the time of the machine, and the time by which its daemon decides.
         even_s: for how long the machine's clock has run without a jump, at most since the daemon's start.
         is_confirmed: whether `agreed_s` is the time of a majority.
+        has_jumped: whether the machine's clock has jumped, and no majority has confirmed it since. Assumed for
+            older versions, which do not report it.
+        is_rejected: whether other nodes have overruled the machine's clock since its last jump.
+        periods: the known steps of cluster time, relative to `agreed_s`.
     """
 
     machine_s: float
     agreed_s: float
     even_s: float
     is_confirmed: bool
+    has_jumped: bool = True
+    is_rejected: bool = False
+    periods: tuple[Period, ...] = ()
+
+    @property
+    def is_followed(self) -> bool:
+        """Whether the daemon uses its machine's clock."""
+        return _agree(self.machine_s, self.agreed_s)
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether the machine's clock has had no recent jump."""
+        return self.even_s >= SETTLED_S or (self.is_followed and not self.has_jumped)
+
+
+class Record(Struct, frozen=True):
+    """The state of a `Clock` that survives a restart.
+
+    Attributes:
+        last_s: cluster time, in Unix seconds.
+        rejected_s: by how much the machine's clock is ahead, if other nodes have overruled it.
+    """
+
+    last_s: float
+    rejected_s: float = 0.0
+    steps: Steps = NO_STEPS
 
 
 def read_steady_s() -> float:
@@ -67,48 +102,87 @@ class Clock:
         self._doubt_s: float | None = None
         """While the time of the start is in doubt, the last recorded time minus the steady clock."""
         self._is_continuous = False
+        self._has_jumped = False
+        self._is_rejected = False
+        self._steps = NO_STEPS
+        self._unverified: Record | None = None
+        """The record that the daemon has started from, while the time since then is unknown."""
+        self._is_new = False
+        """Whether this node has neither a record, nor compared its clock yet."""
+        self._lock = threading.RLock()
 
-    def start(self, earliest_s: float = 0.0, last_s: float | None = None) -> None:
+    def start(self, earliest_s: float = 0.0, record: Record | None = None) -> None:
         """Begin to look for jumps of the machine's clock.
 
         `earliest_s` is the Unix time from which the node's certificate is valid. A node with an earlier time accepts no
         other node, and so cannot learn the right one: a jump past `earliest_s` is taken as the correction.
 
-        `last_s` is the time that the previous daemon has recorded. If the machine's clock is earlier, the time goes on
-        from there, as after a jump.
+        `record` is the previous daemon's. If the machine's clock is earlier, the time continues from there, as after a
+        jump. If it is much later, the difference counts as a step, unless another node has been running meanwhile.
         """
         self._earliest_s = earliest_s
         self._even_since_s = self._steady_s()
         self._seen_s, self._held_s, self.is_confirmed = self._machine_s() - self._even_since_s, None, False
         self._doubt_s, self._is_continuous = None, False
-        if last_s is not None:
-            recorded_s = last_s - self._even_since_s
-            self._is_continuous = -TOLERANCE_S <= self._seen_s - recorded_s <= LEAP_S
-            if not self._is_continuous:
-                self._doubt_s = recorded_s
-                self._hold(max(recorded_s, self._seen_s))
+        self._has_jumped = self._is_rejected = False
+        self._steps, self._unverified, self._is_new = NO_STEPS, None, record is None
+        if record is None:
+            return
+        recorded_s, base_s = record.last_s - self._even_since_s, self._seen_s
+        # A clock that is still as wrong as it was stays overruled.
+        fitting = [each for each in (base_s - record.rejected_s, base_s) if -TOLERANCE_S <= each - recorded_s <= LEAP_S]
+        self._steps, self._is_continuous = record.steps, bool(fitting)
+        self._is_rejected = bool(record.rejected_s) and fitting != [base_s]
+        base_s = fitting[0] if fitting else max(recorded_s, base_s)
+        self._held_s = None if base_s == self._seen_s else base_s
+        if not fitting:
+            self._doubt_s, self._has_jumped, self._unverified = recorded_s, True, record
+            if base_s > recorded_s:
+                # The previous daemon may have been running for a while after its last record.
+                self._steps = record.steps.add(record.last_s + LEAP_S / 2, base_s - recorded_s, self.now_s())
+
+    def make_record(self) -> Record:
+        """Return the state for the next daemon. While the time is doubted, it has the time certainly reached."""
+        with self._lock:
+            time_s, steps = self.now_s(), self._steps
+            if not _agree(certain_s := self.limit_s(time_s), time_s):
+                # The next daemon may count the downtime before this one's start as if it came after this record.
+                own = Period(steps.since_s, time_s + SETTLED_S, LEAP_S)
+                steps = steps.merge((own,)).add(time_s, certain_s - time_s, certain_s)
+            return Record(certain_s, self.error_s if self._is_rejected else 0.0, steps)
 
     def stop(self) -> None:
         """Be the machine's clock again."""
         self._seen_s = self._held_s = None
+        self._steps = NO_STEPS
 
     def now_s(self) -> float:
         """Return the time in Unix seconds. Threads may call it, too."""
-        if (seen_s := self._seen_s) is None:
-            return self._machine_s()
-        before_s, machine_s, steady_s = self._steady_s(), self._machine_s(), self._steady_s()
-        # A process that was stopped between the readings has seen no jump.
-        if steady_s - before_s < TOLERANCE_S / 10:
-            base_s = self._seen_s = machine_s - steady_s
-            if abs(base_s - seen_s) > TOLERANCE_S:
-                self._even_since_s = steady_s
-                former_s = seen_s if self._held_s is None else self._held_s
-                is_correction = not self.is_confirmed and former_s + steady_s < self._earliest_s <= machine_s
-                # After a jump at the start, one back towards the recorded time is the correction.
-                doubt_s = self._doubt_s
-                is_return = doubt_s is not None and doubt_s - TOLERANCE_S <= base_s < max(former_s, doubt_s + LEAP_S)
-                self._hold(base_s if is_correction or is_return else former_s)
-        return machine_s if (held_s := self._held_s) is None else held_s + steady_s
+        with self._lock:
+            if (seen_s := self._seen_s) is None:
+                return self._machine_s()
+            before_s, machine_s, steady_s = self._steady_s(), self._machine_s(), self._steady_s()
+            # A process that was stopped between the readings has seen no jump.
+            if steady_s - before_s < TOLERANCE_S / 10:
+                base_s = self._seen_s = machine_s - steady_s
+                if abs(base_s - seen_s) > TOLERANCE_S:
+                    self._handle_jump(seen_s if self._held_s is None else self._held_s, base_s, steady_s)
+            return machine_s if self._held_s is None else self._held_s + steady_s
+
+    def _handle_jump(self, former_s: float, base_s: float, steady_s: float) -> None:
+        """Keep the former time, unless the jump is a correction. Both times are relative to the steady clock."""
+        self._even_since_s, self._held_s, self._is_rejected = steady_s, former_s, False
+        is_correction = not self.is_confirmed and former_s < self._earliest_s - steady_s <= base_s
+        # After a jump at the start, one back towards the recorded time is the correction.
+        doubt_s = self._doubt_s
+        is_return = doubt_s is not None and doubt_s - TOLERANCE_S <= base_s < max(former_s, doubt_s + LEAP_S)
+        self._hold(base_s if is_correction or is_return else former_s)
+        self._has_jumped = self._held_s is not None or doubt_s is not None
+
+    @property
+    def steps(self) -> Steps:
+        """The known steps of cluster time."""
+        return self._steps
 
     @property
     def error_s(self) -> float:
@@ -132,44 +206,69 @@ class Clock:
         return self.is_confirmed or (not self.error_s and (self._is_continuous or self.is_reliable))
 
     def limit_s(self, time_s: float) -> float:
-        """Return `time_s`, or while the clock is doubted at most the time that has certainly been reached."""
+        """Return `time_s`, but at most the current time, or while that is doubted the time certainly reached."""
+        if self._seen_s is None:
+            return time_s
         doubt_s = self._doubt_s
-        return time_s if doubt_s is None or self._seen_s is None else min(time_s, doubt_s + self._steady_s())
+        return min(time_s, self.now_s(), time_s if doubt_s is None else doubt_s + self._steady_s())
 
     def read(self) -> Reading:
-        agreed_s = self.now_s()
-        return Reading(self._machine_s(), agreed_s, self._steady_s() - self._even_since_s, self.is_confirmed)
+        with self._lock:
+            agreed_s, even_s = self.now_s(), self._steady_s() - self._even_since_s
+            periods = self._steps.periods
+            return Reading(
+                self._machine_s(), agreed_s, even_s, self.is_confirmed, self._has_jumped, self._is_rejected, periods
+            )
 
-    def compare(self, others: Sequence[Reading]) -> None:
-        """Take the time of the majority, or else of the clock that has run evenly for the longest time.
+    def compare(self, others: Sequence[Reading], absent: int = 0) -> None:
+        """Take the time of the majority, or else that of the node with the most credible clock.
 
-        `others` are the readings of the nodes that have answered, as of now.
+        `others` are the readings of the nodes that have responded, as of now. `absent` nodes have not responded.
         """
-        own = self.read()
-        readings = [own, *others]
-        groups = [[each.machine_s for each in readings if _agree(each.machine_s, one.machine_s)] for one in readings]
-        largest = max(map(sorted, groups), key=len)
-        is_majority = len(largest) > max(1, len(readings) / 2)
-        calmest = max(readings, key=lambda each: each.even_s)
-        if is_majority:
-            self._set(largest[len(largest) // 2])
-        elif calmest is not own:
-            self._set(calmest.agreed_s)
-        elif own.even_s >= SETTLED_S:
-            self._set(own.machine_s)
-        self.is_confirmed = is_majority
-        if is_majority or calmest.even_s >= SETTLED_S:
-            self._doubt_s = None
+        with self._lock:
+            own = self.read()
+            best = max((own, *others), key=_rate)
+            majority_s = _find_majority_s([own, *others], absent)
+            if majority_s is not None:
+                self._set(majority_s)
+                self._is_rejected = self._has_jumped = self._held_s is not None
+            elif best is not own:
+                self._set(best.agreed_s)
+                self._is_rejected = self._held_s is not None and (own.is_rejected or best.is_followed)
+            # The nodes that have overruled this clock may only be restarting.
+            elif own.even_s >= SETTLED_S and not (own.is_rejected and absent):
+                self._set(own.machine_s)
+                self._is_rejected = False
+                self._has_jumped = own.has_jumped and bool(absent)
+            self.is_confirmed = majority_s is not None
+            self._learn_steps(others)
+            if self.is_confirmed or best.even_s >= SETTLED_S:
+                self._doubt_s = self._unverified = None
 
     def confirm(self, leader: Reading) -> bool:
         """Return whether the leader's reading settles the comparison, so that no other node need be asked."""
-        if is_settled := leader.is_confirmed and not self.error_s and _agree(leader.agreed_s, self.now_s()):
-            self.is_confirmed = True
-        return is_settled
+        with self._lock:
+            if is_settled := leader.is_confirmed and not self.error_s and _agree(leader.agreed_s, self.now_s()):
+                self.is_confirmed = True
+                self._learn_steps([leader])
+            return is_settled
 
     def follow_machine(self) -> None:
         """Take the machine's time, because a time service has just set it for the first time."""
-        self._held_s = self._doubt_s = None
+        with self._lock:
+            self._set(self.read().machine_s)
+            self._doubt_s, self._is_rejected = None, False
+
+    def _learn_steps(self, others: Sequence[Reading]) -> None:
+        """Add the steps that other nodes know, and drop those that were only this node's start."""
+        time_s, record = self.now_s(), self._unverified
+        agreeing = [each for each in others if _agree(each.agreed_s, time_s)]
+        if self._is_new:
+            self._steps, self._is_new = NO_STEPS if agreeing else self._steps, False
+        elif record is not None and any(0 <= time_s - record.last_s <= each.even_s for each in agreeing):
+            self._steps, self._unverified = record.steps, None
+        for each in agreeing:
+            self._steps = self._steps.merge(each.periods)
 
     def _set(self, time_s: float) -> None:
         base_s = time_s - self._steady_s()
@@ -177,9 +276,32 @@ class Clock:
             self._hold(base_s)
 
     def _hold(self, base_s: float) -> None:
+        """Set cluster time to `base_s` plus the steady clock, and record the step."""
+        if self._seen_s is None:
+            return
+        former_s, steady_s = self._seen_s if self._held_s is None else self._held_s, self._steady_s()
+        if not _agree(base_s, former_s):
+            self._steps = self._steps.add(former_s + steady_s, base_s - former_s, base_s + steady_s)
         # With half of the tolerance, a clock that drifts along the limit does not change sides all the time.
-        is_right = self._seen_s is None or abs(base_s - self._seen_s) <= TOLERANCE_S / 2
-        self._held_s = None if is_right else base_s
+        self._held_s = None if abs(base_s - self._seen_s) <= TOLERANCE_S / 2 else base_s
+
+
+def _rate(reading: Reading) -> tuple[bool, bool, float, float]:
+    """Return a clock's credibility as a sort key. `even_s` only breaks ties, because a restart resets it."""
+    return not reading.is_rejected, reading.is_followed and not reading.has_jumped, reading.even_s, reading.agreed_s
+
+
+def _find_majority_s(readings: Sequence[Reading], absent: int) -> float | None:
+    """Return the time of most machines; None if there is no majority, or it is not credible yet."""
+    group = max(([each for each in readings if _agree(each.machine_s, one.machine_s)] for one in readings), key=len)
+    # Overruled clocks do not become the majority because other nodes are down.
+    count = len(readings) + (absent if all(each.is_rejected for each in group) else 0)
+    if len(group) <= max(1, count / 2):
+        return None
+    # Machines share a time server, so a jump of all is no more credible than a jump of one.
+    if not any(each.is_settled for each in group) and not all(each.is_followed for each in group):
+        return None
+    return sorted(each.machine_s for each in group)[len(group) // 2]
 
 
 def _agree(one_s: float, other_s: float) -> bool:
@@ -198,3 +320,14 @@ def now_s() -> float:
 def expiry_s(time_s: float) -> float:
     """Return the time by which to delete old data: the current time `time_s`, unless the clock is doubted."""
     return CLOCK.limit_s(time_s)
+
+
+def get_steps() -> Steps:
+    """Return the known steps of cluster time, which do not count towards the age of data."""
+    return CLOCK.steps
+
+
+def touch(path: Path) -> None:
+    """Set the modification time of a file that is deleted by age to cluster time. Raises OSError."""
+    time_s = now_s()
+    os.utime(path, (time_s, time_s))

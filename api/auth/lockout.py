@@ -12,6 +12,8 @@ from collections.abc import Iterator
 
 from msgspec import Struct
 
+from consensus.clock_steps import TOLERANCE_S
+
 MAX_KEYS = 10_000
 FORGET_S = 900.0
 
@@ -44,8 +46,9 @@ class Lockout:
         """The time until the next attempt is allowed; 0 if it is allowed now."""
         waits = (
             known.until_s - now_s
-            for key, _ in _keys(username, address)
-            if (known := self._failures.get(key)) is not None
+            for key, rule in _keys(username, address)
+            # A longer wait is from before the clock was set back.
+            if (known := self._failures.get(key)) is not None and known.until_s <= now_s + rule.longest_s + TOLERANCE_S
         )
         return max(0.0, *waits, 0.0)
 

@@ -1,14 +1,18 @@
-"""Maintenance of the cluster: transfer of the leadership, and backups of the replicated state."""
+"""Maintenance of the cluster: transfer of the leadership, backups of the replicated state, and timestamp repair."""
 
 from __future__ import annotations
 
+import trio
 from msgspec import Struct
 
 from api.dispatch.call import Call
 from api.http.byte_body import ByteBody
-from api.http.errors import NotFound
+from api.http.errors import Conflict, NotFound
 from api.http.responses import Response, Stream
 from api.resources.route import Route
+from consensus import clock
+from consensus.commands import RewindTimes
+from consensus.queries.future_times import AHEAD_S, find_future_s
 from consensus.rights.access import Access
 
 BACKUP_TYPE = "application/octet-stream"
@@ -26,6 +30,29 @@ class LeaderAnswer(Struct, frozen=True):
     leader: str
     previous_leader: str | None
     message: str
+
+
+class TimestampCorrection(Struct, frozen=True):
+    """The result of a timestamp correction. `corrected`: the number of timestamps that were in the future."""
+
+    corrected: int
+    message: str
+
+
+async def correct_timestamps(call: Call) -> Response:
+    """Set back the timestamps that a wrong clock has dated in the future.
+
+    API keys and join tokens with such a creation time keep their lifetime, and so expire earlier. This cannot be
+    undone: check first that the clocks are right.
+    """
+    if clock.CLOCK.error_s or not clock.CLOCK.is_trusted:
+        raise Conflict("this node's clock is wrong or has just changed: check it, and try again in 5 minutes")
+    future_s = await trio.to_thread.run_sync(find_future_s, call.state, call.now_s)
+    # If the time of the clock's correction is known, what has happened since then stays later.
+    to_s = min(call.now_s, clock.get_steps().convert_s(max(future_s, default=call.now_s))) - 1.0
+    await call.propose(RewindTimes(after_s=call.now_s + AHEAD_S, to_s=to_s))
+    message = "Timestamps corrected. The alert ends within a minute" if future_s else "No timestamp is in the future"
+    return Response(TimestampCorrection(len(future_s), message))
 
 
 async def transfer_leader(call: Call) -> Response:
@@ -55,6 +82,14 @@ ROUTES = (
         body=TransferBody,
         answer=LeaderAnswer,
         replicated=False,
+    ),
+    Route(
+        method="POST",
+        path="/cluster/correct-timestamps",
+        access=Access.ADMIN,
+        permission="cluster:update",
+        handler=correct_timestamps,
+        answer=TimestampCorrection,
     ),
     Route(
         method="GET",

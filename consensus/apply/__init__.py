@@ -228,6 +228,7 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.ReportReversion: copy_record.report_reversion,
     commands.RewindSchedules: clock.rewind,
     commands.RewindTimes: clock.rewind_times,
+    commands.RewindWaits: clock.rewind_waits,
     commands.KeepForUndo: copy_record.keep_for_undo,
     commands.ReportComparisons: copy_record.report_comparisons,
     commands.ExpireKeptCopy: copy_record.expire,

@@ -8,9 +8,9 @@ from typing import Any
 from msgspec.structs import replace
 
 from consensus.apply.draft import Draft
-from consensus.commands import RewindSchedules, RewindTimes
+from consensus.commands import RewindSchedules, RewindTimes, RewindWaits
 from consensus.outcomes import AnyOutcome, Done
-from consensus.queries.future_times import is_rewound, list_future_s
+from consensus.queries.future_times import is_rewound, list_future_s, restart_waits
 from consensus.store.timestamps import Use, change_times, list_rows
 
 
@@ -49,5 +49,12 @@ def rewind_times(draft: Draft, command: RewindTimes) -> AnyOutcome:
 
     for table, row in rows:
         if (corrected := change_times(row, correct)) is not row:
+            draft.put_retimed(table, corrected)
+    return Done()
+
+
+def rewind_waits(draft: Draft, command: RewindWaits) -> AnyOutcome:
+    for table, row in list(list_rows(draft.state)):
+        if (corrected := restart_waits(row, command)) is not row:
             draft.put_retimed(table, corrected)
     return Done()

@@ -124,7 +124,7 @@ from consensus.commands.certificate import (
     ReportOrder,
     RequestCertificate,
 )
-from consensus.commands.clock import RewindSchedules, RewindTimes
+from consensus.commands.clock import RewindSchedules, RewindTimes, RewindWaits
 from consensus.commands.clone import BeginRestoreTest, CreateClone, DeleteTestClone, EndRestoreTest, RequestRestoreTests
 from consensus.commands.cloud import (
     CreateCloudMachine,
@@ -413,6 +413,7 @@ AnyCommand = (
     | RenewCopy
     | RewindSchedules
     | RewindTimes
+    | RewindWaits
     | ReportReversion
     | KeepForUndo
     | ReportComparisons

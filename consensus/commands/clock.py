@@ -1,4 +1,4 @@
-"""What the leader mends after a clock was wrong."""
+"""Commands that correct stored times after a clock was wrong."""
 
 from __future__ import annotations
 
@@ -20,3 +20,13 @@ class RewindTimes(Command, frozen=True):
     after_s: float
     to_s: float
     only_waits: bool = False
+
+
+class RewindWaits(Command, frozen=True):
+    """Restarts the waits that are dated after `after_s` at `to_s`, and ends impossibly long lockouts. Unix seconds.
+
+    Event times and expiries do not change.
+    """
+
+    after_s: float
+    to_s: float

@@ -85,7 +85,7 @@ from consensus.commands.certificate import (
     ReportOrder,
     RequestCertificate,
 )
-from consensus.commands.clock import RewindSchedules, RewindTimes
+from consensus.commands.clock import RewindSchedules, RewindTimes, RewindWaits
 from consensus.commands.cloud import CreateCloudMachine, DeleteCloudMachine, ForgetCloudMachine, ReportCloudMachine
 from consensus.commands.cluster import FoundCluster, RotateMemberKey, StepCaRotation
 from consensus.commands.cluster_image import ForgetImages, PushImage, RemoveImageName, ReportImageHolders
@@ -436,7 +436,7 @@ RECORDED_FAILURES = 8
 SELECTED_FILES = 7
 """From this level on, backups can include host paths, and exclude files by patterns."""
 CORRECTED_TIMES = 7
-"""From this level on, the leader corrects the timestamps that a wrong clock has dated in the future."""
+"""From this level on, the timestamps that a wrong clock has dated in the future can be corrected."""
 SAFE_RESTARTS = 7
 """From this level on, no move stops a replica that is initializing its data, and such replicas keep their hostname."""
 STANDARD_TERMS = 7
@@ -570,6 +570,7 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     ReportReversion: COMPARED_AGES,
     RewindSchedules: COMPARED_AGES,
     RewindTimes: CORRECTED_TIMES,
+    RewindWaits: 8,
     KeepForUndo: UNDO,
     ReportComparisons: COMPARED_FAILOVERS,
     UndoVolume: UNDO,
@@ -897,6 +898,7 @@ ALERT_KINDS_SINCE: Mapping[str, int] = {
     AlertKind.BACKUP_UNREADABLE: VERIFIED_BACKUPS,
     AlertKind.DISK_REVERTED: COMPARED_AGES,
     AlertKind.NODE_CLONED: 7,
+    AlertKind.FUTURE_TIMESTAMPS: 8,
     AlertKind.CLOCK_WRONG: COMPARED_AGES,
     AlertKind.POLL_FAILED: OBSERVED_SYNC,
     AlertKind.OWNER_LOST: OWNERS,

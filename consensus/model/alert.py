@@ -68,6 +68,7 @@ class AlertKind(enum.StrEnum):
     DISK_REVERTED = "disk-reverted"
     NODE_CLONED = "node-cloned"
     CLOCK_WRONG = "clock-wrong"
+    FUTURE_TIMESTAMPS = "future-timestamps"
     OWNER_LOST = "owner-lost"
     SITE_FAILING = "site-failing"
     COMMITS_UNCONFIRMED = "commits-unconfirmed"

@@ -59,6 +59,7 @@ TITLES: Mapping[AlertKind, str] = {
     AlertKind.NODE_CLONED: "A second machine has the identity of {resource}",
     AlertKind.DISK_REVERTED: "Disk of {resource} reverted to an earlier state",
     AlertKind.CLOCK_WRONG: "Clock of {resource} is wrong",
+    AlertKind.FUTURE_TIMESTAMPS: "Stored timestamps are in the future",
     AlertKind.OWNER_LOST: "Automation of {resource} has stopped",
     AlertKind.SITE_FAILING: "Site of {subject} is failing",
     AlertKind.COMMITS_UNCONFIRMED: "Database {subject} has no synchronous standby",

@@ -19,6 +19,7 @@ from consensus.model.task import Task, TaskState
 from consensus.model.wait import AwaitsOperation
 from consensus.queries.endings import list_awaited_apps, list_dependency_replicas, must_complete
 from consensus.queries.expected_ports import awaits_inferred_port
+from consensus.queries.future_times import AHEAD_S
 from consensus.queries.migrations import find_lost_node
 from consensus.queries.operations import find_rollback_conflict
 from consensus.queries.pool_moves import awaits_move, find_move_failed_at_s
@@ -102,6 +103,8 @@ def find_first_start_deadline_s(state: State, app: App, wall_s: float, strategy:
 
 def trust_time_s(task: Task, at_s: float | None, wall_s: float) -> float:
     """Return a time in the life of the task; its creation if there is none, or if the node's clock is wrong."""
+    if at_s is not None and at_s <= wall_s < task.created_at_s - AHEAD_S:
+        return at_s  # The clock was set back after the task's creation.
     if at_s is None or not task.created_at_s - CLOCK_SKEW_S <= at_s <= wall_s + CLOCK_SKEW_S:
         return task.created_at_s
     return at_s

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
+from consensus.clock_steps import NO_STEPS, Steps
 from consensus.log.features import STACK_STATES
 from consensus.model.namespace import short
 from consensus.model.recovery_point import RecoveryPoint
@@ -161,10 +162,12 @@ def find_local_point(state: State, undone: Sequence[StackDeploy]) -> LocalPoint 
     )
 
 
-def list_fallback_points(state: State, stack: str, newest_first: Sequence[RecoveryPoint], now_s: float) -> list[str]:
+def list_fallback_points(
+    state: State, stack: str, newest_first: Sequence[RecoveryPoint], now_s: float, steps: Steps = NO_STEPS
+) -> list[str]:
     """Return the id of the backup from before a recent deploy. The backups of its damage must not displace it."""
     undone = list_undone_deploys(state, stack)
-    if not undone or now_s > undone[-1].created_at_s + get_undo_s(state):
+    if not undone or now_s > undone[-1].created_at_s + steps.delay_s(undone[-1].created_at_s) + get_undo_s(state):
         return []
     return [each.id for each in newest_first if each.complete and each.at_s <= undone[0].created_at_s][:1]
 

@@ -1,23 +1,49 @@
-"""The timestamps of past events that lie in the future, because a clock was ahead. Pure."""
+"""The timestamps of past events that lie in the future, because a clock was ahead or is behind. Pure."""
 
 from __future__ import annotations
 
 import math
+from collections.abc import Mapping
+from typing import Any
 
 from msgspec import Struct
 
-from consensus.commands import RewindTimes
+from consensus.commands import RewindTimes, RewindWaits
+from consensus.model.cluster import Cluster
+from consensus.model.preview import Preview
+from consensus.model.run import Run
+from consensus.model.second_factor import SecondFactor
 from consensus.store.state import State
-from consensus.store.timestamps import Use, change_times
+from consensus.store.timestamps import Use, change_times, list_rows
 
 AHEAD_S = 60.0
 """Less may come from the clocks of two nodes that agree."""
+_MAX_BACKOFFS_S: Mapping[type[Struct], float] = {SecondFactor: 3600.0, Run: 360.0, Preview: 60.0}
+"""The longest lockout or backoff of a row. `RewindWaits` is applied by these values, so they must not change."""
 
 
-def make_rewind(state: State, now_s: float, to_s: float) -> RewindTimes:
-    """If even the cluster's creation is in the future, the current clock may be wrong, so the history stays."""
-    is_before_creation = state.cluster is None or now_s + AHEAD_S < state.cluster.created_at_s
-    return RewindTimes(after_s=now_s + AHEAD_S, to_s=to_s, only_waits=is_before_creation)
+def find_future_s(state: State, now_s: float) -> list[float]:
+    """Return the timestamps of all events and waits that are dated in the future. Reads all rows."""
+    command = RewindTimes(after_s=now_s + AHEAD_S, to_s=now_s)
+    return [at_s for _, row in list_rows(state) for at_s in list_future_s(row, command)]
+
+
+def restart_waits(row: Struct, command: RewindWaits) -> Any:
+    """Return the row after `command`; the same object if nothing changes."""
+
+    def correct(owner: Struct, use: Use, at_s: float) -> float:
+        if not command.after_s < at_s < math.inf:
+            return at_s
+        # A preview's wait is its lifetime, after which its volumes are deleted.
+        if use is Use.WAIT and not isinstance(owner, Preview):
+            return command.to_s
+        if use is Use.DEADLINE and isinstance(owner, Cluster) and owner.token_key_since_s > command.after_s:
+            return at_s - owner.token_key_since_s + command.to_s
+        if use is Use.DEADLINE and at_s > command.after_s + _MAX_BACKOFFS_S.get(type(owner), math.inf):
+            return command.to_s
+        return at_s
+
+    return change_times(row, correct)
 
 
 def is_rewound(command: RewindTimes, use: Use, at_s: float) -> bool:

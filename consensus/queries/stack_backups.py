@@ -162,7 +162,9 @@ def compute_due_s(state: State, stack: str, now_s: float) -> float:
     volumes, last = list_captured_volumes(state, stack), row.last
     if last is None:
         created = [*(each.created_at_s for each in volumes), *(w.created_at_s for w in list_workloads(state, stack))]
-        return max(policy.created_at_s, min(created, default=math.inf) + FIRST_DELAY_S)
+        first_s = max(policy.created_at_s, min(created, default=math.inf) + FIRST_DELAY_S)
+        # A clock may have been ahead when the policy or the stack was created.
+        return now_s if now_s + FIRST_DELAY_S + _CLOCK_SLACK_S < first_s < math.inf else first_s
     if last.ended_at_s > now_s + _CLOCK_SLACK_S:
         return now_s  # A clock was ahead. Waiting for that time could take years.
     scheduled_s = next_due_s(schedule, policy.settings.time_zone, last.ended_at_s)

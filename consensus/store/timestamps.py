@@ -1,6 +1,6 @@
 """Every timestamp in the replicated state, and what happens to it after a clock was ahead. Pure.
 
-`RewindTimes` is applied by this table, so a released entry may change only with a new feature level.
+`RewindTimes` and `RewindWaits` are applied by this table, so a released entry may change only with a new feature level.
 """
 
 from __future__ import annotations

@@ -102,4 +102,6 @@ def _read_key(path: Path) -> ec.EllipticCurvePrivateKey | None:
 
 
 def utc_now() -> datetime:
-    return datetime.fromtimestamp(clock.now_s(), UTC)
+    """Return cluster time, or the machine's time if that is earlier and one certificate can be valid for both."""
+    behind_s = -clock.CLOCK.error_s
+    return datetime.fromtimestamp(clock.now_s() - (behind_s if 0 < behind_s < RENEW_BEFORE.total_seconds() else 0), UTC)

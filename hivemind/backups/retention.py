@@ -5,8 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
 
+from msgspec.structs import replace
+
+from consensus.clock_steps import NO_STEPS, Steps
 from consensus.model.quantity import size_text
-from consensus.model.recovery_point import RecoveryPoint
+from consensus.model.recovery_point import RecoveryPoint, list_expired
 from consensus.queries.deploy_points import list_fallback_points
 from consensus.queries.stack_backups import list_points_in_use
 from consensus.store.state import State
@@ -17,16 +20,38 @@ _LEAST_DROP_BYTES = 64 << 10
 """Temporary files come and go in small volumes."""
 
 
-def list_protected(state: State, stack: str, newest_first: Sequence[RecoveryPoint], now_s: float) -> set[str]:
+def list_protected(
+    state: State, stack: str, newest_first: Sequence[RecoveryPoint], now_s: float, steps: Steps = NO_STEPS
+) -> set[str]:
     """Return the ids of all points that a prune must keep beyond the policy's counts."""
     hours = 0 if state.backup_policy is None else state.backup_policy.settings.keep_hours
+    delayed = [replace(each, at_s=each.at_s + steps.delay_s(each.at_s)) for each in newest_first]
     return {
         *list_points_in_use(state),
-        *list_last_of_replaced(newest_first, now_s),
-        *list_fallback_points(state, stack, newest_first, now_s),
+        *list_last_of_replaced(delayed, now_s),
+        *list_fallback_points(state, stack, newest_first, now_s, steps),
         *list_recent(newest_first, hours),
-        *list_before_drops(newest_first, now_s),
+        *list_before_drops(delayed, now_s),
+        *_list_retained_without_steps(state, newest_first, steps),
     }
+
+
+def _list_retained_without_steps(state: State, newest_first: Sequence[RecoveryPoint], steps: Steps) -> set[str]:
+    """Return the ids of the points that the policy would keep if the clock had made no steps.
+
+    A point with a wrong date counts as another day, week and month, and would displace the oldest point of each.
+    The dates are converted to the clock of each point in turn, because any of them may have been the right one.
+    """
+    shifts_s = [steps.convert_s(each.at_s) - each.at_s for each in newest_first]
+    if state.backup_policy is None or not any(shifts_s):
+        return set()
+    settings, kept = state.backup_policy.settings, set[str]()
+    for base_s in set(map(round, shifts_s)):
+        pairs = zip(newest_first, shifts_s, strict=True)
+        points = [replace(each, at_s=each.at_s + shift_s - base_s) for each, shift_s in pairs]
+        kept |= {each.id for each in points} - {each.id for each in list_expired(points, settings.keep)}
+        kept.update(list_recent(points, settings.keep_hours))
+    return kept
 
 
 def list_last_of_replaced(newest_first: Sequence[RecoveryPoint], now_s: float) -> Iterator[str]:

@@ -114,7 +114,8 @@ class StackRun:
         points = (await repository.list_points(stack, repository.incarnation)).points
         warnings.append(warn_of_drop(points) if points and points[0].id == self._run.point else "")
         if not repository.is_append_only and may_prune(fsm.state, stack, clock.now_s()):
-            keep, protect = policy.settings.keep, list_protected(fsm.state, stack, points, clock.expiry_s(began_s))
+            keep = policy.settings.keep
+            protect = list_protected(fsm.state, stack, points, clock.expiry_s(began_s), clock.get_steps())
             pruned = await repository.prune(stack, keep, before_s=began_s, protect=protect, failed=failed)
             warnings.append(pruned.warning)
 

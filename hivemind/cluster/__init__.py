@@ -16,7 +16,7 @@ clock_watch.py        compares this node's clock with the others
 link_watch.py         reports broken links and unreachable nodes, and moves the leadership around them
 udp_watch.py          raises an alert while gossip works only over TCP
 quorum_watch.py       this node's alert about a lost quorum; slow_disk_watch.py: that about its slow disk
-last_time.py          keeps the last credible time on disk; future_times.py: corrects what a fast clock has stamped
+last_time.py          keeps the last credible time on disk; future_times.py: handles timestamps in the future
 reversion_watch.py    reports nodes whose log reverted to an earlier state
 state_check.py        compares the replicas of all nodes, and replaces one that differs
 """

@@ -74,13 +74,13 @@ class ClockWatch:
         """Ask other nodes for their time once, which takes two seconds at most."""
         if not self._was_synchronised and is_synchronised():
             self._was_synchronised = True
-            self._clock.now_s()
             self._clock.follow_machine()
         peers = [each for each in dict.fromkeys(self._list_peers()) if each != self._node_id][:_MOST_ASKED]
         # Hundreds of nodes must not open connections to all voters twice a minute.
         if self._clock.is_confirmed and any(map(self._clock.confirm, await self._ask(peers[:1]))):
             return
-        self._clock.compare(await self._ask(peers))
+        readings = await self._ask(peers)
+        self._clock.compare(readings, absent=len(peers) - len(readings))
 
     async def _ask(self, peers: Sequence[str]) -> list[Reading]:
         answers: list[tuple[float, Reading]] = []
@@ -102,7 +102,10 @@ class ClockWatch:
             for node_id in peers:
                 nursery.start_soon(ask, node_id)
         ages = ((trio.current_time() - at_s, reading) for at_s, reading in answers)
-        return [replace(each, machine_s=each.machine_s + age_s, agreed_s=each.agreed_s + age_s) for age_s, each in ages]
+        return [
+            replace(each, machine_s=each.machine_s + age_s, agreed_s=each.agreed_s + age_s, even_s=each.even_s + age_s)
+            for age_s, each in ages
+        ]
 
     async def _keep_alert(self) -> None:
         logged = False

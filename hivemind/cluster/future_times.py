@@ -1,4 +1,7 @@
-"""On the leader: finds the timestamps that a wrong clock has dated in the future, and has them corrected."""
+"""On the leader: restarts the waits that are dated in the future, and raises an alert about such events.
+
+A clock that was ahead cannot be told from one that is behind, so only an admin may have events and expiries rewritten.
+"""
 
 from __future__ import annotations
 
@@ -8,10 +11,13 @@ from collections.abc import Callable
 import structlog
 import trio
 
-from consensus.clock import SETTLED_S, TOLERANCE_S, Clock
-from consensus.commands import RewindTimes
+from consensus.clock import Clock
+from consensus.commands import RewindTimes, RewindWaits
 from consensus.log.features import COMMANDS_SINCE
-from consensus.queries.future_times import list_future_s, make_rewind
+from consensus.model.alert import AlertKind, Severity
+from consensus.model.quantity import duration_text
+from consensus.queries.alerts import Problem, match_alert
+from consensus.queries.future_times import AHEAD_S, find_future_s, list_future_s, restart_waits
 from consensus.replica.attempts import try_command
 from consensus.replica.proposer import Proposer
 from consensus.replica.state_machine import StateMachine
@@ -22,32 +28,52 @@ log = structlog.get_logger()
 
 LOOK_S = 5.0
 SEARCH_S = 3600.0
-"""A search reads all rows. It also runs when a node begins to lead, and when its time has gone back."""
+"""A search reads all rows. It also runs when a node begins to lead, and after a step of cluster time."""
+ALERT_SEARCH_S = 60.0
+"""The period while timestamps are in the future."""
 
 
-async def correct_future_times(clock: Clock, fsm: StateMachine, proposer: Proposer, leads: Callable[[], bool]) -> None:
+async def watch_future_times(clock: Clock, fsm: StateMachine, proposer: Proposer, leads: Callable[[], bool]) -> None:
     """Run until cancelled."""
-    right_since_s = seen_s = clock.now_s()
-    due_s = -math.inf
+    due_s, searched = -math.inf, None
     while True:
         await trio.sleep(LOOK_S)
-        before_s, seen_s = seen_s, clock.now_s()
-        if seen_s < before_s - TOLERANCE_S:
-            right_since_s, due_s = seen_s - LOOK_S, -math.inf
-        if not leads():
+        basis = clock.steps, fsm.state.feature_level
+        if not leads() or fsm.state.feature_level < COMMANDS_SINCE[RewindTimes]:
             due_s = -math.inf
-        elif trio.current_time() >= due_s and clock.is_trusted:
-            if fsm.state.feature_level < COMMANDS_SINCE[RewindTimes]:
-                continue
-            # What has happened since the correction of the clock must stay later.
-            command = make_rewind(fsm.state, seen_s, max(right_since_s - 1.0, seen_s - 2 * SETTLED_S))
-            if await trio.to_thread.run_sync(_is_needed, fsm.state, command):
-                log.warning("future_times_found", action="setting them back")
-                if not (await try_command(proposer, command)).is_answered:
-                    continue
-            due_s = trio.current_time() + SEARCH_S
+        elif (trio.current_time() >= due_s or basis != searched) and clock.is_trusted:
+            due_s, searched = trio.current_time() + await _search(clock, fsm, proposer), basis
 
 
-def _is_needed(state: State, command: RewindTimes) -> bool:
-    """Blocks. A new leader must not miss heartbeats while it inspects the row types for the first time."""
-    return any(list_future_s(row, command) for _, row in list_rows(state))
+async def _search(clock: Clock, fsm: StateMachine, proposer: Proposer) -> float:
+    """Restart waits and update the alert. Returns the seconds until the next search."""
+    # In a thread, because a new leader must not miss heartbeats while it inspects the row types for the first time.
+    if (rewind := await trio.to_thread.run_sync(_plan_rewind, fsm.state, clock.now_s())) is not None:
+        log.warning("future_times_found", action="restarting waits")
+        if not (await try_command(proposer, rewind)).is_answered:
+            return 0.0
+    now_s = clock.now_s()
+    future_s = await trio.to_thread.run_sync(find_future_s, fsm.state, now_s)
+    problem = _describe(max(future_s) - now_s) if future_s else None
+    for command in match_alert(fsm.state, AlertKind.FUTURE_TIMESTAMPS, "", problem, now_s, refresh=False):
+        if not (await try_command(proposer, command)).is_answered:
+            return 0.0
+    return ALERT_SEARCH_S if future_s else SEARCH_S
+
+
+def _plan_rewind(state: State, now_s: float) -> RewindWaits | RewindTimes | None:
+    """Return the command that restarts waits, if any is in the future. Reads all rows."""
+    if state.feature_level < COMMANDS_SINCE[RewindWaits]:
+        older = RewindTimes(after_s=now_s + AHEAD_S, to_s=now_s, only_waits=True)
+        return older if any(list_future_s(row, older) for _, row in list_rows(state)) else None
+    command = RewindWaits(after_s=now_s + AHEAD_S, to_s=now_s)
+    return command if any(restart_waits(row, command) is not row for _, row in list_rows(state)) else None
+
+
+def _describe(ahead_s: float) -> Problem:
+    message = (
+        f"stored timestamps were found up to {duration_text(ahead_s)} in the future, which delays expiries and some"
+        " timeouts. If the clocks are behind, set them. If they are right now, run `hivemind cluster"
+        " correct-timestamps`"
+    )
+    return Problem(Severity.WARNING, "cluster", message)

@@ -1,4 +1,4 @@
-"""Keeps the last credible time on disk, by which the next daemon notices that its clock has jumped."""
+"""Keeps the last credible time and its steps on disk, so that the next daemon notices if its clock has jumped."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import structlog
 import trio
 
 from consensus import durable
-from consensus.clock import DOUBTED_PAUSE_S, LEAP_S, Clock
+from consensus.clock import DOUBTED_PAUSE_S, LEAP_S, Clock, Record
 
 log = structlog.get_logger()
 
@@ -17,30 +17,35 @@ FILE = "last-time.json"
 PERIOD_S = LEAP_S / 3
 
 
-def load(data_dir: Path) -> float | None:
-    """Return the Unix time; None if the file is missing or cannot be read."""
+def load(data_dir: Path) -> Record | None:
+    """Return the last record; None if the file is missing or cannot be read."""
     try:
-        time_s = msgspec.json.decode((data_dir / FILE).read_bytes(), type=float)
+        stored: Record | float = msgspec.json.decode((data_dir / FILE).read_bytes(), type=Record | float)
     except FileNotFoundError:
         return None
     except (OSError, msgspec.DecodeError) as error:
         log.warning("last_time_unreadable", reason=str(error))
         return None
-    return time_s
+    # Version 0.7.0 stored only the time.
+    return stored if isinstance(stored, Record) else Record(stored)
 
 
 async def save(data_dir: Path, clock: Clock) -> None:
-    """Write the time, unless it is in doubt. An error is only logged: an older time just delays expiries."""
-    if clock.is_doubted:
-        return
+    """Write the clock's record. An error is only logged: an older time just delays expiries."""
     try:
-        await trio.to_thread.run_sync(durable.write, data_dir / FILE, msgspec.json.encode(clock.now_s()))
+        await trio.to_thread.run_sync(durable.write, data_dir / FILE, msgspec.json.encode(clock.make_record()))
     except OSError as error:
         log.info("last_time_not_kept", reason=str(error))
 
 
 async def keep(data_dir: Path, clock: Clock) -> None:
-    """Run until cancelled."""
+    """Save periodically, and soon after a step or a new verdict about the clock. Runs until cancelled."""
+
+    def summarize() -> object:
+        return clock.is_doubted, clock.read().is_rejected, clock.steps
+
     while True:
+        saved, due_s = summarize(), trio.current_time() + PERIOD_S
         await save(data_dir, clock)
-        await trio.sleep(DOUBTED_PAUSE_S if clock.is_doubted else PERIOD_S)
+        while trio.current_time() < due_s and summarize() == saved:  # noqa: ASYNC110 - threads change the clock, too
+            await trio.sleep(DOUBTED_PAUSE_S)

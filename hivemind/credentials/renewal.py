@@ -14,7 +14,7 @@ from consensus import clock
 from consensus.model.cluster import Cluster
 from consensus.replica.state_machine import StateMachine
 from hivemind.credentials.identity_keeper import IdentityKeeper
-from hivemind.peer.ca import CERTIFICATE_LIFETIME_S, CLOCK_SKEW_S, ClusterCA, make_csr
+from hivemind.peer.ca import CERTIFICATE_LIFETIME_S, KNOWN_PAST_S, ClusterCA, make_csr
 from hivemind.peer.channel import PeerChannel
 from hivemind.peer.identity import Identity
 from runtime.peers.errors import CertificateInvalid
@@ -26,17 +26,13 @@ CHECK_S = 10.0
 RETRY_S = 3600.0
 
 
-def sign_again(identity: Identity, cluster: Cluster, now_s: float, *, is_reliable: bool = True) -> str:
-    """Return a new certificate for the node, in PEM. Raises CertificateInvalid.
-
-    Unless the time `is_reliable`, it begins no later than the old one, and so stays valid if the clock is set back.
-    """
+def sign_again(identity: Identity, cluster: Cluster, now_s: float) -> str:
+    """Return a new certificate for the node, in PEM. Raises CertificateInvalid."""
     ca = ClusterCA.unseal(cluster.ca_certificate_pem.decode(), cluster.ca_key_sealed, *identity.member_keys)
     # If it is the clock that is behind, the new certificate must still be valid when the clock is right again.
     end_s = max(now_s + CERTIFICATE_LIFETIME_S, identity.certificate.not_valid_after_utc.timestamp())
-    start_s = now_s if is_reliable else min(now_s, identity.valid_from_s + CLOCK_SKEW_S)
     request = make_csr(identity.key_pem, identity.node_id)
-    return ca.sign(request, identity.node_id, now_s=start_s, lifetime_s=end_s - start_s)
+    return ca.sign(request, identity.node_id, now_s=now_s, lifetime_s=end_s - now_s, any_clock=True)
 
 
 class Renewal:
@@ -44,7 +40,7 @@ class Renewal:
 
     Args:
         now_s: Unix time.
-        is_reliable: whether that time is safe to sign by. A certificate that begins too late locks this node out.
+        is_reliable: whether that time is safe to sign by. A clock that is ahead would extend the lifetime.
     """
 
     def __init__(
@@ -66,7 +62,9 @@ class Renewal:
         """Until cancelled. A failed renewal is tried again later, and a third of the lifetime is left."""
         while True:
             cluster, identity, now_s = self._fsm.state.cluster, self._keeper.identity, self._now_s()
-            is_due = identity.is_early(now_s) or (identity.renew_due(now_s) and self._is_reliable())
+            # A joining node has only its machine's clock, which may already be corrected while cluster time is not.
+            is_early = identity.is_early(min(now_s, max(KNOWN_PAST_S, now_s + clock.CLOCK.error_s)))
+            is_due = is_early or (identity.renew_due(now_s) and self._is_reliable())
             if cluster is not None and is_due and cluster.ca_step == identity.ca_step:
                 try:
                     await self.renew(cluster)

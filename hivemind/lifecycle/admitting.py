@@ -85,7 +85,7 @@ class Admissions:
         identity = self._identity()
         try:
             ca = ClusterCA.unseal(cluster.ca_certificate_pem.decode(), cluster.ca_key_sealed, *identity.member_keys)
-            certificate_pem = ca.sign(asked.csr_pem, asked.node_id, now_s=clock.now_s())
+            certificate_pem = ca.sign(asked.csr_pem, asked.node_id, now_s=clock.now_s(), any_clock=True)
         except CertificateInvalid as error:
             raise PeerRefusal("invalid", str(error)) from error
         if token is not None:

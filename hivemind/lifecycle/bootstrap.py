@@ -177,7 +177,7 @@ def _throwaway(node_id: str, join_secret: str) -> tuple[Identity, JoinToken]:
         node_id=node_id,
         cluster_id=UNFOUNDED,
         key_pem=key_pem,
-        certificate_pem=ca.sign(make_csr(key_pem, node_id), node_id, now_s=now_s),
+        certificate_pem=ca.sign(make_csr(key_pem, node_id), node_id, now_s=now_s, any_clock=True),
         ca_pems=(ca.certificate_pem,),
         member_key=bytes(SecretBox.KEY_SIZE),
         keyring=b"",

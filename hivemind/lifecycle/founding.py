@@ -60,7 +60,7 @@ async def found_cluster(
         node_id=node_id,
         cluster_id=cluster_id,
         key_pem=key_pem,
-        certificate_pem=ca.sign(make_csr(key_pem, node_id), node_id, now_s=now_s),
+        certificate_pem=ca.sign(make_csr(key_pem, node_id), node_id, now_s=now_s, any_clock=True),
         ca_pems=(ca.certificate_pem,),
         member_key=member_key,
         other_member_keys=tuple(others),

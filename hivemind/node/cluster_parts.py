@@ -16,7 +16,7 @@ from hivemind.api_server.upkeep import Upkeep
 from hivemind.cluster import last_time, link_watch, orchestrator_deps, state_check, view
 from hivemind.cluster.clock_watch import ClockWatch
 from hivemind.cluster.duplicates import DuplicateGuard
-from hivemind.cluster.future_times import correct_future_times
+from hivemind.cluster.future_times import watch_future_times
 from hivemind.cluster.gossip_exchange import serve_exchanges
 from hivemind.cluster.known_peers import PeerKeeper
 from hivemind.cluster.link_watch import LinkWatch
@@ -130,9 +130,7 @@ class ClusterParts:
         self.upkeep = Upkeep(core.raft, channel, folder=config.data_dir)
         self.clocks = ClockWatch(node_id, CLOCK, channel, fsm, core.proposer, partial(_list_peers, core))
         self._keep_time = partial(last_time.keep, config.data_dir, CLOCK)
-        self._correct_times = partial(
-            correct_future_times, CLOCK, fsm, core.leader_proposer, lambda: core.raft.is_leader
-        )
+        self._correct_times = partial(watch_future_times, CLOCK, fsm, core.leader_proposer, lambda: core.raft.is_leader)
         self._report_reversions = partial(report_reversions, core.raft, fsm, core.proposer)
         self._report_crashes = partial(report_crashes, node_id, core.crashes, fsm, core.proposer, self.view.caught_up)
         self._memory_watch = MemoryWatch(

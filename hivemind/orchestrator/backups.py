@@ -39,11 +39,11 @@ def due_s(schedule: BackupSchedule) -> float:
     if schedule.running is not None:
         return compute_deadline_s(schedule, schedule.running)
     if schedule.is_requested:
-        return schedule.created_at_s
+        return 0.0
     if schedule.spec.suspended:
         return _NEVER
     if schedule.run_now:
-        return schedule.created_at_s
+        return 0.0
     spec = schedule.spec
     return min(retry_at_s(schedule), next_due_s(spec.schedule, spec.time_zone, schedule.scheduled_until_s))
 

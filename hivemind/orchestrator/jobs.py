@@ -32,9 +32,7 @@ def plan(state: State, names: Iterable[str], wall_s: float) -> list[Command]:
             commands.append(ReleaseJob(name))
         due = None if is_held else _due(job, wall_s)
         if due is not None:
-            late_s = wall_s - due
-            too_late = late_s > job.spec.starting_deadline_s
-            commands.append(ScheduleRun(name, due, f"it was {late_s:.0f} s late" if too_late else ""))
+            commands.append(ScheduleRun(name, due, _explain_skip(state, job, due, wall_s)))
         forgotten = _beyond_history(job, state.list_runs(name))
         if forgotten:
             commands.append(ForgetRuns([run.id for run in forgotten]))
@@ -45,6 +43,14 @@ def _due(job: Job, wall_s: float) -> float | None:
     if job.spec.schedule is None or job.spec.suspended:
         return None
     return last_due_s(job.spec.schedule, job.spec.time_zone, job.scheduled_until_s, wall_s)
+
+
+def _explain_skip(state: State, job: Job, due_s: float, wall_s: float) -> str:
+    """Return why the run that is due at `due_s` must not start; "" if it may."""
+    if any(run.scheduled_at_s == due_s for run in state.list_runs(job.name)):
+        return "it had already run before the clock was set back"
+    late_s = wall_s - due_s
+    return f"it was {late_s:.0f} s late" if late_s > job.spec.starting_deadline_s else ""
 
 
 def _beyond_history(job: Job, runs: list[Run]) -> list[Run]:

@@ -8,11 +8,14 @@ from __future__ import annotations
 from consensus.commands import SchedulePipeline
 from consensus.model.pipeline import Pipeline
 from consensus.model.schedule import last_due_s, next_due_s
+from consensus.store import lookups
 from consensus.store.persistent_map import Map
 from consensus.store.state import State
 from runtime.supervision.containment import Units, contained
 
 _NEVER = float("inf")
+_RECENT_S = 60.0
+"""A more recent run may be a late one for the previous instant."""
 
 
 class PipelineSchedules:
@@ -38,7 +41,11 @@ class PipelineSchedules:
                 triggers = pipeline.spec.trigger_config
                 if at_s <= wall_s and triggers.schedule is not None:
                     until_s = last_due_s(triggers.schedule, triggers.time_zone, pipeline.scheduled_until_s, wall_s)
-                    commands.append(SchedulePipeline(name=name, scheduled_at_s=at_s if until_s is None else until_s))
+                    due_s = at_s if until_s is None else until_s
+                    if _has_run(state, name, due_s, wall_s):
+                        self._due[name] = pipeline, next_due_s(triggers.schedule, triggers.time_zone, due_s)
+                    else:
+                        commands.append(SchedulePipeline(name=name, scheduled_at_s=due_s))
         return commands
 
     def _look_at(self, pipelines: Map[str, Pipeline]) -> None:
@@ -51,3 +58,9 @@ class PipelineSchedules:
                     if before is not pipeline:
                         at_s = next_due_s(triggers.schedule, triggers.time_zone, pipeline.scheduled_until_s)
                     self._due[name] = pipeline, at_s
+
+
+def _has_run(state: State, name: str, due_s: float, wall_s: float) -> bool:
+    """Return whether the run of `due_s` began before a clock that was behind had the schedule rewound."""
+    runs = (state.pipeline_runs[key] for key in state.find(lookups.RUNS_BY_PIPELINE, name))
+    return any(run.reason == "schedule" and due_s <= run.created_at_s < wall_s - _RECENT_S for run in runs)

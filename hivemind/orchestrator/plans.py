@@ -15,6 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus import clock
+from consensus.clock_steps import Steps
 from consensus.commands import AnyCommand
 from consensus.model.node import ConditionKind, HostPort, Node, NodeStatus, Taint
 from consensus.model.wait import AwaitsApps
@@ -391,11 +392,11 @@ class Plans:
 
 
 def _plan_expiries(
-    plan: Callable[[State, float], tuple[_Plan, float]], state: State, wall_s: float
+    plan: Callable[[State, float, Steps], tuple[_Plan, float]], state: State, wall_s: float
 ) -> tuple[_Plan, float]:
     """Plan by the time that has certainly been reached, and look again soon while the clock is doubted."""
     expiry_s = clock.expiry_s(wall_s)
-    commands, due_s = plan(state, expiry_s)
+    commands, due_s = plan(state, expiry_s, clock.get_steps())
     return commands, due_s if expiry_s == wall_s else wall_s + clock.DOUBTED_PAUSE_S
 
 

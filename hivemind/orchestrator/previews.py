@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
+from consensus.clock_steps import NO_STEPS, Steps
 from consensus.commands import AdvancePreview
 from consensus.queries.previews import NEVER, find_due_s, find_step
 from consensus.store.state import State
 from runtime.supervision.containment import contained
 
 
-def plan(state: State, wall_s: float) -> tuple[list[AdvancePreview], float]:
+def plan(state: State, wall_s: float, steps: Steps = NO_STEPS) -> tuple[list[AdvancePreview], float]:
     """Return the decisions, and when to look again although nothing changes. Times are in Unix seconds."""
     commands, due_s = [], NEVER
     # The preview that has waited longest gets a free place.
     for preview in sorted(state.previews.values(), key=lambda row: (row.since_s, row.id)):
         with contained(f"preview {preview.id}"):
-            due_s = min(due_s, find_due_s(state, preview, wall_s))
-            if find_step(state, preview, wall_s)[0] is not None:
+            delay_s = steps.delay_s(preview.since_s) if preview.status == "active" else 0.0
+            due_s = min(due_s, find_due_s(state, preview, wall_s - delay_s) + delay_s)
+            if find_step(state, preview, wall_s - delay_s)[0] is not None:
                 commands.append(AdvancePreview(preview.id))
     return commands, due_s

@@ -5,6 +5,7 @@ from __future__ import annotations
 import enum
 import math
 
+from consensus.clock_steps import NO_STEPS, Steps
 from consensus.commands import AdvanceRestore, PlaceRestore, ReleaseRestore
 from consensus.model.restore import Restore, RestoreStatus
 from consensus.queries.copy_records import is_away, is_member
@@ -38,10 +39,11 @@ class Step(enum.Enum):
 Decision = Step | PlaceRestore | AdvanceRestore | ReleaseRestore | Wait
 
 
-def decide(state: State, row: Restore, now_s: float) -> Decision:
+def decide(state: State, row: Restore, now_s: float, steps: Steps = NO_STEPS) -> Decision:
     """Return the next step of a restore that is open, or can be undone."""
     if row.finished_at_s is not None:
         end_s = math.inf if row.lacks_data or row.previous is None else row.finished_at_s + get_undo_s(state)
+        end_s += steps.delay_s(row.finished_at_s)
         return Wait(end_s) if now_s < end_s else ReleaseRestore(row.id)
     if row.status is not RestoreStatus.STARTING and (waiting := _await_nodes(state, row, now_s)) is not None:
         return waiting

@@ -9,8 +9,8 @@ from consensus.commands import RewindSchedules
 from consensus.log.features import COMPARED_AGES
 from consensus.store.state import State
 
-AHEAD_S = 60.0
-"""Less may come from the clocks of two nodes that agree, and a rewind would repeat a run."""
+AHEAD_S = 900.0
+"""After a smaller step back, schedules wait for the clock to catch up, so that no run is repeated."""
 
 
 class Rewinding:

@@ -4,14 +4,19 @@ from __future__ import annotations
 
 import math
 
+from consensus.clock_steps import NO_STEPS, Steps
 from consensus.commands import ExpireKeptCopy
 from consensus.queries.undo import compute_end_s, list_surplus, may_expire
 from consensus.store.state import State
 
 
-def plan(state: State, wall_s: float) -> tuple[list[ExpireKeptCopy], float]:
+def plan(state: State, wall_s: float, steps: Steps = NO_STEPS) -> tuple[list[ExpireKeptCopy], float]:
     """Return the decisions, and when to look again although nothing changes. Times are in Unix seconds."""
-    ends_s = {copy.id: compute_end_s(state, copy) for copy in state.kept_copies.values() if may_expire(state, copy)}
+    ends_s = {
+        copy.id: compute_end_s(state, copy) + steps.delay_s(copy.kept_at_s)
+        for copy in state.kept_copies.values()
+        if may_expire(state, copy)
+    }
     if not ends_s:
         return [], math.inf
     over = {key for key, end_s in ends_s.items() if end_s <= wall_s}

@@ -24,7 +24,7 @@ CERTIFICATE_LIFETIME_S = 90 * 86_400
 CA_LIFETIME_S = 20 * 365 * 86_400
 CLOCK_SKEW_S = 3_600
 """How far in the past a new certificate's validity begins, so that a node whose clock is slow accepts it."""
-_KNOWN_PAST_S = datetime(2024, 1, 1, tzinfo=UTC).timestamp()
+KNOWN_PAST_S = datetime(2024, 1, 1, tzinfo=UTC).timestamp()
 
 _SIGNATURE = x509.KeyUsage(
     digital_signature=True,
@@ -63,7 +63,7 @@ class ClusterCA:
 
         With `any_clock`, it is valid even if that time is wrong: a CA that begins too late would lock all nodes out.
         """
-        start_s, end_s = sorted((now_s, _KNOWN_PAST_S)) if any_clock else (now_s, now_s)
+        start_s, end_s = sorted((now_s, KNOWN_PAST_S)) if any_clock else (now_s, now_s)
         if not 0 < len(cluster_id) <= 64:
             raise CertificateInvalid("a cluster id has 1 to 64 characters (X.509's limit for O)")
         key = ec.generate_private_key(ec.SECP256R1())
@@ -150,10 +150,19 @@ class ClusterCA:
         )
         return certificate.public_bytes(serialization.Encoding.PEM).decode()
 
-    def sign(self, csr_pem: str, node_id: str, *, now_s: float, lifetime_s: float = CERTIFICATE_LIFETIME_S) -> str:
+    def sign(
+        self,
+        csr_pem: str,
+        node_id: str,
+        *,
+        now_s: float,
+        lifetime_s: float = CERTIFICATE_LIFETIME_S,
+        any_clock: bool = False,
+    ) -> str:
         """Sign a node's request and return the certificate as PEM.
 
         Only the public key is taken from the request. The names are `node_id` and this CA's cluster.
+        With `any_clock`, the validity begins in the known past, so that no error of a clock makes it begin too late.
 
         Raises:
             CertificateInvalid: the node id or the request is invalid.
@@ -168,7 +177,7 @@ class ClusterCA:
             .issuer_name(self._certificate.subject)
             .public_key(public_key)
             .serial_number(x509.random_serial_number())
-            .not_valid_before(_utc(now_s - CLOCK_SKEW_S))
+            .not_valid_before(_utc((min(now_s, KNOWN_PAST_S) if any_clock else now_s) - CLOCK_SKEW_S))
             .not_valid_after(_utc(now_s + lifetime_s))
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
             .add_extension(_SIGNATURE, critical=True)

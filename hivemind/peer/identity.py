@@ -14,7 +14,7 @@ import msgspec
 from cryptography import x509
 
 from consensus import durable
-from hivemind.peer.ca import load_certificate, load_key
+from hivemind.peer.ca import CERTIFICATE_LIFETIME_S, load_certificate, load_key
 from hivemind.peer.names import CertificateName, certificate_name
 from runtime.peers.errors import CertificateInvalid, IdentityBroken, IdentityMissing
 
@@ -128,9 +128,9 @@ class Identity(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
         return self.certificate.not_valid_before_utc.timestamp()
 
     def renew_due(self, now_s: float) -> bool:
-        """Whether at least two thirds of the certificate's lifetime are over."""
+        """Whether at least two thirds of the certificate's lifetime are over. A backdated start does not count."""
         start_s, end_s = self.valid_from_s, self.certificate.not_valid_after_utc.timestamp()
-        return now_s >= start_s + (end_s - start_s) * 2 / 3
+        return now_s >= end_s - min(end_s - start_s, CERTIFICATE_LIFETIME_S) / 3
 
     def is_early(self, now_s: float) -> bool:
         """Whether the certificate is not valid yet."""

@@ -90,7 +90,7 @@ def renew_certificate(data_dir: Path, now_s: float) -> Identity:
         raise ValueError(f"the log in {data_dir} has no cluster yet: start the daemon with --join and --token")
     try:
         identity = Identity.load(data_dir)
-        identity = replace(identity, certificate_pem=sign_again(identity, cluster, now_s, is_reliable=False))
+        identity = replace(identity, certificate_pem=sign_again(identity, cluster, now_s))
     except (IdentityBroken, IdentityMissing, CertificateInvalid) as error:
         raise ValueError(str(error)) from error
     identity.save(data_dir)

@@ -121,7 +121,7 @@ class RestoreDriver:
         return None
 
     async def _decide(self, state: State, row: Restore) -> Decision:
-        return await self._compute(row, partial(decide, state, row, self._deps.now_s()))
+        return await self._compute(row, partial(decide, state, row, self._deps.now_s(), clock.get_steps()))
 
     async def _compute(self, row: Restore, make: Callable[[], T]) -> T:
         state = self._fsm.state

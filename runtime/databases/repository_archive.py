@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import asynccontextmanager
 
+from consensus import clock
 from consensus.model.backup_policy import POLICY_ARCHIVE
 from consensus.model.namespace import short
 from consensus.model.recovery_point import RecoveryPoint, VolumeEntry
@@ -63,7 +64,7 @@ class RepositoryArchive(WalArchive):
         ]
 
     async def list_backups(self) -> list[BackupName]:
-        return select_bases(await self._list_snapshots())
+        return select_bases(await self._list_snapshots(), clock.get_steps())
 
     async def read(self, entry: Entry) -> bytes:
         try:

@@ -212,7 +212,7 @@ class ImageCleaner:
 
     def _used_at_s(self, image: StoredImage) -> float:
         record = self.records.get(image.image_id)
-        return self._now_s() if record is None else record.used_at_s
+        return self._now_s() if record is None else record.used_at_s + clock.get_steps().delay_s(record.used_at_s)
 
     async def _layers(self, image: StoredImage) -> Sequence[ImageLayer]:
         try:

@@ -179,6 +179,7 @@ class KeptLogs:
         try:
             write(new)
             (new / _ABOUT).write_bytes(msgspec.json.encode(kept))
+            clock.touch(new)
         except OSError:
             shutil.rmtree(new, ignore_errors=True)
             raise
@@ -217,7 +218,9 @@ def _too_many(entries: dict[str, _Entry], now_s: float) -> list[str]:
     size, gone = 0, []
     for number, name in enumerate([*reversed(failed), *reversed(others)]):
         size += entries[name].size_bytes
-        if number >= MAX_LOGS or size > MAX_TOTAL_BYTES or now_s - entries[name].written_s > MAX_AGE_S:
+        written_s = entries[name].written_s
+        age_s = now_s - written_s - clock.get_steps().delay_s(written_s)
+        if number >= MAX_LOGS or size > MAX_TOTAL_BYTES or age_s > MAX_AGE_S:
             gone.append(name)
             size -= entries[name].size_bytes
     return gone

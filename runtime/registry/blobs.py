@@ -15,6 +15,7 @@ from typing import BinaryIO
 
 import trio
 
+from consensus import clock
 from consensus.durable import sync_directory
 from runtime.folders import list_folder, read_entries
 from runtime.node.disks import measure
@@ -59,7 +60,7 @@ class Blobs:
     def keep(self, digest: str) -> int | None:
         """As `size`; the blob also counts as new, because an image that needs it is on its way."""
         try:
-            os.utime(self.path(digest))
+            clock.touch(self.path(digest))
         except FileNotFoundError:
             return None
         return self.size(digest)
@@ -109,6 +110,7 @@ class Blobs:
 
     def adopt(self, path: Path, digest: str) -> None:
         """Give a complete file its final name."""
+        clock.touch(path)
         path.replace(self.path(digest))
         sync_directory(self._folder)
 

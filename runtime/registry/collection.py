@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterable, Iterator
 
 from msgspec import Struct
 
+from consensus.clock_steps import NO_STEPS, Steps
 from consensus.commands import Holders
 from consensus.model.cluster_image import ClusterImage, ImageVersion
 from consensus.model.node import NodeStatus
@@ -117,33 +118,35 @@ def sole_copies(
                 yield row, version
 
 
-def has_unused(state: State, now_s: float) -> bool:
+def has_unused(state: State, now_s: float, steps: Steps = NO_STEPS) -> bool:
     """Whether `unused` may find anything."""
-    return any(_is_old(version, now_s) for row in state.cluster_images.values() for version in row.versions)
+    return any(_is_old(version, now_s, steps) for row in state.cluster_images.values() for version in row.versions)
 
 
-def unused(images: Collection[ClusterImage], used: Collection[tuple[str, str]], now_s: float) -> dict[str, list[str]]:
+def unused(
+    images: Collection[ClusterImage], used: Collection[tuple[str, str]], now_s: float, steps: Steps = NO_STEPS
+) -> dict[str, list[str]]:
     """The digests to forget by row. `used`: the namespaces and digests that specs use."""
-    used = {*used, *_without_index(images, now_s)}
+    used = {*used, *_without_index(images, now_s, steps)}
     found = {
         row.id: [
             version.digest
             for version in row.versions
-            if _is_old(version, now_s) and (row.namespace, version.digest) not in used
+            if _is_old(version, now_s, steps) and (row.namespace, version.digest) not in used
         ]
         for row in images
     }
     return {key: digests for key, digests in found.items() if digests}
 
 
-def _without_index(images: Collection[ClusterImage], now_s: float) -> set[tuple[str, str]]:
+def _without_index(images: Collection[ClusterImage], now_s: float, steps: Steps) -> set[tuple[str, str]]:
     """The namespaces and digests of images without a tag for which an index may still come."""
     untagged = [row for row in images if row.name.endswith(":")]
     waiting = {
         (row.namespace, version.digest)
         for row in untagged
         for version in row.versions
-        if now_s - version.pushed_at_s < UNTAGGED_S
+        if now_s - version.pushed_at_s < UNTAGGED_S + steps.delay_s(version.pushed_at_s)
     }
     if not waiting:
         return waiting
@@ -151,8 +154,10 @@ def _without_index(images: Collection[ClusterImage], now_s: float) -> set[tuple[
     return waiting - {(row.namespace, digest) for row in tagged for version in row.versions for digest in version.blobs}
 
 
-def _is_old(version: ImageVersion, now_s: float) -> bool:
-    return bool(version.replaced_at_s) and now_s - version.replaced_at_s >= KEPT_S
+def _is_old(version: ImageVersion, now_s: float, steps: Steps) -> bool:
+    return bool(version.replaced_at_s) and now_s - version.replaced_at_s >= KEPT_S + steps.delay_s(
+        version.replaced_at_s
+    )
 
 
 def is_first(state: State, node_id: str) -> bool:

@@ -95,13 +95,13 @@ class RegistryUpkeep:
 
     async def _forget(self) -> None:
         """Forget the images that nothing uses, if this is the node that does it."""
-        state, now_s = self._fsm.state, clock.expiry_s(self._now_s())
-        if not (collection.is_first(state, self._node_id) and collection.has_unused(state, now_s)):
+        state, now_s, steps = self._fsm.state, clock.expiry_s(self._now_s()), clock.get_steps()
+        if not (collection.is_first(state, self._node_id) and collection.has_unused(state, now_s, steps)):
             return
         images = list(state.cluster_images.values())
 
         def find() -> dict[str, list[str]]:
-            return collection.unused(images, used_digests(state, {row.namespace for row in images}), now_s)
+            return collection.unused(images, used_digests(state, {row.namespace for row in images}), now_s, steps)
 
         unused = await trio.to_thread.run_sync(find)
         if unused:
@@ -191,7 +191,7 @@ class RegistryUpkeep:
         old = [
             digest
             for digest, kept_at_s in await trio.to_thread.run_sync(lambda: list(blobs.all()))
-            if kept_at_s < before_s
+            if kept_at_s + clock.get_steps().delay_s(kept_at_s) < before_s
         ]
         # Only now, so that an image that came meanwhile counts.
         needed = await trio.to_thread.run_sync(collection.blobs_to_keep, self._fsm.state, self._node_id)

@@ -19,6 +19,7 @@ import structlog
 import trio
 
 from consensus import clock
+from consensus.clock_steps import TOLERANCE_S
 from consensus.commands import ReportReversion
 from consensus.model.copy_record import copy_id, is_pooled
 from consensus.queries.copy_records import find_live_copy, records_copies
@@ -291,7 +292,7 @@ class VolumeData:
         async with self._guarding(name, is_write=not dry_run) as (directory, guard):
             read, volume = cast(IO[bytes], ThreadReader(pieces)), self._provider.find(name)
             # If a clock was ahead, what containers have written would seem older than the volume.
-            is_dated = volume is not None and volume.created_at_s <= clock.now_s() + clock.TOLERANCE_S
+            is_dated = volume is not None and volume.created_at_s <= clock.now_s() + TOLERANCE_S
             created_at_s = volume.created_at_s if volume is not None and is_dated else 0.0
             return await trio.to_thread.run_sync(
                 partial(sync_folder, directory, read, dry_run=dry_run, created_at_s=created_at_s, guard=guard)

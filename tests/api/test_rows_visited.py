@@ -45,6 +45,7 @@ ABOUT_ALL = {
     "DELETE /users/{user_id}": "names all that acts for the user",
     "GET /stacks/{stack_name}/survival": "places all replicas of its nodes anew, which compete for the same room",
     "GET /nodes/{node_id}/survival": "likewise",
+    "POST /cluster/correct-timestamps": "any row can have a timestamp in the future",
     "GET /metrics/targets": "has no pages",
     "POST /tenants/{tenant_id}/suspend": "stops all of the tenant's apps",
     "PUT /tenants/{tenant_id}/quotas": "has the leader look at all of the tenant's apps again",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 import re
 from pathlib import Path
 
@@ -9,7 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from consensus.clock import SETTLED_S, TOLERANCE_S, Clock
+from consensus.clock import LEAP_S, SETTLED_S, Clock, Reading, Record
+from consensus.clock_steps import TOLERANCE_S
 
 ERRORS_S = (3600, -3600, 365 * 86400, -365 * 86400)
 
@@ -19,17 +21,28 @@ class Machines:
 
     def __init__(self, *errors_s):
         self.true_s, self.errors_s = 1.8e9, list(errors_s)
+        self.records = {}
         self.clocks = [self.start(number) for number in range(len(errors_s))]
 
-    def start(self, number):
+    def start(self, number, record=None):
         clock = Clock(lambda: self.true_s + self.errors_s[number], lambda: self.true_s - 1e9 - number)
-        clock.start()
+        clock.start(record=record)
         return clock
 
     def compare(self, seconds=2):
         self.true_s += seconds
-        for clock in self.clocks:
-            clock.compare([other.read() for other in self.clocks if other is not clock])
+        for clock in self.list_running():
+            clock.compare([other.read() for other in self.list_running() if other is not clock], len(self.records))
+
+    def list_running(self):
+        return [clock for number, clock in enumerate(self.clocks) if number not in self.records]
+
+    def stop(self, number):
+        self.records[number] = self.clocks[number].make_record()
+
+    def resume(self, number):
+        clock = self.clocks[number] = self.start(number, self.records.pop(number))
+        clock.compare([other.read() for other in self.list_running() if other is not clock], len(self.records))
 
     def list_errors(self):
         return [round(clock.now_s() - self.true_s) for clock in self.clocks]
@@ -69,11 +82,13 @@ def test_a_node_that_starts_before_its_certificate_follows_only_the_correction()
         assert machines.list_errors() == [followed_s]
 
 
-def test_a_majority_that_is_set_right_is_followed_at_once():
+def test_a_majority_that_is_set_right_is_followed_once_it_has_settled():
     machines = Machines(3600, 3600, 3600)
     machines.compare()
     machines.errors_s[:2] = 0, 0
     machines.compare()
+    assert machines.list_errors() == [3600] * 3
+    machines.compare(SETTLED_S)
     assert (machines.list_errors(), round(machines.clocks[2].error_s)) == ([0, 0, 0], 3600)
 
 
@@ -137,7 +152,7 @@ def test_only_the_listed_modules_read_the_clock_of_the_machine():
 def boot(error_s, off_s):
     """Start a single node whose previous daemon had the right time, `off_s` ago."""
     machines = Machines(error_s)
-    machines.clocks[0].start(last_s=machines.true_s - off_s)
+    machines.clocks[0].start(record=Record(machines.true_s - off_s))
     return machines, machines.clocks[0]
 
 
@@ -157,3 +172,87 @@ def test_a_long_outage_is_believed_once_the_clock_has_settled():
     assert (machines.list_errors(), clock.is_doubted) == ([0], True)
     machines.compare(SETTLED_S)
     assert clock.limit_s(machines.true_s) == machines.true_s
+
+
+@pytest.mark.parametrize("count", [2, 3, 4])
+@pytest.mark.parametrize("error_s", [-600, 600, *ERRORS_S])
+@pytest.mark.parametrize("off_s", [20, 2 * LEAP_S])
+def test_a_restart_changes_no_verdict(count, error_s, off_s):
+    machines = Machines(*[0] * count)
+    machines.compare(60)
+    machines.errors_s[: count // 2] = [error_s] * (count // 2)
+    machines.compare()
+    for number in [*reversed(range(count)), *range(count)]:
+        machines.compare(SETTLED_S)
+        machines.stop(number)
+        machines.compare(off_s)
+        machines.resume(number)
+        machines.compare()
+        assert [round(clock.error_s) for clock in machines.clocks] == machines.errors_s
+
+
+def test_an_upgraded_node_keeps_its_time_although_an_older_daemon_has_run_longer():
+    machines, clock = boot(0, off_s=20)
+    clock.compare([Reading(machines.true_s + 864_000, machines.true_s + 864_000, 1000.0, False)])
+    assert machines.list_errors() == [0]
+
+
+def test_the_downtime_of_one_node_delays_no_deletion():
+    machines = Machines(0, 0, 0)
+    machines.compare()
+    stamp_s = machines.true_s
+    machines.stop(0)
+    machines.compare(86_400)
+    machines.resume(0)
+    machines.compare()
+    assert [clock.steps.delay_s(stamp_s) for clock in machines.clocks] == [0, 0, 0]
+
+
+def compute_age_s(clock, stamp_s):
+    return clock.limit_s(clock.now_s()) - stamp_s - clock.steps.delay_s(stamp_s)
+
+
+def check_history(seed):
+    """Set any subset of the clocks, and stop and start any subset of the nodes. Compare all ages with true time."""
+    rng = random.Random(seed)
+    count, errors_s = rng.choice([1, 2, 3, 5]), [0, 0, 0, *(each * 3600 for each in (-9000, -240, -9, 9, 240, 9000))]
+    machines, stamps = Machines(*[rng.choice(errors_s)] * count), []
+    machines.compare()
+    for _ in range(12):
+        action, error_s = rng.choice(["set", "set", "stop", "start", "boot"]), rng.choice(errors_s)
+        chosen = rng.sample(range(count), rng.choice([count, rng.randint(1, count)]))
+        for number in chosen:
+            if action in ("stop", "boot") and number not in machines.records:
+                machines.stop(number)
+            if action in ("set", "boot"):
+                machines.errors_s[number] = error_s
+        for number in chosen:
+            if action in ("start", "boot") and number in machines.records:
+                machines.resume(number)
+        for seconds in (2, 2, *rng.choice([(25,), (SETTLED_S, 2), (SETTLED_S, 2, 2000)])):
+            machines.compare(seconds)
+            machines.compare(0)
+            # Without a quorum, nothing is stored or deleted.
+            if len(running := machines.list_running()) > count / 2:
+                stamps.append((rng.choice(running).now_s(), machines.true_s))
+                leader = rng.choice(running)
+                early_s = max(compute_age_s(leader, stamp_s) - (machines.true_s - at_s) for stamp_s, at_s in stamps)
+                assert early_s <= 2 * TOLERANCE_S, f"seed {seed}"
+
+    machines.errors_s[:] = [0] * count
+    for number in list(machines.records):
+        machines.resume(number)
+    for seconds in (2, SETTLED_S, 2):
+        machines.compare(seconds)
+    assert machines.list_errors() == [0] * count, f"seed {seed}"
+    machines.compare(86_400)
+    for stamp_s, _ in stamps:
+        if stamp_s < machines.true_s - 86_400:
+            assert compute_age_s(machines.clocks[0], stamp_s) >= 86_400 - LEAP_S, f"seed {seed}"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seeds", [range(150), pytest.param(range(150, 3000), marks=pytest.mark.soak)])
+def test_no_history_of_clocks_makes_data_seem_older_than_it_is(seeds):
+    for seed in seeds:
+        check_history(seed)

@@ -6,13 +6,15 @@ import random
 import re
 from pathlib import Path
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.model.cluster import Cluster
+from consensus.model.second_factor import LONGEST_WAIT_S, SecondFactor
 from consensus.model.user import ApiKey, Role
-from consensus.queries.future_times import list_future_s, make_rewind
+from consensus.queries.future_times import list_future_s, restart_waits
 from consensus.store.tables import TABLES
 from consensus.store.timestamps import USES, Use, change_times, find_use, list_rows
 from tests.consensus.entry_fields import fields
@@ -33,7 +35,7 @@ NOT_SECONDS = {
 OUTSIDE_THE_STATE = {
     "hivemind/api_server/certificate.py": "the API's certificate is signed again unless it is valid now",
     "hivemind/cloud/addresses/links.py": "stores no time",
-    "hivemind/cluster/last_time.py": "written only while the clock is not doubted",
+    "hivemind/cluster/last_time.py": "has only the time that has certainly been reached",
     "hivemind/installation/unpack.py": "copies the times of files",
     "hivemind/node/crashes.py": "starts that are far away in either direction are dropped",
     "hivemind/peer/identity.py": "renewed if it is early or old; by an unconfirmed clock, its validity only grows",
@@ -82,12 +84,12 @@ def test_every_module_that_stores_times_elsewhere_is_classified():
     assert sorted(OUTSIDE_THE_STATE.keys() - texts.keys()) == []
 
 
-def list_times(state):
+def list_times(state, uses=(Use.EVENT, Use.WAIT)):
     found = {}
     for table, row in list_rows(state):
         times = found.setdefault((table, getattr(row, TABLES[table].key) if table in TABLES else ""), [])
         change_times(row, lambda _, use, at_s, times=times: times.append((use, at_s)) or at_s)
-    return [each for key in sorted(found, key=str) for each in found[key] if each[0] in (Use.EVENT, Use.WAIT)]
+    return [each for key in sorted(found, key=str) for each in found[key] if each[0] in uses]
 
 
 @pytest.mark.slow
@@ -96,7 +98,7 @@ def test_a_rewind_keeps_the_order_and_leaves_nothing_in_the_future(error_s):
     rng, feed = random.Random(int(error_s)), Feed()
     for number in range(400):
         feed(random_command(rng, feed.state), time_s=1000.0 + number + (error_s if number >= 150 else 0))
-    command, before = make_rewind(feed.state, 6000.0, 5990.0), feed.state
+    command, before = c.RewindTimes(6060.0, 5990.0), feed.state
     assert len({table for table, row in list_rows(before) if list_future_s(row, command)}) >= 5
     feed.accepted(command)
     assert not any(list_future_s(row, command) for _, row in list_rows(feed.state))
@@ -111,6 +113,26 @@ def test_a_rewind_keeps_the_order_and_leaves_nothing_in_the_future(error_s):
         assert created[0] == created[1]
 
 
+@pytest.mark.slow
+def test_restarting_waits_changes_no_event_and_no_expiry():
+    rng, feed = random.Random(1), Feed()
+    feed.accepted(make_key("key", YEAR_S))
+    for number in range(400):
+        feed(random_command(rng, feed.state), time_s=YEAR_S + number)
+    command, before = c.RewindWaits(6060.0, 6000.0), feed.state
+    feed.accepted(command)
+    assert list_times(feed.state, [Use.EVENT, Use.EXPIRY]) == list_times(before, [Use.EVENT, Use.EXPIRY])
+    assert list_times(feed.state, [Use.WAIT]) != list_times(before, [Use.WAIT])
+    assert all(restart_waits(row, command) is row for _, row in list_rows(feed.state))
+
+
+@pytest.mark.parametrize(("left_s", "kept_s"), [(LONGEST_WAIT_S, LONGEST_WAIT_S), (YEAR_S, 0.0)])
+def test_only_an_impossibly_long_lockout_is_ended(left_s, kept_s):
+    required = {each.name: None for each in msgspec.structs.fields(SecondFactor) if each.required}
+    factor = SecondFactor(**required, locked_until_s=6000.0 + left_s)
+    assert restart_waits(factor, c.RewindWaits(6060.0, 6000.0)).locked_until_s == 6000.0 + kept_s
+
+
 def make_key(name, created_s):
     key = ApiKey(id=name, name=name, secret_hash="s", role=Role.VIEWER, created_by=ADMIN.id, created_at_s=created_s)
     return c.CreateApiKey(replace(key, expires_at_s=created_s + 2 * YEAR_S))
@@ -121,17 +143,17 @@ def test_a_key_keeps_its_lifetime_and_a_grace_period_what_was_left_of_it():
     feed.accepted(make_key("right", 1000.0), make_key("ahead", YEAR_S))
     rotate = c.RotateTokenKey(b"new", previous_until_s=YEAR_S + 500, in_place_of=feed.state.cluster.token_key_sealed)
     feed(rotate, time_s=YEAR_S)
-    feed.accepted(make_rewind(feed.state, 3000.0, 2000.0))
+    feed.accepted(c.RewindTimes(3060.0, 2000.0))
     ends_s = {key.id: key.expires_at_s - 2 * YEAR_S for key in feed.state.api_keys.values()}
     assert ends_s == {"right": 1000.0, "ahead": 2000.0}
     assert (feed.state.cluster.token_key_since_s, feed.state.cluster.previous_token_key_until_s) == (2000.0, 2500.0)
 
 
-def test_a_clock_from_before_the_cluster_rewrites_no_history():
+def test_a_rewind_of_only_waits_rewrites_no_history():
     feed = Feed(created_at_s=YEAR_S)
     feed.accepted(make_key("key", YEAR_S))
     before = feed.state.api_keys
-    feed.accepted(make_rewind(feed.state, 3000.0, 2000.0))
+    feed.accepted(c.RewindTimes(3060.0, 2000.0, only_waits=True))
     assert feed.state.api_keys == before
 
 

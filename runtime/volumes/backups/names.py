@@ -12,6 +12,7 @@ from itertools import accumulate
 
 from msgspec import Struct
 
+from consensus.clock_steps import NO_STEPS, Steps
 from consensus.model.backup import LEAST_KEPT, BackupSchedule, Retention
 from consensus.model.namespace import word
 from runtime.volumes.results import Compression, StoredBackup
@@ -194,14 +195,14 @@ def explain_doubt(candidates: Sequence[StoredBackup]) -> str:
     )
 
 
-def expired(newest_first: list[BackupName], keep: Retention, now_s: float) -> list[BackupName]:
+def expired(newest_first: list[BackupName], keep: Retention, now_s: float, steps: Steps = NO_STEPS) -> list[BackupName]:
     """The backups that the retention `keep` allows to delete.
 
     The newest backup of each line and kind never expires: later backups are of other data or need other commands, and
     cannot take its place.
     """
     newest = {(name.line, name.dump): name for name in reversed(newest_first)}
-    times_s = _correct_times(newest_first, now_s)
+    times_s = _correct_times(newest_first, now_s, steps)
     return [
         name
         for place, (name, began_s) in enumerate(zip(newest_first, times_s, strict=True))
@@ -210,13 +211,14 @@ def expired(newest_first: list[BackupName], keep: Retention, now_s: float) -> li
     ]
 
 
-def _correct_times(newest_first: list[BackupName], now_s: float) -> list[float]:
+def _correct_times(newest_first: list[BackupName], now_s: float, steps: Steps) -> list[float]:
     """Return for each backup the latest time at which it can have begun, in Unix seconds.
 
     A time in the future gives way to that of the next backup, and no backup is older than the one before it.
     """
     times_s, next_s = [], now_s
     for name in newest_first:
-        next_s = name.began_s if name.began_s <= now_s else next_s
+        began_s = name.began_s + steps.delay_s(name.began_s)
+        next_s = began_s if began_s <= now_s else next_s
         times_s.append(next_s)
     return list(accumulate(reversed(times_s), max))[::-1]

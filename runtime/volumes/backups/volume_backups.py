@@ -175,7 +175,7 @@ class VolumeBackups:
             known = backups_of(spec.volume, [stored.name for stored in await store.stored() if is_own(stored.name)])
             kept = set(known)
             # The cluster's time, as in the names: by this node's clock, if it is wrong, all old backups may be expired.
-            for old in expired(known, spec.keep, clock.expiry_s(run.started_at_s)):
+            for old in expired(known, spec.keep, clock.expiry_s(run.started_at_s), clock.get_steps()):
                 # Backups without a mark from a time when the clock was ahead look newer than this one.
                 if old.text != name:
                     await store.remove(old.text)

@@ -187,7 +187,7 @@ def _restore_repository(
 
 
 def _show_state(done: Restoration) -> None:
-    from consensus.clock import TOLERANCE_S
+    from consensus.clock_steps import TOLERANCE_S
     from consensus.encoding.timestamp import format_utc
     from consensus.model.quantity import duration_text
 

@@ -43,6 +43,13 @@ cluster.add_command(token)
 cluster.add_command(upgrade)
 add_request(
     cluster,
+    "correct-timestamps",
+    "POST",
+    "/cluster/correct-timestamps",
+    "Set back the timestamps that a wrong clock has dated in the future. Check the clocks first: there is no undo.",
+)
+add_request(
+    cluster,
     "rotate-ca",
     "POST",
     "/cluster/rotate-ca",

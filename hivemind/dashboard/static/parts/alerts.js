@@ -37,6 +37,7 @@ export const REMEDIES = {
   "target-shared": ["Shut down the cluster that is not in use, or give one of the two schedules another prefix or directory.", "volumes"],
   "node-cloned": ["Shut the second host down, or empty its data directory. Then acknowledge the alert.", "nodes"],
   "disk-reverted": ["Check the node's volumes, and restore kept copies or backups that have newer data. Then acknowledge the alert.", "volumes"],
+  "future-timestamps": ["Check the clocks. If they are right, run: hivemind cluster correct-timestamps.", "nodes"],
   "clock-wrong": ["Set the node's clock, and enable time synchronization (NTP).", "nodes"],
   "daemon-restarting": ["Read the daemon's log on the node: journalctl -u hivemind. The alert resolves when the daemon has run for five minutes.", "nodes"],
   "out-of-memory": ["Give the node more memory, or its services memory limits. Then acknowledge the alert.", "nodes"],

@@ -1,0 +1,64 @@
+"""The steps that cluster time has made, which must not count towards the age of data. Pure.
+
+After a step, nobody can tell whether the time before it or after it was right. The elapsed time is known anyway, from
+the monotonic clock. So each period between two steps is recorded with the sum of all later steps, and a timestamp from
+that period is converted to the current clock before its age is computed. Stored timestamps never change.
+
+Invariant: a timestamp that fits several periods gets the latest result, so a wrong record only delays a deletion.
+"""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+TOLERANCE_S = 10.0
+"""Clocks that are closer agree, and a smaller step of a clock is followed at once."""
+MAX_PERIODS = 64
+
+
+class Period(Struct, frozen=True):
+    """The range of cluster time between two steps. Adding `shift_s` converts them to today's clock."""
+
+    first_s: float
+    last_s: float
+    shift_s: float
+
+    def overlaps(self, first_s: float, last_s: float) -> bool:
+        return self.first_s - TOLERANCE_S <= last_s and first_s <= self.last_s + TOLERANCE_S
+
+
+class Steps(Struct, frozen=True):
+    """The latest periods that a step has ended, and the Unix time `since_s` at which the current period began."""
+
+    periods: tuple[Period, ...] = ()
+    since_s: float = 0.0
+
+    def add(self, last_s: float, step_s: float, now_s: float) -> Steps:
+        """Return the record after a step of `step_s` to `now_s`, which ends the current period at `last_s`."""
+        ended = (*self.periods, Period(self.since_s, last_s, 0.0))
+        shifted = tuple(Period(each.first_s, each.last_s, each.shift_s + step_s) for each in ended)
+        return Steps(since_s=now_s).merge(shifted)
+
+    def merge(self, others: tuple[Period, ...]) -> Steps:
+        """Return the record with the periods of another node that has the same time."""
+        periods = list(self.periods)
+        for new in others:
+            for index, old in enumerate(periods):
+                if abs(old.shift_s - new.shift_s) <= TOLERANCE_S and old.overlaps(new.first_s, new.last_s):
+                    periods[index] = Period(min(old.first_s, new.first_s), max(old.last_s, new.last_s), old.shift_s)
+                    break
+            else:
+                periods.append(new)
+        periods.sort(key=lambda each: each.last_s + each.shift_s)
+        return Steps(tuple(periods[-MAX_PERIODS:]), self.since_s)
+
+    def convert_s(self, at_s: float) -> float:
+        """Return a timestamp of an ended period as today's clock would have dated it, and any other one unchanged."""
+        return at_s + max((each.shift_s for each in self.periods if each.overlaps(at_s, at_s)), default=0.0)
+
+    def delay_s(self, at_s: float) -> float:
+        """Return by how much to delay a deletion whose retention began at the timestamp `at_s`."""
+        return max(0.0, self.convert_s(at_s) - at_s)
+
+
+NO_STEPS = Steps()
