@@ -145,7 +145,8 @@ class Clock:
         """Return the state for the next daemon. While the time is doubted, it has the time certainly reached."""
         with self._lock:
             time_s, steps = self.now_s(), self._steps
-            if not _agree(certain_s := self.limit_s(time_s), time_s):
+            certain_s = self.limit_s(time_s)
+            if self.is_doubted:
                 # The next daemon may count the downtime before this one's start as if it came after this record.
                 own = Period(steps.since_s, time_s + SETTLED_S, LEAP_S)
                 steps = steps.merge((own,)).add(time_s, certain_s - time_s, certain_s)

@@ -52,13 +52,14 @@ class Steps(Struct, frozen=True):
         periods.sort(key=lambda each: each.last_s + each.shift_s)
         return Steps(tuple(periods[-MAX_PERIODS:]), self.since_s)
 
-    def convert_s(self, at_s: float) -> float:
-        """Return a timestamp of an ended period as today's clock would have dated it, and any other one unchanged."""
-        return at_s + max((each.shift_s for each in self.periods if each.overlaps(at_s, at_s)), default=0.0)
+    def convert_s(self, at_s: float, now_s: float) -> float:
+        """Return a timestamp as today's clock would have dated it. One that fits no period is unchanged."""
+        periods = (*self.periods, Period(self.since_s, now_s, 0.0))
+        return at_s + max((each.shift_s for each in periods if each.overlaps(at_s, at_s)), default=0.0)
 
     def delay_s(self, at_s: float) -> float:
         """Return by how much to delay a deletion whose retention began at the timestamp `at_s`."""
-        return max(0.0, self.convert_s(at_s) - at_s)
+        return max([0.0, *(each.shift_s for each in self.periods if each.overlaps(at_s, at_s))])
 
 
 NO_STEPS = Steps()

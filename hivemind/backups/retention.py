@@ -32,21 +32,23 @@ def list_protected(
         *list_fallback_points(state, stack, newest_first, now_s, steps),
         *list_recent(newest_first, hours),
         *list_before_drops(delayed, now_s),
-        *_list_retained_without_steps(state, newest_first, steps),
+        *_list_retained_without_steps(state, newest_first, now_s, steps),
     }
 
 
-def _list_retained_without_steps(state: State, newest_first: Sequence[RecoveryPoint], steps: Steps) -> set[str]:
+def _list_retained_without_steps(
+    state: State, newest_first: Sequence[RecoveryPoint], now_s: float, steps: Steps
+) -> set[str]:
     """Return the ids of the points that the policy would keep if the clock had made no steps.
 
     A point with a wrong date counts as another day, week and month, and would displace the oldest point of each.
-    The dates are converted to the clock of each point in turn, because any of them may have been the right one.
+    The dates are converted both to today's clock and to the oldest point's, because either may be the right one.
     """
-    shifts_s = [steps.convert_s(each.at_s) - each.at_s for each in newest_first]
+    shifts_s = [steps.convert_s(each.at_s, now_s) - each.at_s for each in newest_first]
     if state.backup_policy is None or not any(shifts_s):
         return set()
     settings, kept = state.backup_policy.settings, set[str]()
-    for base_s in set(map(round, shifts_s)):
+    for base_s in (0.0, shifts_s[-1]):
         pairs = zip(newest_first, shifts_s, strict=True)
         points = [replace(each, at_s=each.at_s + shift_s - base_s) for each, shift_s in pairs]
         kept |= {each.id for each in points} - {each.id for each in list_expired(points, settings.keep)}

@@ -64,7 +64,7 @@ class RepositoryArchive(WalArchive):
         ]
 
     async def list_backups(self) -> list[BackupName]:
-        return select_bases(await self._list_snapshots(), clock.get_steps())
+        return select_bases(await self._list_snapshots(), clock.now_s(), clock.get_steps())
 
     async def read(self, entry: Entry) -> bytes:
         try:

@@ -256,3 +256,9 @@ def check_history(seed):
 def test_no_history_of_clocks_makes_data_seem_older_than_it_is(seeds):
     for seed in seeds:
         check_history(seed)
+
+
+@pytest.mark.slow
+def test_every_module_that_deletes_by_age_allows_for_steps():
+    texts = {path: path.read_text() for each in ("hivemind", "runtime") for path in (ROOT / each).rglob("*.py")}
+    assert [path for path, text in texts.items() if "clock.expiry_s(" in text and "clock.get_steps()" not in text] == []

@@ -158,3 +158,27 @@ def test_a_single_node_boots_much_later_and_is_then_restored(tmp_path: Path, rel
         site.program = PROGRAM
         assert "in the future" not in run("admin", "restore", *location, "--data-dir", str(node.data_dir))
         assert list(offline.replay(node.data_dir / "raft").state.volumes) == ["newer"]
+
+
+@pytest.mark.soak
+def test_two_nodes_survive_a_step_back_and_a_restart(tmp_path: Path) -> None:
+    with Site(data_dir=tmp_path, nodes=2, executed=True) as site:
+        site.ask(1, "POST", "/volumes/create", json={"name": "data", "node": site.node(1).name})
+        site.ask(1, "PUT", "/volumes/data/restore", content=archive({"row": "1"}, compressed=True))
+
+        def set_clocks(offsets: dict[int, str], wrong: list[int]) -> None:
+            for number, offset in offsets.items():
+                site.set_clock(number, offset)
+            expected = [f"clock-wrong.{site.node(number).name}" for number in wrong]
+            wait_until(lambda: sorted(site.list_alerts(1)) == expected, 60, f"only {expected}", errors=NOT_YET)
+
+        set_clocks({1: "-10d", 2: "-10d"}, [1, 2])
+        site.ask(1, "PUT", "/volumes/data/restore", content=archive({"row": "2"}, compressed=True))
+        time.sleep(25)
+        set_clocks({1: "+0", 2: "+0"}, [])
+        set_clocks({2: "+10d"}, [2])
+        site.node(1).sigterm()
+        site.node(1).start()
+        time.sleep(20)
+        set_clocks({}, [2])
+        assert len(site.ask(1, "GET", "/kept-copies")["kept_copies"]) == 1

@@ -61,6 +61,14 @@ class SyncClusterMethods(SyncOperations):
         """Transfer leadership to another node, by default the voter whose log is most complete."""
         return typed(self.post("/cluster/transfer-leader", given({"node": node})), models.LeaderChanged)
 
+    def correct_timestamps(self) -> models.TimestampCorrection:
+        """Set back the timestamps that a wrong clock has dated in the future.
+
+        API keys and join tokens with such a creation time keep their lifetime, and so expire earlier. This cannot be
+        undone: check first that the clocks are right.
+        """
+        return typed(self.post("/cluster/correct-timestamps"), models.TimestampCorrection)
+
     def start_upgrade(self, *, source: str | None = None, dry_run: bool | None = None) -> models.Upgrade:
         """Back up the cluster's state, and start a rolling upgrade to the Hivemind version of one of its nodes.
 

@@ -67,6 +67,7 @@ from hivemind.client.models.access import (
     RememberedEvent,
     Role,
     Setting,
+    TimestampCorrection,
     User,
 )
 from hivemind.client.models.addresses import (
@@ -668,6 +669,7 @@ __all__ = [
     "TenantMessage",
     "TenantNamespace",
     "TenantUsage",
+    "TimestampCorrection",
     "TotpSecret",
     "Tracing",
     "TracingExport",

@@ -76,6 +76,13 @@ class LeaderChanged(Struct, frozen=True, kw_only=True):
     previous_leader: str | None = None
 
 
+class TimestampCorrection(Struct, frozen=True, kw_only=True):
+    """The result of a timestamp correction. `corrected`: the number of timestamps that were in the future."""
+
+    corrected: int
+    message: str
+
+
 class Setting(Struct, frozen=True, kw_only=True):
     """A setting of the cluster.
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import defaultdict
 from collections.abc import Iterable
 
@@ -23,13 +24,15 @@ def list_snapshots(points: Iterable[RecoveryPoint], volume: str) -> list[tuple[R
     return [(point, entry) for point, entry in entries if entry.name == volume and entry.consistency == "snapshot"]
 
 
-def select_bases(snapshots: Iterable[tuple[RecoveryPoint, VolumeEntry]], steps: Steps = NO_STEPS) -> list[BackupName]:
+def select_bases(
+    snapshots: Iterable[tuple[RecoveryPoint, VolumeEntry]], now_s: float = math.inf, steps: Steps = NO_STEPS
+) -> list[BackupName]:
     """`snapshots` has the newest of each incarnation first."""
     lines: dict[tuple[str, str], list[BackupName]] = defaultdict(list)
     for point, entry in snapshots:
         newer = lines[point.incarnation, entry.line]
         at_s = point.at_s + steps.delay_s(point.at_s)
-        if len(newer) < _FEWEST_BASES or at_s >= min(newer[0].began_s, steps.convert_s(newer[0].began_s)) - WINDOW_S:
+        if len(newer) < _FEWEST_BASES or at_s >= min(newer[0].began_s, now_s) - WINDOW_S:
             newer.append(name_base(point, entry))
     return [name for names in lines.values() for name in names]
 

@@ -63,3 +63,11 @@ async def test_a_locked_out_client_gets_429_and_its_password_is_not_checked(worl
     assert world.hasher.verified == verified
     world.clock.now_s += 1.1
     assert (await client.send("POST", "/auth/login", right))[0] == 200
+
+
+def test_a_lockout_does_not_grow_when_the_clock_is_set_back() -> None:
+    lockout = Lockout()
+    for _ in range(30):
+        lockout.failed("ada", "192.0.2.1", 864_000.0)
+    assert lockout.wait_s("ada", "192.0.2.1", 864_000.0) > 0
+    assert lockout.wait_s("ada", "192.0.2.1", 1000.0) == 0

@@ -5,14 +5,20 @@ from datetime import UTC, datetime
 
 import pytest
 
+from consensus.clock_steps import Steps
+from consensus.commands import SetBackupPolicy
+from consensus.model.backup import DirectoryTarget
 from consensus.model.recovery_point import (
     NoSuchPoint,
     PointRetention,
     RecoveryPoint,
+    RepositoryAccess,
     list_expired,
     make_point_id,
     select_point,
 )
+from hivemind.backups.retention import list_protected
+from tests.consensus.making import Feed
 
 DAY_S = 86_400
 START_S = datetime(2026, 1, 1, 3, tzinfo=UTC).timestamp()
@@ -64,3 +70,14 @@ def test_selection():
             select_point(points, wanted)
     with pytest.raises(NoSuchPoint, match=broken.id):
         select_point([broken], None)
+
+
+@pytest.mark.parametrize("days", [-400, -40, 40, 400])
+def test_a_point_with_a_wrong_date_displaces_no_other(days):
+    feed = Feed()
+    feed.accepted(SetBackupPolicy(RepositoryAccess(target=DirectoryTarget(path="/b"), key_sealed=b""), "id"))
+    kept, wrong = retain(map(make_point, range(500))), make_point(499.01 + days)
+    steps, points = Steps().add(wrong.at_s - days * DAY_S, days * DAY_S, wrong.at_s), [wrong, *kept]
+    expired = {each.id for each in list_expired(points, PointRetention())}
+    assert expired - list_protected(feed.state, "shop", points, wrong.at_s)
+    assert not expired - list_protected(feed.state, "shop", points, wrong.at_s, steps)

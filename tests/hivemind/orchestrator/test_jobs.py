@@ -11,6 +11,7 @@ from consensus.model.run import JobRunStatus
 from consensus.model.task import TaskState, TaskStatus
 from hivemind.orchestrator import jobs, rescheduling, runs
 from hivemind.orchestrator.agenda import Agenda
+from hivemind.orchestrator.rewinding import Rewinding
 from tests.consensus.making import Feed, running, spec
 
 DONE = TaskStatus(state=TaskState.COMPLETED, exit_code=0)
@@ -46,6 +47,16 @@ def test_a_run_after_its_starting_deadline_is_skipped() -> None:
     feed = feed_with(schedule="0 * * * *", starting_deadline="1m")
     assert jobs.plan(feed.state, ["backup"], 3660.0) == [c.ScheduleRun("backup", 3600.0)]
     assert jobs.plan(feed.state, ["backup"], 3700.0) == [c.ScheduleRun("backup", 3600.0, "it was 100 s late")]
+
+
+def test_a_step_back_of_the_clock_repeats_no_run() -> None:
+    feed = feed_with(schedule="@daily")
+    feed.accepted(*jobs.plan(feed.state, ["backup"], 86_400.0))
+    assert Rewinding().plan(feed.state, 86_400.0 - 600) == []
+    feed.accepted(*Rewinding().plan(feed.state, 2000.0))
+    skip = c.ScheduleRun("backup", 86_400.0, "it had already run before the clock was set back")
+    assert jobs.plan(feed.state, ["backup"], 86_430.0) == [skip]
+    assert jobs.plan(feed.state, ["backup"], 2 * 86_400.0) == [c.ScheduleRun("backup", 2 * 86_400.0)]
 
 
 def test_a_suspended_job_is_never_due() -> None:

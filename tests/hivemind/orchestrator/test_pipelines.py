@@ -399,3 +399,12 @@ def test_the_deploy_of_a_stack_stays_with_its_node_and_begins_again_if_that_is_l
     run = _run(feed, run_id)
     assert (run.node_id, run.attempt, run.step, run.commit) == ("n2", 2, "clone", Commit(hash="a" * 40))
     assert _run(feed, later).status is PipelineRunStatus.PENDING
+
+
+def test_a_step_back_of_the_clock_repeats_no_scheduled_run() -> None:
+    feed, schedules = _feed(), PipelineSchedules()
+    spec = PipelineSpec(repository_url=URL, trigger_config=PipelineTriggers(schedule="@daily"))
+    feed.accepted(c.UpdatePipeline(name="web", spec=spec))
+    feed(*schedules.plan(feed.state, 86_400.0), time_s=86_401.0)
+    feed.accepted(c.RewindSchedules(2000.0))
+    assert (schedules.plan(feed.state, 87_000.0), schedules.due_at_s) == ([], 2 * 86_400.0)

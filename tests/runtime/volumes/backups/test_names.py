@@ -5,6 +5,7 @@ from __future__ import annotations
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from consensus.clock_steps import Steps
 from consensus.model.backup import Retention
 from runtime.volumes.backups.names import backup_name, backups_of, expired, parse_name
 
@@ -66,3 +67,11 @@ def test_a_wrong_clock_neither_reorders_backups_nor_ages_them(errors_s: list[int
     assert [name.text for name in newest_first] == names[::-1]
     assert not expired(newest_first, Retention(age="30m"), now_s)
     assert expired(newest_first, Retention(count=2), now_s) == newest_first[2:]
+
+
+def test_a_step_of_the_clock_ages_no_backup() -> None:
+    names = [backup_name("data", began_s=1e9 + n, number=n, compression="zstd", sealed=False) for n in range(1, 9)]
+    backups, keep, now_s = backups_of("data", names), Retention(age="30m"), 1e9 + 864_010
+    steps = Steps().add(1e9 + 10, 864_000, now_s)
+    assert expired(backups, keep, now_s + 1700, steps) == []
+    assert expired(backups, keep, now_s + 1900, steps) == expired(backups, keep, now_s) != []

@@ -21,6 +21,11 @@ func (c *Client) TransferLeader(ctx context.Context, node string) (*types.Leader
 	return one[types.LeaderChanged](ctx, c, post, "/cluster/transfer-leader", body)
 }
 
+// CorrectTimestamps sets back the timestamps that a wrong clock has dated in the future.
+func (c *Client) CorrectTimestamps(ctx context.Context) (*types.TimestampCorrection, error) {
+	return one[types.TimestampCorrection](ctx, c, post, "/cluster/correct-timestamps", nil)
+}
+
 // StartUpgrade backs up the cluster's state, and start a rolling upgrade to the Hivemind version of one of its nodes.
 func (c *Client) StartUpgrade(ctx context.Context, upgrade *types.NewUpgrade) (*types.Upgrade, error) {
 	return one[types.Upgrade](ctx, c, post, "/cluster/upgrade", upgrade)

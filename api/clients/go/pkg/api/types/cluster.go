@@ -29,6 +29,13 @@ type LeaderChanged struct {
 	Message        string `json:"message"`
 }
 
+// TimestampCorrection is the result of a timestamp correction. Corrected: the number of timestamps that were in the
+// future.
+type TimestampCorrection struct {
+	Corrected int    `json:"corrected"`
+	Message   string `json:"message"`
+}
+
 // NewUpgrade is the order to upgrade the cluster.
 type NewUpgrade struct {
 	// Source: the node whose program all nodes get; by default the one with the newest program.
