@@ -6,6 +6,7 @@ Reads use the replica, and changes the proposer. What only one node has, such as
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from pathlib import Path
 from typing import Protocol
 
 from msgspec import Struct
@@ -337,6 +338,7 @@ class Deps(Struct, frozen=True, kw_only=True):
         resolve_image: resolves an image's name to a digest.
         logins: the logins to image registries, which serve Helm charts, too.
         urls: checks where the URLs of users lead.
+        backup_cache: the directory in which this node caches the index of the backup repository.
         registry: answers the requests of clients that push and pull images.
         builder: builds images.
         scans: scans images.
@@ -382,6 +384,7 @@ class Deps(Struct, frozen=True, kw_only=True):
     inspect_image: InspectImage
     logins: RegistryLogins
     urls: UserUrls
+    backup_cache: Path | None = None
     registry: AnswerRegistry
     builder: BuildGateway
     scans: ScanGateway

@@ -21,7 +21,7 @@ from runtime.volumes.backups.store import StoreError
 
 
 def _make_repositories(deps: Deps) -> Repositories:
-    return Repositories(lambda: deps.replica.state, deps.unseal, deps.urls)
+    return Repositories(lambda: deps.replica.state, deps.unseal, deps.urls, deps.backup_cache)
 
 
 @contextmanager

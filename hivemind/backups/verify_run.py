@@ -87,8 +87,9 @@ class VerifyRun:
         return replace(result, point=found.point.id)
 
     async def _test(self, found: FoundPoint, limit_bytes: int | None) -> RestoreTestResult:
-        # A repository of its own has no cached manifests or indexes.
-        repository = Repositories(lambda: self._fsm.state, self._deps.unseal, self._deps.urls).open()
+        # A repository of its own has no cached manifests. `read_rest` reads the index files past the cache.
+        deps = self._deps
+        repository = Repositories(lambda: self._fsm.state, deps.unseal, deps.urls, deps.backup_cache).open()
         reader, stack = ReadBack(repository, found.point), self._clone.source
         await reader.survey(self._fsm.state)
         total_bytes, cursor = sum(reader.sizes.values()), get_stack_backup(self._fsm.state, stack).tests.cursor

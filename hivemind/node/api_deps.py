@@ -97,6 +97,7 @@ def make_api_deps(
         image_volumes=partial(image_volumes, core.engine, images.pulls),
         logins=keys.logins,
         urls=urls,
+        backup_cache=containers.repositories.cache,
         registry=images.distribution.answer,
         builder=images.builds,
         static=static_files,

@@ -24,7 +24,7 @@ class Repositories:
         urls: UserUrls,
         cache: Path | None = None,
     ) -> None:
-        self._cache = cache
+        self.cache = cache
         self._get_state = get_state
         self._unseal = unseal
         self._urls = urls
@@ -50,5 +50,5 @@ class Repositories:
             self._unseal,
             incarnation,
             lambda host, port: urls.addresses(host, port, cluster=get_state()),
-            self._cache,
+            self.cache,
         )

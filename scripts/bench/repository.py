@@ -1,14 +1,19 @@
-"""Compares the backup repository with restic: a first backup, one after 1 % of the files has changed, and a restore.
+"""Measures the backup repository.
 
-    .venv/bin/python -m scripts.bench.repository [--gigabytes 2] [--latency-ms 50] [--rounds 1] [--database-mb 100]
+    .venv/bin/python -m scripts.bench.repository [restic] [daemon] [index] [database] [--gigabytes 2] [--keep FOLDER]
 
-Each gigabyte has 50,000 files, which compress to a half. Both contenders encrypt, and reach Garage through a relay that
-adds the latency to each round trip. Each step is a new process, whose time, CPU time and peak memory are reported; the
-files are in the page cache. Like a daemon, Hivemind's process is given the key, while restic derives it in about 0.5 s.
-Run it at two sizes to see whether the memory grows.
+restic    Compares a first backup, one after 1 % of the files has changed, and a restore with restic's. Each gigabyte
+          has 50,000 files, which compress to a half. Both contenders encrypt, and reach Garage through a relay that
+          adds the latency to each round trip. Each step is a new process, whose time, CPU time and peak memory are
+          reported; the files are in the page cache. Like a daemon, Hivemind's process is given the key, while restic
+          derives it in about 0.5 s. Run it at two sizes to see whether the memory grows.
+daemon    Times the whole `hivemind backup run` for the same files and store, with its scans, frozen pass and prune.
+          The daemon is real, and its container engine is simulated.
+index     Backs up 10 unchanged files into a directory with the synthetic index of 500 GB, also with version 0.7.0.
+database  Inserts 100 rows with random keys into a SQLite database, which is backed up to a directory. The frozen pass
+          after those inserts is compared with that of the format before feature level 7.
 
-Then 100 rows with random keys are inserted into a SQLite database, which is backed up to a directory. The frozen pass
-after those inserts is compared with that of the format before feature level 7.
+With `--keep`, later runs reuse the generated files and repositories, and skip the steps that have created them.
 """
 
 from __future__ import annotations
@@ -27,7 +32,7 @@ import tempfile
 import threading
 import time
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -36,12 +41,23 @@ import trio
 
 from consensus.model.recovery_point import make_point_id
 from runtime.backups.repository.repository import Repository
+from runtime.backups.repository.restic.crypto import OVERHEAD_BYTES, compute_id
+from runtime.backups.repository.restic.packs import Blob, IndexFile, PackList, measure_pack
+from runtime.backups.repository.restic.store import ResticStore
 from runtime.volumes.backups.increment_format import SETTLED_S
+from runtime.volumes.backups.location import DirectoryLocation
+from scripts.bench.backups import make_volume
+from scripts.bench.crowd import Crowd
+from scripts.bench.machine_load import processes_cpu_s
 from scripts.bench.requirements import require_programs
-from tests.support.garage import BUCKET, serve_garage, why_no_garage
-from tests.support.repositories import back_up, make_repository
+from tests.support.garage import BUCKET, Garage, serve_garage, why_no_garage
+from tests.support.released import RELEASES, ROOT, unpack_release
+from tests.support.repositories import PASSPHRASE, back_up, make_repository
 from tests.support.restic import run_restic
 
+Figures = tuple[float, float, float]
+_PARTS = ("restic", "daemon", "index", "database")
+_PACKS_PER_GB, _BLOBS_PER_PACK = 64, 16
 _FILE_BYTES, _ROW_BYTES = 20_000, 210
 _STEP = """
 import os, sys, trio
@@ -60,9 +76,20 @@ async def main(url, bucket, prefix, key_file, action, path=""):
     if action == "backup":
         return await back_up(repository, "shop", {"data": Path(path)})
     point = await repository.find_point("shop")
-    await repository.restore_files(point, point.volumes[0], Path(path))
+    # As in a daemon, the size of the tree is determined first.
+    await repository.restore_files(point, point.volumes[0], Path(path), reserve=lambda size: trio.sleep(0))
 
 trio.run(main, *sys.argv[1:])
+"""
+_INDEX_STEP = """
+import sys, trio
+from pathlib import Path
+from runtime.backups.repository.repository import Repository
+from runtime.volumes.backups.location import DirectoryLocation
+from tests.support.repositories import back_up
+
+location, cache = DirectoryLocation(Path("repository").absolute()), Path(sys.argv[1]).absolute()
+trio.run(back_up, Repository(location, Path("key").read_bytes(), "first", cache), "shop", {"data": Path("volume")})
 """
 
 
@@ -114,7 +141,7 @@ def write_files(root: Path, numbers: range) -> None:
         path.write_bytes(os.urandom(size // 2).ljust(size, b"\0"))
 
 
-def measure(command: list[str], environment: dict[str, str], folder: Path) -> tuple[float, float, float]:
+def measure(command: list[str], environment: dict[str, str], folder: Path) -> Figures:
     """Return the seconds, the CPU seconds and the peak MiB of a command."""
     os.sync()
     with tempfile.NamedTemporaryFile("r") as report:
@@ -125,45 +152,121 @@ def measure(command: list[str], environment: dict[str, str], folder: Path) -> tu
     return seconds, user_s + system_s, peak_kib / 1024
 
 
-def compare(folder: Path, files: int, latency_s: float, rounds: int) -> None:
-    root, results = folder / "volume", defaultdict(list)
-    write_files(root, range(files))
-    with serve_garage(folder / "garage") as garage, add_latency(garage.url, latency_s) as url:
-        environment = os.environ | {
-            "AWS_ACCESS_KEY_ID": garage.key_id,
-            "AWS_SECRET_ACCESS_KEY": garage.secret,
-            "AWS_DEFAULT_REGION": "us-east-1",
-            "RESTIC_PASSWORD": "x",
-            "RESTIC_CACHE_DIR": str(folder / "cache"),
-            "PYTHONPATH": str(Path(__file__).parents[2]),
-        }
+def report(results: Mapping[tuple[str, str], Sequence[Figures]], other: str) -> None:
+    """Print the medians of each step for Hivemind and the `other` contender."""
+    for step in dict.fromkeys(step for step, _ in results):
+        ours, theirs = (map(statistics.median, zip(*results[step, name], strict=True)) for name in ("hivemind", other))
+        figures = zip(ours, theirs, ("s", "s of CPU", "MiB"), strict=True)
+        ratios = "; ".join(f"{a:.1f} / {b:.1f} {unit} = {a / b:.3f}" for a, b, unit in figures)
+        print(f"{step}, hivemind / {other}: {ratios}", flush=True)
+
+
+def warm_up(root: Path) -> None:
+    """Load the inodes into the kernel's cache, so that the first contender does not pay for that alone."""
+    subprocess.run(["du", "--summarize", root], check=True, stdout=subprocess.DEVNULL)
+
+
+def provide_volume(root: Path, files: int) -> None:
+    if not root.exists():
+        write_files(unfinished := root.with_suffix(".unfinished"), range(files))
         # At night, most files are older than this, so that their times tell whether they have changed.
         time.sleep(SETTLED_S)
+        unfinished.rename(root)
+
+
+def compare_restic(folder: Path, garage: Garage, url: str, files: int, rounds: int) -> None:
+    root, results = folder / "volume", defaultdict(list)
+    environment = os.environ | {
+        "AWS_ACCESS_KEY_ID": garage.key_id,
+        "AWS_SECRET_ACCESS_KEY": garage.secret,
+        "AWS_DEFAULT_REGION": "us-east-1",
+        "RESTIC_PASSWORD": "x",
+        "RESTIC_CACHE_DIR": str(folder / "cache"),
+        "PYTHONPATH": str(ROOT),
+    }
+    programs = {
+        "hivemind": [sys.executable, "-c", _STEP, url, BUCKET, "hivemind", str(folder / "key")],
+        "restic": ["restic", "--quiet", "--repo", f"s3:{url}/{BUCKET}/restic"],
+    }
+    if not (folder / "key").exists():
+        for name, program in programs.items():
+            measure([*program, "init"], environment, root)
+            results["first backup", name].append(measure([*program, "backup", "."], environment, root))
+    # The copies are deleted last, because ext4 creates files slowly after many deletions.
+    with tempfile.TemporaryDirectory(dir=folder) as copies:
         for number in range(rounds):
-            programs = {
-                "hivemind": [sys.executable, "-c", _STEP, url, BUCKET, f"hivemind-{number}", str(folder / "key")],
-                "restic": ["restic", "--quiet", "--repo", f"s3:{url}/{BUCKET}/restic-{number}"],
-            }
             order = sorted(programs, reverse=bool(number % 2))
-            for name in order:
-                measure([*programs[name], "init"], environment, root)
-                results["backup", name].append(measure([*programs[name], "backup", "."], environment, root))
             write_files(root, range(0, files, 100))
             for name in order:
+                warm_up(root)
                 results["1 % changed", name].append(measure([*programs[name], "backup", "."], environment, root))
             for name in order:
-                (copy := folder / f"{name}-{number}").mkdir()
+                (copy := Path(copies, f"{name}-{number}")).mkdir()
                 words = ["restore", *(["latest", "--target"] if name == "restic" else []), str(copy)]
                 results["restore", name].append(measure([*programs[name], *words], environment, root))
                 subprocess.run(["diff", "--recursive", "--brief", root, copy], check=True)
-    print(f"{files} files, medians of {rounds} round(s), load {os.getloadavg()[1]:.1f} on {os.cpu_count()} cores")
-    for step in dict.fromkeys(step for step, _ in results):
-        ours, theirs = ([*map(statistics.median, zip(*results[step, name], strict=True))] for name in programs)
-        figures = zip(ours, theirs, ("s", "s of CPU", "MiB"), strict=True)
-        print(
-            f"{step}, hivemind / restic:",
-            "; ".join(f"{a:.1f} / {b:.1f} {unit} = {a / b:.2f}" for a, b, unit in figures),
-        )
+        report(results, "restic")
+
+
+def time_daemon(folder: Path, garage: Garage, url: str, files: int, rounds: int) -> None:
+    with tempfile.TemporaryDirectory(dir=folder) as home, Crowd(data_dir=Path(home), nodes=1) as crowd:
+        root, node = make_volume(crowd), crowd.node(1)
+        target = {"type": "s3", "bucket": BUCKET, "prefix": Path(home).name, "endpoint": url}
+        target |= {"access_key_id": garage.key_id, "secret_access_key": garage.secret}
+
+        def run() -> tuple[float, float]:
+            warm_up(root)
+            os.sync()
+            began_s, cpu_s = time.perf_counter(), processes_cpu_s([node.pid])
+            if (done := crowd.cli(1, "backup", "run", timeout_s=3600)).returncode:
+                raise RuntimeError(done.stdout + done.stderr)
+            return time.perf_counter() - began_s, processes_cpu_s([node.pid]) - cpu_s
+
+        (folder / "volume").rename(root / "files")
+        try:
+            crowd.call(node, "PUT", "/api/backups/policy", {"target": target, "passphrase": PASSPHRASE})
+            results = {"first backup": [run()], "1 % changed": []}
+            for _ in range(rounds):
+                write_files(root / "files", range(0, files, 100))
+                results["1 % changed"].append(run())
+        finally:
+            (root / "files").rename(folder / "volume")
+    for step, runs in results.items():
+        seconds, cpu_s = map(statistics.median, zip(*runs, strict=True))
+        print(f"{step}, `backup run`: {seconds:.1f} s; {cpu_s:.1f} s of the daemon's CPU", flush=True)
+
+
+def write_synthetic_index(repository: Path, key: bytes, packs: int) -> None:
+    """Add index files for blobs of 1 MiB. Their packs are sparse files of the right size."""
+    path, length = "clusters/first/restic/shop", (1 << 20) + OVERHEAD_BYTES
+    store, run = ResticStore(DirectoryLocation(repository), key, path, None), make_point_id(time.time(), "")
+    for _ in range(packs):
+        blobs = [Blob(os.urandom(32).hex(), "data", number * length, length) for number in range(_BLOBS_PER_PACK)]
+        listed = PackList(os.urandom(32).hex(), blobs)
+        sealed = store.key.seal_json(IndexFile([listed], run))
+        (repository / path / "index" / compute_id(sealed)).write_bytes(sealed)
+        (pack := repository / path / "data" / listed.id[:2] / listed.id).parent.mkdir(exist_ok=True)
+        with pack.open("wb") as file:
+            file.truncate(measure_pack(blobs))
+
+
+def compare_index(folder: Path, gigabytes: int, rounds: int) -> None:
+    steps, results = ["filled cache"] * rounds, defaultdict(list)
+    if not (folder / "key").exists():
+        write_files(folder / "volume", range(10))
+        repository = trio.run(make_repository, folder / "repository")
+        trio.run(back_up, repository, "shop", {"data": folder / "volume"})
+        write_synthetic_index(folder / "repository", repository.key, gigabytes * _PACKS_PER_GB)
+        unpack_release(folder / "release", RELEASES[7])
+        (folder / "key").write_bytes(repository.key)
+        steps.insert(0, "empty cache")
+    for step in steps:
+        for name, source in (("hivemind", ROOT), ("0.7.0", folder / "release")):
+            command = [sys.executable, "-c", _INDEX_STEP, f"cache-{name}"]
+            warm_up(folder)
+            figures = measure(command, os.environ | {"PYTHONPATH": str(source)}, folder)
+            results[f"index of {gigabytes} GB, {step}", name].append(figures)
+    report(results, "0.7.0")
 
 
 def insert_rows(path: Path, count: int) -> None:
@@ -210,6 +313,9 @@ def compare_increments(folder: Path, megabytes: float) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("parts", nargs="*", default=_PARTS, metavar="PART")
+    parser.add_argument("--keep", type=Path, metavar="FOLDER")
+    parser.add_argument("--index-gigabytes", type=int, default=500)
     parser.add_argument("--gigabytes", type=float, default=2.0)
     parser.add_argument("--latency-ms", type=float, default=50.0)
     parser.add_argument("--rounds", type=int, default=1)
@@ -218,12 +324,24 @@ def main() -> None:
     files = round(settings.gigabytes * 1e9 / _FILE_BYTES)
     if files < 1 or settings.rounds < 1 or settings.latency_ms < 0:
         parser.error("expected --gigabytes and --rounds above 0, and --latency-ms of at least 0")
+    if unknown := set(settings.parts).difference(_PARTS):
+        parser.error(f"expected parts among {', '.join(_PARTS)}, got {min(unknown)}")
     require_programs("restic", "time")
-    if problem := why_no_garage():
+    with_s3 = [part for name, part in (("restic", compare_restic), ("daemon", time_daemon)) if name in settings.parts]
+    if with_s3 and (problem := why_no_garage()):
         sys.exit(problem)
-    with tempfile.TemporaryDirectory(prefix="hivemind-repository-", dir="/var/tmp") as folder:
-        compare(Path(folder), files, settings.latency_ms / 1000, settings.rounds)
-        compare_increments(Path(folder), settings.database_mb)
+    with tempfile.TemporaryDirectory(prefix="hivemind-repository-", dir="/var/tmp") as temporary:
+        home = (settings.keep or Path(temporary)).absolute()
+        if with_s3:
+            provide_volume((folder := home / f"files-{files}") / "volume", files)
+            with serve_garage(folder / "garage") as garage, add_latency(garage.url, settings.latency_ms / 1000) as url:
+                for part in with_s3:
+                    part(folder, garage, url, files, settings.rounds)
+        if "index" in settings.parts:
+            compare_index(home / f"index-{settings.index_gigabytes}", settings.index_gigabytes, settings.rounds)
+        if "database" in settings.parts:
+            compare_increments(Path(temporary), settings.database_mb)
+    print(f"medians of {settings.rounds} round(s), load {os.getloadavg()[0]:.1f} on {os.cpu_count()} cores")
 
 
 if __name__ == "__main__":

@@ -70,7 +70,8 @@ class Garage:
 
 @contextmanager
 def serve_garage(folder: Path, address: str = "127.0.0.1") -> Iterator[Garage]:
-    """`address` is one of this machine."""
+    """`address` is one of this machine. A `folder` that was served before keeps its objects."""
+    is_new = not (folder / "meta").exists()
     with ExitStack() as stack:
         sockets = [stack.enter_context(socket.create_server((each, 0))) for each in (address, "127.0.0.1")]
         port, rpc_port = (each.getsockname()[1] for each in sockets)
@@ -90,10 +91,11 @@ def serve_garage(folder: Path, address: str = "127.0.0.1") -> Iterator[Garage]:
     ):
         try:
             wait_until(lambda: run("status"), 60, "Garage", poll_s=0.2, errors=(subprocess.CalledProcessError,))
-            run("layout", "assign", "-z", "lab", "-c", "1G", run("node", "id", "-q").partition("@")[0])
-            run("layout", "apply", "--version", "1")
+            if is_new:
+                run("layout", "assign", "-z", "lab", "-c", "1G", run("node", "id", "-q").partition("@")[0])
+                run("layout", "apply", "--version", "1")
+                run("bucket", "create", BUCKET)
             garage = Garage(f"http://{address}:{port}", f"GK{secrets.token_hex(12)}", secrets.token_hex(32), server)
-            run("bucket", "create", BUCKET)
             run("key", "import", "--yes", garage.key_id, garage.secret)
             run("bucket", "allow", "--read", "--write", BUCKET, "--key", garage.key_id)
             yield garage

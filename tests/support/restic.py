@@ -77,6 +77,55 @@ def generate_tree(root: Path, rng: random.Random, depth: int = 2) -> None:
     _set_metadata(root, rng)
 
 
+def write_disk_image(path: Path, rng: random.Random) -> None:
+    """Create a file with data, holes and a preallocated extent, as `mkfs.ext4` does."""
+    with path.open("wb") as file:
+        file.truncate(2 << 20)
+        os.posix_fallocate(file.fileno(), 0, 1 << 20)
+        for at in range(0, 1 << 20, 1 << 17):
+            os.pwrite(file.fileno(), rng.randbytes(100), at + rng.randrange(1 << 16))
+
+
+def list_regular_files(root: Path) -> list[Path]:
+    return [each for each in sorted(root.rglob("*")) if stat.S_ISREG(each.lstat().st_mode)]
+
+
+def evict_from_page_cache(root: Path) -> None:
+    for path in list_regular_files(root):
+        with path.open("rb") as file:
+            os.fdatasync(file.fileno())
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+
+def change_tree(root: Path, rng: random.Random) -> None:
+    """Make one random change to a generated tree."""
+    path = rng.choice(list_regular_files(root))
+    new, before = path.with_name(rng.randbytes(4).hex()), path.stat()
+    match rng.choice(["write", "truncate", "allocate", "image", "metadata", "attribute", "link", "move", "replace"]):
+        case "write":
+            with path.open("r+b") as file:
+                os.pwrite(file.fileno(), rng.randbytes(1), rng.randrange(before.st_size + 1))
+            os.utime(path, ns=(before.st_atime_ns, before.st_mtime_ns))
+        case "truncate":
+            os.truncate(path, rng.choice([0, 5000, 1 << 20]))
+        case "allocate":
+            with path.open("r+b") as file:
+                os.posix_fallocate(file.fileno(), rng.choice([0, 1 << 19]), 1 << 18)
+        case "image":
+            write_disk_image(new, rng)
+        case "metadata":
+            _set_metadata(rng.choice([path, path.parent]), rng)
+        case "attribute":
+            os.setxattr(path, "user.changed", rng.randbytes(4))
+        case "link":
+            (root / new.name).hardlink_to(path)
+        case "move":
+            rng.choice([path, *[path.parent] * (path.parent != root)]).rename(root / new.name)
+        case "replace":
+            path.unlink()
+            generate_tree(path, rng, 1) if rng.randrange(2) else path.symlink_to(new.name)
+
+
 def _write_file(path: Path, kind: str, rng: random.Random) -> None:
     with path.open("wb") as file:
         if kind == "sparse":

@@ -6,13 +6,17 @@ import errno
 import os
 import re
 import stat
-from collections.abc import Callable
+import time
+from array import array
+from bisect import bisect_left
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from msgspec import Struct
 
 from consensus.model.backup_selection import FileFilter
 from runtime.volumes import browsing
+from runtime.volumes.backups import increment_format
 from runtime.volumes.results import PathMissing, PathRefused
 
 _DATABASE_NAMES = re.compile(
@@ -33,17 +37,26 @@ class Scan(Struct):
         fingerprint: differs after any change of a file; None if not all files could be seen.
         changed_at_s: the newest ctime.
         database: the path of a file that belongs to a database, or "".
+        ordinary: sorted digests of the files whose header is not that of a database. The next scan need not open them.
     """
 
     fingerprint: int | None
     changed_at_s: float
     size_bytes: int = 0
     database: str = ""
+    ordinary: Sequence[int] = ()
 
 
-def scan_directory(root: Path, checkpoint: Callable[[], None], is_excluded: FileFilter | None = None) -> Scan:
-    """`checkpoint` is called often, and may raise to end the scan. Raises OSError."""
-    top = root.stat()
+def scan_directory(
+    root: Path, checkpoint: Callable[[], None], is_excluded: FileFilter | None = None, ordinary: Sequence[int] = ()
+) -> Scan:
+    """Scan all files below `root`. Raises OSError.
+
+    Args:
+        checkpoint: is called often, and may raise to end the scan.
+        ordinary: that of an earlier scan in this process.
+    """
+    top, detector = root.stat(), _DatabaseDetector(root, ordinary)
     scan, waiting = Scan(top.st_ctime_ns, top.st_ctime), [str(root)]
 
     def skip(error: OSError) -> None:
@@ -63,14 +76,15 @@ def scan_directory(root: Path, checkpoint: Callable[[], None], is_excluded: File
                 try:
                     if is_excluded is not None and is_excluded(entry.path.removeprefix(f"{root}/")):
                         continue
-                    if _add_entry(scan, root, entry):
+                    if _add_entry(scan, detector, entry):
                         waiting.append(entry.path)
                 except OSError as error:
                     skip(error)
+    scan.ordinary = array("q", sorted(detector.ordinary))
     return scan
 
 
-def _add_entry(scan: Scan, root: Path, entry: os.DirEntry[str]) -> bool:
+def _add_entry(scan: Scan, detector: _DatabaseDetector, entry: os.DirEntry[str]) -> bool:
     """Return whether the entry is a directory."""
     status = entry.stat(follow_symlinks=False)
     scan.changed_at_s = max(scan.changed_at_s, status.st_ctime)
@@ -78,19 +92,33 @@ def _add_entry(scan: Scan, root: Path, entry: os.DirEntry[str]) -> bool:
         scan.fingerprint += hash((entry.path, status.st_ino, status.st_ctime_ns, status.st_size))
     if stat.S_ISREG(status.st_mode):
         scan.size_bytes += status.st_size
-        if not scan.database and _is_database(root, entry, status.st_size):
-            scan.database = os.fsencode(os.path.relpath(entry.path, root)).decode(errors="replace")[-200:]
+        if not scan.database and detector.is_database(entry, status):
+            scan.database = os.fsencode(os.path.relpath(entry.path, detector.root)).decode(errors="replace")[-200:]
     return stat.S_ISDIR(status.st_mode)
 
 
-def _is_database(root: Path, entry: os.DirEntry[str], size_bytes: int) -> bool:
-    if _DATABASE_NAMES.fullmatch(entry.name):
-        return True
-    if not size_bytes or size_bytes % _SMALLEST_PAGE_BYTES:
+class _DatabaseDetector:
+    """Recognises the files of databases by their names or headers."""
+
+    def __init__(self, root: Path, known: Sequence[int]) -> None:
+        self.root, self.ordinary, self._known = root, array("q"), known
+        self._settled_s = time.time() - increment_format.SETTLED_S
+
+    def is_database(self, entry: os.DirEntry[str], status: os.stat_result) -> bool:
+        if _DATABASE_NAMES.fullmatch(entry.name):
+            return True
+        if not status.st_size or status.st_size % _SMALLEST_PAGE_BYTES:
+            return False
+        digest = hash((entry.name, status.st_ino, status.st_ctime_ns, status.st_size))
+        at = bisect_left(self._known, digest)
+        if digest not in self._known[at : at + 1]:
+            try:
+                with browsing.open_file(self.root, os.path.relpath(entry.path, self.root)) as file:
+                    head = file.read(20)
+            except (PathMissing, PathRefused):
+                return False  # A container has replaced it meanwhile.
+            if head.startswith(_SQLITE_MAGIC) or head[16:] == _BOLT_MAGIC:
+                return True
+        if status.st_ctime < self._settled_s:
+            self.ordinary.append(digest)
         return False
-    try:
-        with browsing.open_file(root, os.path.relpath(entry.path, root)) as file:
-            head = file.read(20)
-    except (PathMissing, PathRefused):
-        return False  # A container has replaced it meanwhile.
-    return head.startswith(_SQLITE_MAGIC) or head[16:] == _BOLT_MAGIC

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import structlog
 import trio
-from msgspec import Struct
+from msgspec import Struct, field
 
 from consensus.model.backup import Dump
 from consensus.model.backup_selection import FileFilter, make_filter, overlaps
@@ -46,6 +46,7 @@ from runtime.volumes.results import DumpFailed, VolumeBusy
 log = structlog.get_logger()
 
 _SNAPSHOT_ATTEMPTS = 3
+_MAX_REMEMBERED_VOLUMES = 1000
 _TICK_S = 1.0
 """Two changes within the resolution of a file system's times may leave the same ctime."""
 
@@ -56,6 +57,7 @@ class CaptureDeps(Struct, frozen=True, kw_only=True):
     Attributes:
         scratch: a directory on disk for the changes that are read during a freeze.
         find_witness: for the volume of a database that sends its WAL to the repository.
+        ordinary_files: `Scan.ordinary` of the volumes that were scanned last.
     """
 
     node_id: str
@@ -67,6 +69,7 @@ class CaptureDeps(Struct, frozen=True, kw_only=True):
     slots: Slots
     scratch: Path
     find_witness: Callable[[str], Awaitable[SnapshotWitness | None]]
+    ordinary_files: dict[str, Sequence[int]] = field(default_factory=dict)
 
 
 @dataclass
@@ -180,9 +183,20 @@ class Session:
     ) -> _Volume:
         has_writers = any(each.status == "running" for each in await list_writers(self._deps.engine, sources))
         settled_s = time.time() - (SETTLED_S if has_writers else _TICK_S)
-        scan = await _scan(name, directory, is_excluded)
+        scan = await self._scan(name, directory, is_excluded)
         is_quiet = scan.fingerprint is not None and scan.changed_at_s < settled_s
         return _Volume(name, sources, directory, "", scan, has_writers, None, is_quiet, is_excluded=is_excluded)
+
+    async def _scan(self, name: str, directory: Path, is_excluded: FileFilter | None) -> Scan:
+        ordinary, checkpoint = self._deps.ordinary_files, trio.from_thread.check_cancelled
+        with disk_errors(name):
+            scan = await trio.to_thread.run_sync(
+                scan_directory, directory, checkpoint, is_excluded, ordinary.pop(name, ())
+            )
+        ordinary[name] = scan.ordinary
+        if len(ordinary) > _MAX_REMEMBERED_VOLUMES:
+            del ordinary[next(iter(ordinary))]
+        return scan
 
     def _select(self, step: Step) -> list[_Volume]:
         return [self._volumes[name] for name in step.volumes]
@@ -213,7 +227,7 @@ class Session:
         """Return whether all volumes that were quiet still are."""
         quiet = [each for each in volumes if each.is_quiet]
         for volume in quiet:
-            scan = await _scan(volume.name, volume.directory, volume.is_excluded)
+            scan = await self._scan(volume.name, volume.directory, volume.is_excluded)
             volume.is_quiet = scan.fingerprint == volume.scan.fingerprint
         return all(each.is_quiet for each in quiet)
 
@@ -336,11 +350,6 @@ class _Counted(AsyncIterator[bytes]):
         piece = await anext(self._pieces)
         self._volume.count(len(piece))
         return piece
-
-
-async def _scan(name: str, directory: Path, is_excluded: FileFilter | None) -> Scan:
-    with disk_errors(name):
-        return await trio.to_thread.run_sync(scan_directory, directory, trio.from_thread.check_cancelled, is_excluded)
 
 
 async def _remove_snapshots(folder: Path) -> None:

@@ -342,9 +342,9 @@ class Repository:
                         raise RepositoryDamaged(f"{entry.title}: {error}") from error
 
     async def check_for_restic(self, point: RecoveryPoint) -> None:
-        """Check the objects that only restic needs for a restore."""
+        """Check the objects that only restic needs for a restore, including all index files."""
         if point.snapshots:
-            async with self._open_blobs(point) as blobs:
+            async with self._open_blobs(point, is_cached=False) as blobs:
                 await reading.check_files(blobs, point.snapshots)
 
     async def list_objects(self, point: RecoveryPoint) -> dict[str, int]:
@@ -384,9 +384,10 @@ class Repository:
                 limit = min(record.size_bytes, MOST_BYTES)
                 return await trio.to_thread.run_sync(_unpack_contents, pieces, limit)
 
-    def _open_blobs(self, point: RecoveryPoint) -> AbstractAsyncContextManager[Blobs]:
+    def _open_blobs(self, point: RecoveryPoint, *, is_cached: bool = True) -> AbstractAsyncContextManager[Blobs]:
         """A reader marks the damage that it finds in this incarnation, so that the next backup repairs it."""
-        store = self._restic.open(point.incarnation, point.name, is_writable=point.incarnation == self.incarnation)
+        is_own = point.incarnation == self.incarnation
+        store = self._restic.open(point.incarnation, point.name, is_writable=is_own, is_cached=is_own and is_cached)
         return open_blobs(store, self._scratch)
 
     async def restore_files(

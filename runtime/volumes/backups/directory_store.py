@@ -44,8 +44,10 @@ class DirectoryStore:
             return []
         with os.scandir(self._folder) as entries:
             files = (each for each in entries if each.is_file(follow_symlinks=False))
-            sizes = read_entries(files, os.path.getsize)
-            return [StoredBackup(file.name, size) for file, size in sizes if not file.name.endswith(_UNFINISHED)]
+            found = read_entries(files, os.DirEntry.stat)
+            return [
+                StoredBackup(file.name, each.st_size) for file, each in found if not file.name.endswith(_UNFINISHED)
+            ]
 
     async def list_nested(self) -> list[StoredBackup]:
         """Return the objects in the folders below this one, by their relative paths."""

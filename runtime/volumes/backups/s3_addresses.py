@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Awaitable, Callable, Sequence
+from ipaddress import IPv4Address, IPv6Address
 from typing import Any
 from urllib.parse import urlsplit
 
 import trio
 
-from runtime.user_urls import Address
-
+Address = IPv4Address | IPv6Address
 Resolve = Callable[[str, int], Awaitable[Sequence[Address]]]
 """Returns the allowed addresses of a host and port, as `UserUrls.addresses` does."""
 

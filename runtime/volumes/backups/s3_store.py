@@ -50,6 +50,7 @@ _BUFFERED_PARTS = 3
 _SPOOL = "/var/tmp"
 """`/tmp` is often in memory."""
 _GROWTH_FACTOR = 1.25
+_SMALL_BODY_BYTES = 64 * 1024
 _READ_BYTES = 256 * 1024
 _PARTIAL_CONTENT, _FORBIDDEN, _BEYOND_END, _SERVER_ERRORS = 206, 403, 416, 500
 _TRANSIENT_STATUSES, _PERMANENT_STATUSES = (408, 429, 499), (501, 505, 507)
@@ -105,6 +106,12 @@ def _add_md5(request: Any, **_: Any) -> None:
     """botocore sends only a CRC with DeleteObjects, and many stores still require Content-MD5."""
     del request.headers["Content-MD5"]
     request.headers["Content-MD5"] = _md5(io.BytesIO(request.body))
+
+
+def _skip_continue(request: Any, **_: Any) -> None:
+    """Waiting for `100 Continue` costs a round trip, which is slower than sending a small body in vain."""
+    if isinstance(request.body, io.BytesIO) and len(request.body.getvalue()) <= _SMALL_BODY_BYTES:
+        del request.headers["Expect"]
 
 
 def _spool(buffer: IO[bytes], data: bytes) -> IO[bytes]:
@@ -456,6 +463,8 @@ class S3Store:
 
         target, session = self._target, Session()
         session.register_component("data_loader", _service_descriptions())
+        # No time in a response is used, and parsing them would be most of the CPU time of a listing.
+        session.get_component("response_parser_factory").set_parser_defaults(timestamp_parser=str)
         try:
             client = session.create_client(
                 "s3",
@@ -478,6 +487,7 @@ class S3Store:
         except ValueError as error:
             raise StoreError(f"the target's endpoint or region cannot be used: {error}") from error
         client.meta.events.register("before-sign.s3.DeleteObjects", _add_md5)
+        client.meta.events.register("before-sign.s3.PutObject", _skip_continue)
         if self._resolve is not None:
             pin_addresses(client, self._resolve)
         return client

@@ -9,6 +9,8 @@ from contextlib import closing
 import pytest
 
 from runtime.backups.capture.scan import scan_directory
+from runtime.volumes import browsing
+from runtime.volumes.backups import increment_format
 from tests.support.waiting import wait_until
 
 
@@ -46,3 +48,17 @@ def test_sqlite_is_found_under_any_name_but_not_through_a_link(tmp_path, name):
     assert not scan(root).database
     (tmp_path / "outside").rename(root / name)
     assert scan(root).database.encode()
+
+
+def test_a_header_is_read_again_only_after_a_change(tmp_path, monkeypatch):
+    (root := tmp_path / "volume").mkdir()
+    (root / "pages").write_bytes(bytes(4096))
+    assert not scan(root).ordinary, "a recent change may be followed by one that leaves the same ctime"
+    monkeypatch.setattr(increment_format, "SETTLED_S", -60)
+    before = scan(root)
+    with monkeypatch.context() as patch:
+        patch.setattr(browsing, "open_file", None)
+        assert scan_directory(root, lambda: None, ordinary=before.ordinary) == before
+    wait_until(lambda: tmp_path.touch() or tmp_path.stat().st_ctime > before.changed_at_s, 5, "the next tick")
+    (root / "pages").write_bytes(b"SQLite format 3\0".ljust(4096))
+    assert scan_directory(root, lambda: None, ordinary=before.ordinary).database == "pages"

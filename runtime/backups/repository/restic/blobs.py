@@ -82,7 +82,7 @@ class Blobs(Catalog):
         await self.store.remember(name, sealed)
         pack = await run_blocking(self.index.add, listed, run)
         self.index_files[name] = [pack]
-        pack.index_files.add(name)
+        pack.index_files += (name,)
         self.added_bytes += len(sealed)
         return pack
 

@@ -50,8 +50,9 @@ class Catalog(ABC):
         """Update the node's cache. Nothing else may use the catalog meanwhile."""
         if self.store.cache is not None:
             await run_blocking(self.index.save, self.store.cache, self.index_files, self._index_sizes)
-            unsaved = self.index_files.keys() - self.index.saved_files
-            await self.store.trim_cache({index_cache.FOLDER, *unsaved, *self.pack_sizes})
+            unsaved = (name for name in self.index_files if name not in self.index.saved_files)
+            trees = (each.id for each in self.index.list_packs() if each.is_tree and each.stored_bytes is not None)
+            await self.store.trim_cache({index_cache.FOLDER, *unsaved, *trees})
 
     async def refresh(self) -> None:
         """Reconcile the index with the listings.
@@ -81,12 +82,12 @@ class Catalog(ABC):
         await run_each(lambda name: self._load_header(name, sizes[name]), unknown)
         self.marks, self.pack_sizes, self.index_files = marks, sizes, files
         self._index_sizes = index_sizes
-        listed: dict[Pack, list[str]] = {}
+        listed: dict[Pack, tuple[str, ...]] = {}
         for name, packs in files.items():
             for pack in packs:
-                listed.setdefault(pack, []).append(name)
+                listed[pack] = (*listed.get(pack, ()), name)
         for pack in self.index.list_packs():
-            pack.stored_bytes, pack.index_files = sizes.get(pack.id), set(listed.get(pack, ()))
+            pack.stored_bytes, pack.index_files = sizes.get(pack.id), listed.get(pack, ())
             pack.is_marked = pack.id in marks or pack.id in self.damaged
 
     def _add_index(self, name: str, sealed: bytes) -> list[Pack]:

@@ -56,7 +56,7 @@ GROUP BY needed.key
 """Each needed blob with its pack, or with NULL unless it has exactly one copy."""
 _SCHEMA = f"""
 PRAGMA journal_mode = OFF;
-PRAGMA cache_size = -6000;
+PRAGMA cache_size = -4000;
 CREATE TABLE {_BLOBS};
 CREATE TABLE needed (key BLOB PRIMARY KEY) WITHOUT ROWID;
 CREATE TABLE trees (id TEXT PRIMARY KEY, offset INT, length INT, size INT) WITHOUT ROWID;
@@ -92,7 +92,7 @@ class Pack:
     blob_count: int
     stored_bytes: int | None = None
     is_marked: bool = False
-    index_files: set[str] = field(default_factory=set)
+    index_files: tuple[str, ...] = ()
 
     @property
     def is_sound(self) -> bool:
@@ -186,7 +186,7 @@ class Index:
         database = self._database
         if cache is None or not index_cache.load(cache, lambda uri: database.execute("ATTACH ? AS saved", (uri,))):
             database.executescript("ATTACH ':memory:' AS saved;" + _SAVED_SCHEMA.format("saved"))
-        database.executescript("PRAGMA saved.cache_size = -6000; BEGIN")
+        database.executescript("PRAGMA saved.cache_size = -4000; BEGIN")
         query = "SELECT ifnull(max(number), 0) + 1, ifnull(sum(blob_count + ?), 0) FROM saved.packs"
         ((self._next_number, self._saved_cost),) = database.execute(query, (_FILE_COST,))
 
@@ -198,6 +198,7 @@ class Index:
                 if sizes.get(name) == size:
                     if (pack := self.packs.get(pack_id)) is None:
                         pack = Pack(sys.intern(pack_id), number, bool(is_tree), *rest)
+                        pack.run = sys.intern(pack.run)
                         self.packs[pack.id] = self._numbered[number] = pack
                     files.setdefault(sys.intern(name), []).append(pack)
             self.saved_files.update(files)
@@ -241,6 +242,7 @@ class Index:
                 # A pack that was listed before its index file has no run yet.
                 known.run = known.run or run
                 return known
+            run = sys.intern(run)
             blobs, is_tree = listed.blobs, any(each.type == "tree" for each in listed.blobs)
             weight = sum(_weigh(is_tree, each.length, each.uncompressed_length) for each in blobs)
             pack = Pack(sys.intern(listed.id), self._next_number, is_tree, measure_pack(blobs), weight, run, len(blobs))

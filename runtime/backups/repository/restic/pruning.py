@@ -196,7 +196,7 @@ class Pruner:
         ]
         for pack in {each for name in files for each in blobs.index_files[name] if each.id not in doomed}:
             # Only restic writes an index file for several packs.
-            if pack.stored_bytes is not None and pack.index_files <= set(files):
+            if pack.stored_bytes is not None and set(files).issuperset(pack.index_files):
                 with suppress(Corrupt):
                     await blobs.write_index(await blobs.read_header(pack.id, pack.stored_bytes), pack.run)
         await store.remove_many(INDEX, files)

@@ -16,7 +16,7 @@ from consensus.model.recovery_point import StoredData
 from runtime.backups.repository.errors import FilesDamaged, RepositoryDamaged
 from runtime.backups.repository.restic.blobs import BATCH_BYTES, Blobs
 from runtime.backups.repository.restic.crypto import Corrupt
-from runtime.backups.repository.restic.index import Place, run_blocking
+from runtime.backups.repository.restic.index import Pack, Place, run_blocking
 from runtime.backups.repository.restic.packs import MAX_DATA_BYTES, identify_zeros, make_key
 from runtime.backups.repository.restic.store import DATA, run_each
 from runtime.backups.repository.restic.trees import FORMATS, Node, split_nodes, unquote_name
@@ -208,11 +208,14 @@ async def check_files(blobs: Blobs, snapshots: Mapping[str, StoredData]) -> None
     for data in snapshots.values():
         with suppress(Corrupt):
             await run_blocking(blobs.require_tree, data.tree)
-    for pack in (await run_blocking(blobs.index.survey)).weights:
+
+    async def check_header(pack: Pack) -> None:
         try:
             await blobs.read_header(pack.id, pack.size_bytes)
         except (Corrupt, ObjectMissing):
             await blobs.note_damage(DATA, pack.id)
+
+    await run_each(check_header, (await run_blocking(blobs.index.survey)).weights)
     if blobs.damaged:
         raise RepositoryDamaged(f"all files can be read, but {_list_causes(blobs)}")
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import os
 import re
 import secrets
 import sys
@@ -79,7 +80,7 @@ class ResticStore:
     Args:
         path: the repository's folder in `location`. With `secret`, it determines the key.
         check: raises StoreError unless the location has the right repository. Without it, the store is read-only.
-        cache: a directory for copies of index files and trees. What verifies or restores a backup must have none.
+        cache: a directory for the saved index, and for copies of index files and trees. It hides damage to those.
     """
 
     def __init__(
@@ -295,8 +296,8 @@ def _write_copy(path: Path, data: bytes) -> None:
 
 def _remove_copies(cache: Path, kept: Collection[str]) -> None:
     try:
-        for path in cache.glob("*"):
-            if path.name not in kept:
-                path.unlink(missing_ok=True)
+        for name in os.listdir(cache) if cache.exists() else ():
+            if name not in kept:
+                (cache / name).unlink(missing_ok=True)
     except OSError as error:
         log.info("backup_cache_not_trimmed", reason=str(error))
