@@ -92,12 +92,15 @@ async def read_point(
             if host_paths and is_by_time:
                 points = [p for p in points if {v.host_path for v in p.volumes}.issuperset(host_paths)] or points
             point = replace(listing, points=points).select(wanted)
-            await repository.check_manifest(point)
+            if not salvages:
+                await repository.check_manifest(point)
             # The index of a large stack takes longer than a client waits. The download then finds what is missing.
             with trio.move_on_after(_CHECK_S):
                 if not salvages:
                     await repository.check_volumes(point)
-            contents = await trio.to_thread.run_sync(decode_contents, await repository.read_contents(point))
+            contents = await trio.to_thread.run_sync(
+                decode_contents, await repository.read_contents(point, salvages=salvages)
+            )
     except NoSuchPoint as error:
         raise NotFound(f"stack {stack!r}: {error}") from error
     except msgspec.DecodeError as error:

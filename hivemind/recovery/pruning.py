@@ -23,9 +23,10 @@ from hivemind.backups.retention import list_protected
 from runtime.backups.clusters import saved_states
 from runtime.backups.clusters.incarnations import ALIVE_S, format_time, list_current
 from runtime.backups.repository.errors import PointPinned, RepositoryDamaged
-from runtime.backups.repository.image_blobs import BlobFolder
+from runtime.backups.repository.expiry import require_intact
+from runtime.backups.repository.image_blobs import BlobFolder, ImageBlobs
 from runtime.backups.repository.manifests import PointListing
-from runtime.backups.repository.repository import PROBE_PREFIX, Repository
+from runtime.backups.repository.repository import PROBE_PREFIX, Repository, Unlisted
 from runtime.backups.repository.wal import WAL, list_snapshots, remove_stack_wal, select_bases
 from runtime.databases.catalog import Catalog, Chunk, Damage, Entry, History, parse_damage, parse_entry
 from runtime.volumes.backups.names import BackupName
@@ -59,7 +60,9 @@ async def prune_repository(
         ValueError: `delete` has an unknown point.
     """
     listing = await repository.list_points() if delete else PointListing([], {})
-    points = listing.points
+    points: list[RecoveryPoint | Unlisted] = [*listing.points]
+    if not {each.id for each in points}.issuperset(delete):
+        points += await repository.find_unlisted()
     if pinned := next((each for each in points if each.id in delete and each.id in listing.pinned), None):
         raise PointPinned(pinned.name, pinned.id)
     if unknown := set(delete).difference(each.id for each in points):
@@ -84,13 +87,16 @@ async def prune_repository(
     for cluster in (each for each in found if each.lineage.id not in current):
         reason = f"a restore has replaced it, and it last saved its state at {format_time(cluster.times_s[0])}"
         yield PruneResult(cluster=cluster.lineage.id, message=f"not pruned: {reason}")
-    for point in (each for each in points if each.id in delete and each.incarnation not in current):
+    for point in (each for each in points if each.id in delete):
+        if point.incarnation in current and not isinstance(point, Unlisted):
+            continue
         if not dry_run:
             await repository.remove_point(point)
         yield PruneResult(cluster=point.incarnation, stack=point.name, deleted=[point.id])
     for prune in prunes:
         listing = await prune.repository.list_points(incarnation=prune.repository.incarnation)
-        for stack in sorted({*(each.name for each in listing.points), *prune.state.stack_backups}):
+        named = (each for each in points if each.id in delete and each.incarnation == prune.repository.incarnation)
+        for stack in sorted({*(each.name for each in (*listing.points, *named)), *prune.state.stack_backups}):
             yield await prune.prune_stack(stack, in_use)
         if not dry_run:
             yield await prune.prune_shared(listing.points)
@@ -116,8 +122,7 @@ class _ClusterPrune:
     async def _prune_stack(self, stack: str, in_use: Set[str]) -> PruneResult:
         repository, state, saved_s = self.repository, self.state, self._saved_s
         listing = await repository.list_points(stack, repository.incarnation)
-        if listing.problems:
-            raise RepositoryDamaged(f"{listing.problems[0]}; nothing is deleted until that object is removed")
+        require_intact(stack, listing)
         if any(each.at_s > saved_s + ALIVE_S for each in listing.points):
             raise StoreError(
                 f"the cluster has not saved its state since {format_time(saved_s)}, so it may keep more now"
@@ -137,6 +142,8 @@ class _ClusterPrune:
             protect.update(each.id for each in points if each.id not in expired)
             pruned = await repository.prune(stack, keep, before_s=before_s, protect=protect)
             expired, freed_bytes = pruned.points, pruned.freed_bytes
+            if pruned.warning:
+                raise RepositoryDamaged(pruned.warning)
             if named and not points and not list_workloads(state, stack):
                 await remove_stack_wal(repository, stack)
             elif points:
@@ -165,28 +172,23 @@ class _ClusterPrune:
         for volume in await self.repository.open_folder(WAL, stack).list_folders():
             # In this order, no base is listed without its recovery point.
             names = await (folder := self.repository.open_folder(WAL, stack, volume)).list_sizes()
-            bases = select_bases(list_snapshots(await self._list_intact(stack), volume))
+            bases = select_bases(list_snapshots(await self.repository.list_all_points(stack), volume))
             lines = {each.line for each in list_live_copies(self.state, qualified(stack, volume))}
             await folder.remove_many(
                 await trio.to_thread.run_sync(list_expired_wal, names, bases, lines, self._saved_s)
             )
 
-    async def _list_intact(self, stack: str | None) -> list[RecoveryPoint]:
-        listing = await self.repository.list_points(stack, self.repository.incarnation)
-        if listing.problems:
-            raise RepositoryDamaged(f"an unreadable recovery point may need them: {listing.problems[0]}")
-        return listing.points
-
     async def prune_shared(self, earlier: Sequence[RecoveryPoint]) -> PruneResult:
         """`earlier` are the recovery points from before this prune."""
         repository = self.repository
         try:
-            points = await self._list_intact(None)
+            points = await repository.list_all_points()
             # A blob that no point has ever had may be one that a running backup has just uploaded.
             unused = {digest for point in earlier for digest in point.image_blobs}
             needed = {digest for point in points for digest in point.image_blobs}
             versions = (each for row in self.state.cluster_images.values() for each in row.versions)
             needed.update(digest for each in versions for digest in each.blobs)
+            await ImageBlobs(repository).require_listed(points)
             await (await BlobFolder.open(repository)).remove(unused, needed)
             await saved_states.prune_states(repository, [point.at_s for point in points])
         except StoreError as error:

@@ -28,6 +28,8 @@ class FaultyS3(ThreadingHTTPServer):
         self.choose_fault: Callable[[str], str] = lambda _method: ""
         self.is_locked = False
         """Whether it refuses to delete and overwrite objects, like a bucket lock of Cloudflare R2."""
+        self.unreadable: dict[str, str] = {}
+        """The status and error code with which downloads fail, by the last part of the key."""
         self.refused: list[str] = []
         self.page_size, self.sends_tokens, self.knows_start_after = 1000, True, True
         self.target = S3Target(bucket="backups", endpoint=f"http://127.0.0.1:{self.server_port}", access_key_id="id")
@@ -107,6 +109,8 @@ class _Handler(BaseHTTPRequestHandler):
             path.unlink(missing_ok=True)
         elif not path.is_file():
             return "404", _encode_error("NoSuchKey")
+        elif self.command == "GET" and (fault := self.server.unreadable.get(path.name)):
+            return fault.split()[0], _encode_error(fault.split()[1])
         elif "Range" not in self.headers:
             return "200", path.read_bytes()
         else:

@@ -8,7 +8,7 @@ import re
 import shlex
 import shutil
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, contextmanager
 from functools import partial
 from pathlib import Path
 
@@ -31,7 +31,7 @@ from hivemind.recovery.export.point import ExportError, FileFacts, Point, Summar
 from hivemind.recovery.export.restic_script import SCRIPT, build_script
 from hivemind.recovery.export.volumes import DumpPoint, FilesPoint, normalize_path
 from runtime.backups.repository.errors import FilesDamaged, RepositoryDamaged
-from runtime.backups.repository.repository import Repository
+from runtime.backups.repository.repository import CONTENTS_FILE, Repository
 from runtime.registry.manifests import Manifest
 from runtime.volumes.backups.commands import build_environment, build_preset_command
 
@@ -154,13 +154,13 @@ class StackPoint(Point):
                 _write_file(directory / path, file)
             for path, part in plan.parts.items():
                 (directory / path).parent.mkdir(exist_ok=True)
-                plan.notes += [f"{path}: {remark}" for remark in await part.extract(directory / path)]
+                with self._skip_damaged(plan, path):
+                    plan.notes += [f"{path}: {remark}" for remark in await part.extract(directory / path)]
             for volume, path in plan.sub_paths:
                 _prepare_sub_path(directory / VOLUMES / volume, path)
             if plan.images:
-                (directory / _IMAGES).mkdir()
-                with reading(self._point.id):
-                    await self._images.save(plan.images, directory / _IMAGES)
+                with self._skip_damaged(plan, _IMAGES), create_directory(directory / _IMAGES) as images:
+                    await self._images.save(plan.images, images)
             if by_tag := {tagged(each.name): each.blobs for each in self._list_engine_images()}:
                 (directory / _REGISTRY_IMAGES).mkdir()
                 try:
@@ -171,8 +171,22 @@ class StackPoint(Point):
                     plan.notes.append(f"The registry images are not exported: {error}.")
         if os.geteuid() != 0:
             plan.notes.append("All files belong to you. Export as root to keep their owners, which most images need.")
+        if not plan.files:
+            return plan.notes
         steps = [f"cd {shlex.quote(str(destination))}", *[f"./{_LOAD}"] * (_LOAD in plan.files), "docker compose up -d"]
         return [*plan.notes, f"The project contains secrets in plain text. To start it: {' && '.join(steps)}"]
+
+    @contextmanager
+    def _skip_damaged(self, plan: _Plan, path: str) -> Iterator[None]:
+        """When salvaging, leave out a part of the export that is damaged as a whole. Raises ExportError."""
+        try:
+            with reading(self._point.id):
+                yield
+        except ExportError as error:
+            if not self.salvages or not isinstance(error.__cause__, RepositoryDamaged):
+                raise
+            self.damaged_files[path] = None
+            plan.notes.append(f"{path} is not exported: {error.__cause__}.")
 
     async def build_restic_project(self, contents: bytes) -> dict[str, bytes]:
         """Return the files of the project snapshot by path, for a point whose manifest is not written yet."""
@@ -214,8 +228,11 @@ class StackPoint(Point):
             if each.host_path:
                 notes.append(f"The project mounts the host path {each.host_path}: copy it there from {path}.")
         plan = _Plan(self._open_volumes(), notes)
+        with self._skip_damaged(plan, "compose.yaml"):
+            data = data or await self._repository.read_contents(point, salvages=self.salvages)
+        if data is None:
+            return plan
         with reading(point.id):
-            data = data or await self._repository.read_contents(point)
             contents = await trio.to_thread.run_sync(decode_contents, data)
             tags = await self._add_images(plan, contents, name)
             filled = [path.removeprefix(f"{VOLUMES}/") for path in plan.parts if path.startswith(f"{VOLUMES}/")]
@@ -223,7 +240,7 @@ class StackPoint(Point):
         plan.notes = [each if each.isprintable() else ascii(each) for each in (*plan.notes, *project.notes)]
         text = "".join(f"# {line}\n" for line in (f"Stack {point.name}, recovery point {point.id}.", *plan.notes))
         text += await trio.to_thread.run_sync(_format_yaml, project.document)
-        plan.files = {"compose.yaml": ProjectFile(text.encode()), "stack.json": ProjectFile(data), **project.files}
+        plan.files = {"compose.yaml": ProjectFile(text.encode()), CONTENTS_FILE: ProjectFile(data), **project.files}
         plan.sub_paths = project.sub_paths
         steps = [f"tar -C {_IMAGES} -cf - . | docker load"] if plan.images and loads_images else []
         if steps := [*steps, *self._add_load_steps(plan, contents)]:
@@ -237,7 +254,7 @@ class StackPoint(Point):
             try:
                 return await self._images.find(contents, image)
             except RepositoryDamaged as error:
-                if self._point.complete:
+                if self._point.complete and not self.salvages:
                     raise
                 plan.notes.append(f"Not in the backup: image {image} ({error}).")
                 return None

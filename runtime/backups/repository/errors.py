@@ -39,6 +39,14 @@ class ObjectLost(RepositoryDamaged):
     """The object does not exist."""
 
 
+class ObjectCorrupt(RepositoryDamaged):
+    """The encrypted object `name` exists, but cannot be read or fails authentication."""
+
+    def __init__(self, message: str, name: str) -> None:
+        super().__init__(message)
+        self.name = name
+
+
 class FilesDamaged(RepositoryDamaged):
     """Some files of a volume cannot be read, and the others can. `paths` has all of them; a directory's ends with /."""
 

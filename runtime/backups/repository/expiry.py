@@ -13,6 +13,7 @@ from consensus.model.recovery_point import PointRetention, RecoveryPoint, list_e
 from runtime.backups.repository.errors import PointPinned, RepositoryDamaged
 from runtime.backups.repository.files import check_objects
 from runtime.backups.repository.inventory import (
+    DAMAGED,
     EXPIRED,
     FAILED,
     Inventory,
@@ -171,7 +172,8 @@ class StackPrune:
         unused = {name for name in unneeded if name in released or parse_run(name) in decided}
         # In the old format, an orphan may use the blocks of any other backup.
         held = {name for name in unused if name.endswith(_BLOCKS)} if any(not o.snapshots for o in orphans) else set()
-        await self._folders.data.remove_many(sorted(unused - held))
+        obsolete = found.marked - (found.objects.keys() - (unused - held))
+        await self._folders.data.remove_many(sorted({*(unused - held), *(name + DAMAGED for name in obsolete)}))
         await self._folders.data.clear([], self._has_ended)
         await self._folders.write_tombstones((pending := {name + EXPIRED for name in held}) - found.tombstones)
         return sum(found.objects[name] for name in unused - held), pending

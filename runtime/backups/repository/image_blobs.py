@@ -3,7 +3,7 @@
     layers/sha256-H              a blob of at most PART_BYTES, or a part of a larger one, compressed
     layers/sha256-H.parts        the digests of a larger blob's parts; written after them
     layers/NAME.damaged-N        NAME was found damaged for the Nth time
-    layers/NAME.replaced-N       NAME was written again after that
+    layers/NAME.replaced-N       NAME was written again after that, or found intact
     images/sha256-H              a whole blob, as version 0.6.0 stores it
 
 Parts are named by their content, so an interrupted upload resumes. Only pruning deletes objects. Version 0.6.0 never
@@ -26,7 +26,9 @@ import zstandard
 from consensus.model.recovery_point import RecoveryPoint
 from runtime.backups.repository.errors import ObjectLost, RepositoryDamaged
 from runtime.backups.repository.names import IMAGES, LAYERS, name_blob
+from runtime.backups.repository.sealed_store import MOST_BYTES
 from runtime.registry.digests import DIGEST, WrongDigest, digest_of
+from runtime.volumes.backups.retries import tolerate_refusal
 from runtime.volumes.backups.store import StoreError
 from runtime.waiting import open_plain_nursery
 
@@ -83,6 +85,26 @@ class BlobFolder:
             if all(map(self._is_intact, names)) and not self._is_damaged(name_blob(digest) + _PARTS):
                 return sum(self._sizes[name] for name in names)
         return None if self._is_damaged(_name_whole(digest)) else self._whole_sizes.get(name_blob(digest))
+
+    async def recheck(self, digest: str) -> None:
+        """Read a blob's marked objects again, up to the first damaged one. They may have been put back."""
+        intact = []
+        with suppress(RepositoryDamaged):
+            parts = await self._list_parts(digest)
+            intact += [name_blob(digest) + _PARTS] * (len(parts) > 1)
+            for part in parts:
+                if self._is_damaged(name_blob(part)):
+                    await self._read_part(part)
+                    intact.append(name_blob(part))
+        if self._is_damaged(_name_whole(digest)) and self._whole_sizes.get(name_blob(digest), 0) <= MOST_BYTES:
+            with suppress(RepositoryDamaged):
+                async for _ in self._read_whole(digest):
+                    continue
+                intact.append(_name_whole(digest))
+        for name in filter(self._is_damaged, intact):
+            with tolerate_refusal(self._layers.describe(name)):
+                await self._mark_replaced(name)
+            self._marks[name, "replaced"] = self._marks[name, "damaged"]
 
     async def list_damaged(self, digest: str) -> list[str]:
         """Return the locations of the objects for which `measure` rejects a blob."""
@@ -247,6 +269,8 @@ class ImageBlobs:
     async def measure(self, digest: str) -> int:
         """Return the stored size of a blob. Raises RepositoryDamaged if it is missing or known to be damaged."""
         for folder in await self._list_folders():
+            if await folder.measure(digest) is None:
+                await folder.recheck(digest)
             if (size := await folder.measure(digest)) is not None:
                 return size
         raise ObjectLost(f"image blob {digest} in {self._repository.location} is missing or damaged")

@@ -26,6 +26,8 @@ from runtime.backups.repository.sealed_store import SealedStore
 from runtime.volumes.backups.retries import tolerate_refusal
 
 EXPIRED, FAILED = ".expired", ".failed"
+DAMAGED = ".damaged"
+"""Ends the name of the empty object by which a reader records that another object is corrupt."""
 _SHORT_ID_LENGTH = 8
 """As `restic snapshots` prints IDs."""
 
@@ -53,13 +55,15 @@ class Inventory:
     """The listed objects of a stack.
 
     Attributes:
-        objects, snapshots: the sizes of the data folder's objects, without tombstones, and of the restic snapshots.
+        objects, snapshots: the sizes of the data folder's objects, without markers, and of the restic snapshots.
+        marked: the objects that a reader has found corrupt.
         strays: the snapshots that no manifest names; None for a damaged one.
     """
 
     listing: PointListing
     objects: dict[str, int]
     tombstones: set[str]
+    marked: set[str]
     snapshots: dict[str, int] = field(default_factory=dict)
     strays: dict[str, Snapshot | None] = field(default_factory=dict)
 
@@ -104,7 +108,9 @@ class StackFolders:
         """List manifests, tombstones and snapshots. In this order, a concurrent prune produces no false orphans."""
         listing, sizes = await self.manifests.read_all(self.name, reread=reread), await self.data.list_sizes()
         tombstones = {name for name in sizes if name.endswith((EXPIRED, FAILED)) and parse_run(name)}
-        found = Inventory(listing, {name: size for name, size in sizes.items() if name not in tombstones}, tombstones)
+        marked = {name.removesuffix(DAMAGED) for name in sizes if name.endswith(DAMAGED)}
+        objects = {name: size for name, size in sizes.items() if not name.endswith((EXPIRED, FAILED, DAMAGED))}
+        found = Inventory(listing, objects, tombstones, marked)
 
         async def read_stray(name: str) -> None:
             snapshot = await self.restic.read_snapshot(name)

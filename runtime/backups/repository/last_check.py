@@ -34,7 +34,7 @@ class LastCheck:
     Attributes:
         walked_s, whole, packs: when the trees were walked, the IDs of the points that had all their blobs, and the
             size of each pack. A new point is added to `whole`, since its backup has checked the same.
-        read_s: when the snapshots and records were read and found intact.
+        read_s, intact: when the small objects were read, and the result for each corrupt or marked one.
         collected_s, deferred: when unused packs were deleted, and the tombstones that wait for the next time.
     """
 
@@ -42,6 +42,7 @@ class LastCheck:
     whole: set[str] = field(default_factory=set)
     packs: dict[str, int] = field(default_factory=dict)
     read_s: float = -math.inf
+    intact: dict[str, bool] = field(default_factory=dict)
     collected_s: float = -math.inf
     deferred: set[str] = field(default_factory=set)
 

@@ -35,7 +35,14 @@ from consensus.model.recovery_point import (
     sort_points,
 )
 from runtime.backups.repository import key_file
-from runtime.backups.repository.errors import NoRepository, ObjectLost, PointPinned, RepositoryDamaged, RepositoryExists
+from runtime.backups.repository.errors import (
+    NoRepository,
+    ObjectCorrupt,
+    ObjectLost,
+    PointPinned,
+    RepositoryDamaged,
+    RepositoryExists,
+)
 from runtime.backups.repository.expiry import (
     Pruned,
     StackPrune,
@@ -47,7 +54,7 @@ from runtime.backups.repository.expiry import (
 from runtime.backups.repository.files import FilesBackup, Progress, check_objects, name_object, read_tar
 from runtime.backups.repository.findings import Findings
 from runtime.backups.repository.image_blobs import ImageBlobs
-from runtime.backups.repository.inventory import FAILED, StackFolders
+from runtime.backups.repository.inventory import DAMAGED, FAILED, StackFolders
 from runtime.backups.repository.last_check import LastCheck, is_due, is_small
 from runtime.backups.repository.manifests import Manifests, PointListing, name_manifest
 from runtime.backups.repository.restic import reading
@@ -63,12 +70,14 @@ from runtime.backups.repository.survey import StackSurvey
 from runtime.volumes.archive import PIECE_BYTES, ArchiveError, compress_pieces, unpack_tar
 from runtime.volumes.backups.dump_format import DumpPacker, unpack_dump
 from runtime.volumes.backups.location import Location, open_location
-from runtime.volumes.backups.retries import fail_fast
+from runtime.volumes.backups.retries import fail_fast, tolerate_refusal
 from runtime.volumes.backups.s3_addresses import Resolve
 from runtime.volumes.backups.store import DeletionRefused, ObjectUnreadable, StoreError, read_start, write_bytes
 from runtime.volumes.thread_streams import in_turn, join_pieces, open_pieces
 
 _POINTS, _DATA = "points", "data"
+CONTENTS_FILE = "stack.json"
+"""The specs and secrets in an export, and in a project snapshot."""
 PROBE_PREFIX = "hivemind-probe-"
 
 
@@ -177,6 +186,17 @@ class Repository:
 
     def _open_data(self, point: RecoveryPoint) -> SealedStore:
         return self.open_folder(_DATA, point.name, incarnation=point.incarnation)
+
+    @asynccontextmanager
+    async def _mark_damage(self, point: RecoveryPoint) -> AsyncIterator[None]:
+        """Record a corrupt object of this incarnation's data folder, so that surveys report it."""
+        try:
+            yield
+        except ObjectCorrupt as error:
+            if point.incarnation == self.incarnation and error.name in point.objects:
+                with tolerate_refusal(error.name):
+                    await self._open_data(point).touch(error.name + DAMAGED)
+            raise
 
     def _open_manifests(self, incarnation: str) -> Manifests:
         if incarnation not in self._manifests:
@@ -358,7 +378,7 @@ class Repository:
         """Download objects, and raise RepositoryDamaged unless each is as it was written."""
         store, plain = self._open_data(point), point.objects.keys() & names
         for name in sorted(plain):
-            async with store.read(name) as pieces:
+            async with self._mark_damage(point), store.read(name) as pieces:
                 async for _ in pieces:
                     pass
         if packs := set(names) - plain:
@@ -371,16 +391,32 @@ class Repository:
         store = self._open_data(point)
         check_objects(store, point.objects, await store.list_sizes())
 
-    async def read_contents(self, point: RecoveryPoint) -> bytes:
-        """Return the `contents` that `write_point` was given."""
+    async def read_contents(self, point: RecoveryPoint, *, salvages: bool = False) -> bytes:
+        """Return the `contents` that `write_point` was given. With `salvages`, fall back to the project snapshot."""
         if point.contents is None:
             raise RepositoryDamaged(f"recovery point {point.id} has no specs")
-        return await self.read_record(point, point.contents)
+        try:
+            return await self.read_record(point, point.contents)
+        except RepositoryDamaged as error:
+            if salvages and point.project is not None and (copy := await self._read_copy(point, point.project)):
+                return copy
+            advice = (
+                "`--salvage` uses their copy" if point.project else "`backup export --salvage` extracts the volumes"
+            )
+            raise RepositoryDamaged(f"{error}. It has the specs and secrets; {advice}") from error
+
+    async def _read_copy(self, point: RecoveryPoint, project: StoredData) -> bytes:
+        """Return the specs and secrets from the project snapshot."""
+        async with (
+            self._open_blobs(point) as blobs,
+            reading.read_items(blobs, reading.list_entries(blobs, project, f"./{CONTENTS_FILE}")) as items,
+        ):
+            return await run_blocking(lambda: b"".join(data for _, data in items))
 
     async def read_record(self, point: RecoveryPoint, record: StoredData) -> bytes:
         store = self._open_data(point)
         with _translate_damage(store, record):
-            async with store.read_blocking(record.name) as pieces:
+            async with self._mark_damage(point), store.read_blocking(record.name) as pieces:
                 limit = min(record.size_bytes, MOST_BYTES)
                 return await trio.to_thread.run_sync(_unpack_contents, pieces, limit)
 
@@ -416,7 +452,7 @@ class Repository:
                 return
             if reserve is not None:
                 await reserve(entry.data.size_bytes)
-            async with read_tar(self._open_data(point), entry.data, progress) as pieces:
+            async with self._mark_damage(point), read_tar(self._open_data(point), entry.data, progress) as pieces:
                 await trio.to_thread.run_sync(unpack_tar, directory, open_pieces(pieces))
 
     @asynccontextmanager
@@ -429,7 +465,7 @@ class Repository:
             only: a path such as `a/b`. The tar may then lack what is neither above nor below it.
             lost: as for `restore_files`.
         """
-        async with AsyncExitStack() as stack:
+        async with self._mark_damage(point), AsyncExitStack() as stack:
             if entry.data.tree:
                 blobs = await stack.enter_async_context(self._open_blobs(point))
                 entries = reading.list_entries(blobs, entry.data, f"./{only}" if only else None)

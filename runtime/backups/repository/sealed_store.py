@@ -9,7 +9,7 @@ from contextlib import AsyncExitStack, aclosing, asynccontextmanager
 from typing import IO, cast
 
 from consensus.model.recovery_point import OBJECT_NAME
-from runtime.backups.repository.errors import ObjectLost, RepositoryDamaged
+from runtime.backups.repository.errors import ObjectCorrupt, ObjectLost, RepositoryDamaged
 from runtime.backups.repository.unreadable import read_confirmed, rule_out_outage
 from runtime.volumes import sealing
 from runtime.volumes.backups.location import Location
@@ -105,7 +105,7 @@ class SealedStore:
             except ObjectMissing:
                 raise ObjectLost(f"{self.describe(name)} is missing") from None
             except ObjectUnreadable as error:
-                raise RepositoryDamaged(f"{self.describe(name)} is unreadable: {error}") from error
+                raise ObjectCorrupt(f"{self.describe(name)} is unreadable: {error}", name) from error
             checked = await stack.enter_async_context(aclosing(self._report_unreadable(name, pieces)))
             yield self._decrypt(name, cast(IO[bytes], ThreadReader(checked)), key)
 
@@ -115,7 +115,7 @@ class SealedStore:
                 yield piece
         except ObjectUnreadable as error:
             await rule_out_outage(self._location, error)
-            raise RepositoryDamaged(f"{self.describe(name)} is unreadable: {error}") from error
+            raise ObjectCorrupt(f"{self.describe(name)} is unreadable: {error}", name) from error
 
     async def get(self, name: str, most_bytes: int = MOST_BYTES) -> bytes:
         if len(data := await read_start(self, name, most_bytes + 1)) > most_bytes:
@@ -125,11 +125,11 @@ class SealedStore:
     def _decrypt(self, name: str, source: IO[bytes], key: sealing.Key) -> Iterator[bytes]:
         damaged = f"{self.describe(name)} is damaged: it was truncated or modified"
         if sealing.read_exactly(source, len(sealing.MAGIC)) != sealing.MAGIC:
-            raise RepositoryDamaged(damaged)
+            raise ObjectCorrupt(damaged, name)
         try:
             yield from sealing.opened(source, key)
         except sealing.SealBroken as error:
-            raise RepositoryDamaged(damaged) from error
+            raise ObjectCorrupt(damaged, name) from error
 
     def _derive_key(self, name: str) -> sealing.Key:
         path = f"{self._path}/{check_name(name)}".encode()

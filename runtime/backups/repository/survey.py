@@ -15,6 +15,7 @@ from runtime.backups.repository.last_check import LastCheck, is_due
 from runtime.backups.repository.restic.blobs import open_blobs
 from runtime.backups.repository.restic.losses import map_losses
 from runtime.backups.repository.restic.store import SNAPSHOTS, run_each
+from runtime.backups.repository.sealed_store import MOST_BYTES
 from runtime.volumes.backups.retries import tolerate_refusal
 
 
@@ -31,15 +32,17 @@ class StackSurvey:
         found = await folders.take_inventory(reread=rereads)
         points = found.listing.points
         if rereads:
-            await run_each(self._read_records, points)
+            await self._read_small_objects(found)
             await self._repair_snapshots(points)
-            self._last.read_s = -math.inf if damaged else self._before_s
+            self._last.read_s = self._before_s
+        intact = self._last.intact
+        corrupt = {name for name in (*found.marked, *intact) if not intact.get(name)}
         for point_id in found.listing.damaged:
             damaged[point_id].add(folders.manifests.describe(f"{folders.name}.{point_id}"))
         digests = sorted({digest for point in points for digest in point.image_blobs})
         lost_blobs = {digest: await self._images.list_damaged(digest) for digest in digests}
         for point in points:
-            wrong = (name for name, size in point.objects.items() if found.objects.get(name) != size)
+            wrong = (name for name, size in point.objects.items() if found.objects.get(name) != size or name in corrupt)
             damaged[point.id].update(map(folders.data.describe, wrong))
             # An incomplete point may name images that were never stored.
             damaged[point.id].update(*(lost_blobs[each] for each in point.image_blobs if point.complete))
@@ -59,14 +62,26 @@ class StackSurvey:
             for key, each in found.list_orphans(self._before_s).items()
         }
 
-    async def _read_records(self, point: RecoveryPoint) -> None:
-        for record in filter(None, (point.contents, *(each.sync_base for each in point.volumes))):
+    async def _read_small_objects(self, found: Inventory) -> None:
+        """Read the specs and checksums of all points, and the marked objects, which may be readable again."""
+        points, intact = found.listing.points, dict[str, bool]()
+        records = (each for point in points for each in (point.contents, *(v.sync_base for v in point.volumes)))
+        names = {*(each.name for each in records if each is not None), *found.marked}
+
+        async def read(name: str) -> None:
             try:
-                async with self._folders.data.read(record.name) as pieces:
+                async with self._folders.data.read(name) as pieces:
                     async for _ in pieces:
                         pass
             except RepositoryDamaged:
-                self._damaged[point.id].add(self._folders.data.describe(record.name))
+                intact[name] = False
+            else:
+                # An object that is marked later must not count as intact.
+                if name in found.marked:
+                    intact[name] = True
+
+        await run_each(read, sorted(name for name in names if found.objects.get(name, math.inf) <= MOST_BYTES), 8)
+        self._last.intact = intact
 
     async def _repair_snapshots(self, points: Sequence[RecoveryPoint]) -> None:
         """Write damaged snapshot files again from their manifests. Only restic needs them."""

@@ -124,8 +124,14 @@ class Fetcher:
         if lost:
             tally.warnings.append(f"volume {volume.name}: {describe_paths(lost)} could not be restored: {SALVAGED}")
         if entry.sync_base is not None:
-            base = await repository.read_record(point, entry.sync_base)
-            await trio.to_thread.run_sync(write_base, Path(copy.path), base)
+            try:
+                base = await repository.read_record(point, entry.sync_base)
+            except RepositoryDamaged as error:
+                if lost is None:
+                    raise RepositoryDamaged(f"{error}; `--salvage` restores the files without it") from error
+                tally.warnings.append(f"volume {volume.name}: the checksums of its last deploy are lost: {error}")
+            else:
+                await trio.to_thread.run_sync(write_base, Path(copy.path), base)
         if replay is not None and server is not None:
             await run_replay(self._workbench, replay, server, copy.name)
             tally.until_s = replay.chain.until_ms / 1000
