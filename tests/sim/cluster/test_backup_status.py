@@ -186,6 +186,7 @@ def test_the_snapshots_of_an_interrupted_backup_are_no_orphans(shop, monkeypatch
     shop.cluster.node(1).kill9()
     time.sleep(2)  # Point IDs have whole seconds.
     shop.cluster.node(1).start()
+    wait_all_voting(shop.cluster)
     wait_until(lambda: shop.get_status("shop")["status"] == "failed", 60, poll_s=2)
     assert (shop.check()["orphaned_points"], shop.map_alerts()) == ([], {})
 
