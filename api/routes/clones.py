@@ -19,7 +19,7 @@ from api.routes.stacks import require_visible_apps
 from consensus.commands import CreateClone, RequestRestoreTests
 from consensus.model.clone import Clone
 from consensus.model.namespace import DEFAULT, Name
-from consensus.queries.stack_backups import explain_suspension, get_stack_backup
+from consensus.queries.stack_backups import explain_suspension, find_expected, get_stack_backup
 from consensus.rights.access import Access
 
 
@@ -109,7 +109,7 @@ async def verify_backups(call: Call) -> Response:
     check_point(body.point)
     state = call.state
     stacks = sorted(set(body.stacks)) or [
-        each for each in list_own_stacks(call) if get_stack_backup(state, each).last_good
+        each for each in list_own_stacks(call) if find_expected(get_stack_backup(state, each))
     ]
     if not stacks:
         raise Conflict(explain_suspension(state) or "no stack has a backup yet: run `hivemind backup run`")

@@ -173,6 +173,7 @@ def test_the_leader_checks_again_only_for_a_reason(shop):
     objects[0].unlink()
     shop.run("backup", "verify", "shop", fails=True)
     wait_until(shop.list_alerts, POLL_S + 60, poll_s=60)
+    assert objects[0].name in shop.run("backup", "verify", fails=True)
 
 
 @pytest.mark.soak
