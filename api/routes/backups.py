@@ -270,18 +270,20 @@ async def delete_recovery_point(call: Call) -> Response:
             raise Conflict(f"recovery point {point.id} is being restored")
         await call.propose(ForgetRecoveryPoint(stack, point.id))
         await repository.remove_point(point)
-        await _free_deleted_stack(call, repository, stack)
-    return Response(Message(name=point.id, message="Recovery point deleted"))
+        orphans = await _free_deleted_stack(call, repository, stack)
+    note = f"; data without a manifest remains until `hivemind backup rm {stack} {orphans[0].id}`" if orphans else ""
+    return Response(Message(name=point.id, message=f"Recovery point deleted{note}"))
 
 
-async def _free_deleted_stack(call: Call, repository: Repository, stack: str) -> None:
-    """The next backup of a stack frees the data of deleted points, but a deleted stack has no next backup."""
+async def _free_deleted_stack(call: Call, repository: Repository, stack: str) -> list[Unlisted]:
+    """Prune a deleted stack, and return its orphans. For any other stack, the next backup prunes and reports them."""
     if stack_backups.list_workloads(call.state, stack) or get_stack_backup(call.state, stack).running is not None:
-        return
+        return []
     keep, failed = PointRetention(last=sys.maxsize), get_stack_backup(call.state, stack).failed_points
     await repository.prune(stack, keep, before_s=call.now_s, failed=failed, resumes=False)
     if not (await repository.list_points(stack, repository.incarnation)).points:
         await remove_stack_wal(repository, stack)
+    return [each for each in await repository.find_unlisted(stack) if each.incarnation == repository.incarnation]
 
 
 _STACK = "/backups/stacks/{stack_name}"

@@ -143,7 +143,10 @@ class StackRun:
         copies, excludes = _map_copies(fsm.state, stack), _map_excludes(fsm.state, stack, paths)
         capture, too_busy = self._plan(fsm.state, paths)
         await repository.check()
-        await repository.record_failures(stack, stack_backups.get_stack_backup(fsm.state, stack).failed_points)
+        row = stack_backups.get_stack_backup(fsm.state, stack)
+        await repository.record_failures(stack, row.failed_points)
+        if (previous := row.last_good if row.lost is None else row.lost.result) is not None:
+            await repository.expect_point(stack, previous.point)
         await capture.open(too_busy, excludes, is_full=await self._should_read_back(repository))
         with trio.move_on_after(_DEPLOY_WAIT_S):
             await fsm.watch.wait_until(lambda: not stack_backups.explain_delay(fsm.state, stack))

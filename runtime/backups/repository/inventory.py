@@ -28,6 +28,8 @@ from runtime.volumes.backups.retries import tolerate_refusal
 EXPIRED, FAILED = ".expired", ".failed"
 DAMAGED = ".damaged"
 """Ends the name of the empty object by which a reader records that another object is corrupt."""
+EXPECTED = ".expected"
+"""Ends the name of the empty object that stands for a point which only the cluster remembers."""
 _SHORT_ID_LENGTH = 8
 """As `restic snapshots` prints IDs."""
 
@@ -48,6 +50,11 @@ class Orphan:
 
     objects: list[str] = field(default_factory=list)
     snapshots: list[str] = field(default_factory=list)
+
+    @property
+    def was_completed(self) -> bool:
+        """Whether its backup got as far as the manifest, which is written right after `.contents`."""
+        return any(each.endswith((".contents", EXPECTED)) for each in self.objects)
 
 
 @dataclass
@@ -90,7 +97,7 @@ class Inventory:
         return {
             key: orphan
             for key, orphan in sorted(orphans.items())
-            if key in pinned or not parse_run(key) or began_before(key, before_s)
+            if key in pinned or orphan.was_completed or not parse_run(key) or began_before(key, before_s)
         }
 
 

@@ -54,7 +54,7 @@ from runtime.backups.repository.expiry import (
 from runtime.backups.repository.files import FilesBackup, Progress, check_objects, name_object, read_tar
 from runtime.backups.repository.findings import Findings
 from runtime.backups.repository.image_blobs import ImageBlobs
-from runtime.backups.repository.inventory import DAMAGED, FAILED, StackFolders
+from runtime.backups.repository.inventory import DAMAGED, EXPECTED, FAILED, StackFolders
 from runtime.backups.repository.last_check import LastCheck, is_due, is_small
 from runtime.backups.repository.manifests import Manifests, PointListing, name_manifest
 from runtime.backups.repository.restic import reading
@@ -63,7 +63,7 @@ from runtime.backups.repository.restic.blobs import Blobs, open_blobs
 from runtime.backups.repository.restic.index import run_blocking
 from runtime.backups.repository.restic.labels import PROJECT_TAG
 from runtime.backups.repository.restic.restoring import restore_snapshot
-from runtime.backups.repository.restic.store import MARKS, SNAPSHOTS
+from runtime.backups.repository.restic.store import DATA, INDEX, MARKS, SNAPSHOTS
 from runtime.backups.repository.sealed_store import CLUSTERS, MOST_BYTES, SealedStore
 from runtime.backups.repository.snapshots import ResticStores, hash_passphrase
 from runtime.backups.repository.survey import StackSurvey
@@ -533,6 +533,21 @@ class Repository:
             found = await folders.take_inventory(with_snapshots=False)
             await folders.write_tombstones({run + FAILED for run in set(failed) - found.listing.ids} - found.tombstones)
 
+    async def expect_point(self, name: str, point_id: str) -> None:
+        """Record a point that the cluster remembers as an orphan, if its stack has packs but no manifest.
+
+        In an unfinished copy of the repository, nothing else may show that those packs are in use.
+        """
+        folders = self._open_stack(name, self._require_incarnation())
+        if (await folders.manifests.read_all(name)).ids:
+            return
+        if not (await folders.restic.list_sizes(DATA) or await folders.restic.list_sizes(INDEX)):
+            return
+        # A restored cluster remembers a point of its predecessor.
+        if point_id not in (await self.list_points(name)).ids:
+            with tolerate_refusal(folders.data.describe(marker := point_id + EXPECTED)):
+                await folders.data.touch(marker)
+
     async def prune(
         self,
         name: str,
@@ -583,8 +598,7 @@ class Repository:
             found = await self._open_stack(stack, self.incarnation).take_inventory(with_snapshots=False)
             require_intact(stack, found.listing)
             for key, orphan in found.list_orphans(math.inf).items():
-                # A running backup writes this object only just before its manifest.
-                if key in found.listing.pinned or any(each.endswith(".contents") for each in orphan.objects):
+                if key in found.listing.pinned or orphan.was_completed:
                     absent.append((stack, key))
         if (listing := await self.list_points(name, self.incarnation)).problems:
             raise RepositoryDamaged(listing.problems[0])

@@ -65,12 +65,14 @@ async def test_backups_into_an_unfinished_copy_destroy_nothing(shop, tmp_path, a
     shutil.copytree(shop.folder, tmp_path / "original")
     for name in absent:
         shutil.rmtree(shop.folder / name)
+    await shop.repository.expect_point("shop", old[-1].id)
     for hour in (1000, 2000):
         new = await shop.back_up(hour)
         findings = await shop.prune(hour, ONE if "points" in absent else PointRetention(last=4))
     if "points" in absent and not set(FOLDERS[:3]) <= set(absent):
         assert findings.orphans.keys() == {each.id for each in old}
-    shutil.copytree(tmp_path / "original", shop.folder, dirs_exist_ok=True)
+    for name in absent:
+        shutil.copytree(tmp_path / "original" / name, shop.folder / name, dirs_exist_ok=True)
     assert await shop.repository.find_point("shop") == new
     for point in (*old, new):
         await shop.check(point)
