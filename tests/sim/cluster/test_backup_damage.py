@@ -38,6 +38,7 @@ def test_unreadable_specs_are_salvaged_and_a_pinned_orphan_needs_two_decisions(o
     assert "a" * 1000 in [path.read_text() for path in (tmp_path / "cluster").rglob("logo")]
 
     next(owner.target.glob(f"*/*/points/shop.{old}")).unlink()
+    owner.run("backup", "run", "shop")
     owner.run("backup", "run")
     assert list(owner.map_alerts()) == [ORPHANED]
     assert "backup unpin" in owner.run("backup", "rm", "shop", old, fails=True)

@@ -120,7 +120,7 @@ def test_the_status_shows_backups_that_have_left_the_repository(shop, monkeypatc
 def test_an_outdated_copy_and_snapshots_without_a_manifest(shop, tmp_path):
     old, _ = shop.back_up("a")
     copy = shutil.copytree(shop.target, tmp_path / "copy")
-    shop.back_up("b")
+    uncopied, _ = shop.back_up("b")
     shop.target = copy
     shop.init()
     assert shop.observe() == (None, "damaged", ["passed"], {FAILED})
@@ -130,7 +130,9 @@ def test_an_outdated_copy_and_snapshots_without_a_manifest(shop, tmp_path):
     assert manifest.name in shop.run("backup", "ls")
     manifest.unlink()
     new, _ = shop.back_up("c")
-    assert shop.get_status("shop")["orphaned_points"] == [old]
+    # Without any manifest, the copy may be unfinished, so the packs are also kept for the last good point.
+    assert set(shop.get_status("shop")["orphaned_points"]) == {old, uncopied}
+    shop.run("backup", "rm", "shop", uncopied)
     assert f"`hivemind backup rm shop {old}`" in shop.map_alerts()[ORPHANED]
     shop.run("backup", "rm", "shop", old)
     assert shop.observe() == (new, "passed", ["passed"], set())
