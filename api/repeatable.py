@@ -43,6 +43,12 @@ def seeded(seed: bytes) -> Iterator[None]:
         _stream.reset(token)
 
 
+def restart() -> AbstractContextManager[None]:
+    """Draw the values of the current seed again, from the first one."""
+    stream = _stream.get()
+    return nullcontext() if stream is None else seeded(stream[0])
+
+
 def branch(name: str) -> AbstractContextManager[None]:
     """Make the values depend on `name` instead of on how many were drawn before, which a cache may change."""
     stream = _stream.get()

@@ -35,7 +35,7 @@ from api.deploy_engine.volume_policies import note_policies
 from api.deploy_engine.wanted import Owner, Wanted
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
-from api.http.errors import Conflict, InvalidRequest, PermissionDenied, translate_refusal
+from api.http.errors import Conflict, InvalidRequest, Overtaken, PermissionDenied, translate_refusal
 from api.resources.names import get_read_need
 from api.specs import data_body, image_pins
 from api.specs.anonymous_data import warn_of_loss
@@ -220,7 +220,7 @@ async def prepare(
     newest = find_newest_deploy(state, namespace)
     is_outdated = submission.follows not in (None, 0 if newest is None else newest.number)
     if is_outdated or find_settings_version(state, namespace) != settings_version:
-        raise Conflict(f"another deploy of stack {namespace!r} has changed it meanwhile")
+        raise Overtaken(f"another deploy of stack {namespace!r} has changed it meanwhile")
 
     def plan(wanted: Wanted) -> list[Planned]:
         try:

@@ -23,7 +23,15 @@ from api.deploy_engine.stages import FirstStage, Plan, Stage, hold_back
 from api.deploy_engine.successors import check_successors, explain_no_successor
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
-from api.http.errors import Conflict, InvalidRequest, NotFound, PermissionDenied, translate, translate_refusal
+from api.http.errors import (
+    Conflict,
+    InvalidRequest,
+    NotFound,
+    Overtaken,
+    PermissionDenied,
+    translate,
+    translate_refusal,
+)
 from consensus.apply.stack_rollouts import Blockers, find_blockers
 from consensus.commands import AdvanceStackDeploy, AnyCommand
 from consensus.log.features import STACK_DEPLOYS
@@ -40,10 +48,12 @@ from consensus.queries.stack_deploys import (
     find_row,
     list_deploys,
 )
+from consensus.store import lookups
 from consensus.store.state import State
 
 T = TypeVar("T")
 Timeout = Annotated[float, Meta(ge=0, le=10**9)]
+_OBJECT_TABLES = ("apps", "jobs", "volumes", "secrets", "config_files", "network_policies")
 MOST_PLANS = 5
 
 
@@ -89,24 +99,28 @@ UNRECORDED, CHART = Submission(is_recorded=False), Submission(is_chart=True)
 
 
 async def replanning(call: Call, stack: str, attempt: Callable[[], Awaitable[T]]) -> T:
-    """Return the result of `attempt`. Repeat it if it is refused after a deploy or a rollout has moved on."""
-    for _ in range(MOST_PLANS - 1):
+    """Return the result of `attempt`. Repeat it if it is refused after a concurrent change in the stack."""
+    for _ in range(MOST_PLANS):
         seen, warnings = _observe_changes(call.state, stack), list(call.image_warnings)
         try:
             return await attempt()
         except Exception as error:
             failure = translate(error)
+            if isinstance(failure, Overtaken) and call.decision is not None:
+                # The whole handler must run again, because the inputs of `attempt` may be outdated, too.
+                raise
             if not isinstance(failure, Conflict | NotFound) or _observe_changes(call.state, stack) == seen:
                 raise failure from error
         call.image_warnings[:] = warnings
-    return await attempt()
+    raise Overtaken(f"another deploy of stack {stack!r} has changed it meanwhile")
 
 
-def _observe_changes(state: State, stack: str) -> tuple[StackDeploy | None, set[str]]:
-    """Return the newest deploy and the namespace's rollouts, which the leader also begins, as for a new secret."""
+def _observe_changes(state: State, stack: str) -> tuple[StackDeploy | None, set[str], list[object]]:
+    """Return the newest deploy, the namespace's rollouts, which the leader also begins, and its objects' keys."""
     apps = (state.apps[name] for name in state.changing_apps)
     rollouts = {app.rollout for app in apps if app.rollout and app.spec.namespace == stack}
-    return find_newest_deploy(state, stack), rollouts
+    keys: list[object] = [state.get_members(lookups.IN_NAMESPACE[table], stack) for table in _OBJECT_TABLES]
+    return find_newest_deploy(state, stack), rollouts, keys
 
 
 def find_own_deploy(call: Call, stack: str, submission: Submission) -> Deployed | None:

@@ -4,8 +4,10 @@ attempt.py         one run of the handler of a request with an Idempotency-Key
 background.py      work that continues after the response, such as the hooks of a Helm release
 batch.py           several operations in one request
 call.py            a request as handlers see it
+decision.py        the rows on which a write depends, and the state that its response describes
 dispatcher.py      the steps from request to reply
 audit_objects.py   names the objects of a command for the audit log
+handling.py        runs a handler, again if a concurrent write has overtaken it
 idempotency.py     replays the first successful response for a retry with the same Idempotency-Key
 leaderless.py      the requests that work without a leader
 noun_routes.py     the generic list and get routes of a resource type

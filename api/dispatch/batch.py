@@ -10,6 +10,7 @@ from __future__ import annotations
 import hashlib
 import weakref
 from collections.abc import Mapping, Sequence
+from contextlib import nullcontext
 from functools import partial
 from typing import Any
 from urllib.parse import parse_qsl, unquote, urlsplit
@@ -114,7 +115,7 @@ async def _run_one(call: Call, names: Names | None) -> Result:
         authorise_call(call, names, call.path)
         return await _finish(call)
     # Each operation has a key of its own, so that the retry of an interrupted batch resumes it.
-    response = await make_keyed_write(call, names, partial(call.route.handler, call)).respond()
+    response = await make_keyed_write(call, names, partial(run_handler, call)).respond()
     return Result(success=True, status=response.status, data=msgspec.json.decode(response.body)["data"])
 
 
@@ -137,7 +138,8 @@ async def run_atomically(
     """
     titles = titles or [f"operation {number}" for number in range(len(operations))]
     async with trio.open_nursery() as nursery:
-        prepared = await _prepare_all(batch, operations, titles, first, nursery)
+        with nullcontext() if batch.decision is None else batch.decision.preparing_batch(batch.state):
+            prepared = await _prepare_all(batch, operations, titles, first, nursery)
         target = ", ".join(f"{operation.method} {operation.path}" for operation in operations)
         parts = _list_parts(first, prepared)
         if last:
@@ -232,7 +234,7 @@ class _Prepared:
             # A reference cycle would keep the call, and the state in it, until a garbage collection.
             propose = partial(_Prepared._propose, weakref.proxy(self))
             self.call, names = _prepare(batch, operation, number, propose=propose, after=after)
-            self.call.attempt, route = batch.attempt, self.call.route
+            self.call.attempt, self.call.decision, route = batch.attempt, batch.decision, self.call.route
             if names is not None:
                 authorise_call(self.call, names, self.call.path)
             if route.reads or not route.replicated:

@@ -28,6 +28,7 @@ from api.deps import Deps
 from api.dispatch.attempt import Attempt
 from api.dispatch.audit_objects import name_objects
 from api.dispatch.background import Background
+from api.dispatch.decision import Decision
 from api.dispatch.response_store import ResponseStore
 from api.events.frames import Frames
 from api.http import body as bodies
@@ -57,8 +58,10 @@ from consensus.model.origin import Guard, Once, Origin, scope_key
 from consensus.model.ownership import AuthorRights
 from consensus.model.task import Task
 from consensus.outcomes import AnyOutcome, Refusal
+from consensus.queries.namespaces import map_namespaces
 from consensus.rights.reach import Reach
 from consensus.steps import run_steps
+from consensus.store.names import find_or_make_key
 from consensus.store.state import State
 
 
@@ -135,6 +138,7 @@ class Call:
         span: names the span of the request; "" if it is not traced.
         warnings: those of admission. They are added to the answer, and the operations of a batch share them.
         attempt: set while the request runs as a `KeyedWrite`.
+        decision: set while `handling.decide` runs a handler that commits at most once.
         depth: in how many batches this operation is.
         is_recovery: whether the request only brings back what the cluster has run, after a failure. Its specs may
             then keep their unresolved secret references.
@@ -184,6 +188,7 @@ class Call:
         self.span = ""
         self.depth = 0
         self.attempt: Attempt | None = None
+        self.decision: Decision | None = None
         self._fingerprint = ""
         self.is_recovery = False
         self.writes_record = False
@@ -214,7 +219,12 @@ class Call:
 
     @property
     def committed_state(self) -> State:
-        """The state of this node; while a lost response is rebuilt, the state at the time of the first request."""
+        """The state of this node; after the request's commit, the state that this left, without later writes.
+
+        While a lost response is rebuilt, it is the state at the time of the first request.
+        """
+        if self.decision is not None and self.decision.after is not None:
+            return self.decision.after
         return (self.attempt.state if self.attempt else None) or self.deps.replica.state
 
     @property
@@ -307,6 +317,22 @@ class Call:
         if isinstance(outcome, Refusal):
             raise translate_refusal(outcome)
         return outcome
+
+    def depend_on(self, table: str, key: str) -> None:
+        """Declare that the command is derived from this row, or from its absence. Call it where the row is read.
+
+        If the row changes before the commit, the command has no effect, and the handler runs again.
+        """
+        if self.decision is None:
+            return
+        # Premises are checked before the first command of a batch. A rehearsal has no base.
+        state = self.decision.batch_base if self.is_batched else self.state
+        if state is not None:
+            self.decision.add_premise(state, table, key)
+
+    def depend_on_name(self, table: str, namespace: str, name: str) -> None:
+        """As `depend_on`, for a row that may have no key yet."""
+        self.depend_on(table, find_or_make_key(map_namespaces(self.state, table), namespace, name))
 
     def add_guard(self, guard: Guard, *, is_first: bool = False) -> Call:
         """Return the same request for a command that is refused unless `guard` holds.
@@ -418,7 +444,12 @@ class Call:
             self.attempt.is_past_commit = True
             return self.attempt.committed.outcome
         timeout_s = self.deps.settings.propose_timeout_s
-        return (await self.deps.proposer.propose(command, timeout_s=timeout_s, origin=origin)).outcome
+        if self.decision is not None:
+            origin = self.decision.bind(origin, self.state.feature_level)
+        committed = await self.deps.proposer.propose(command, timeout_s=timeout_s, origin=origin)
+        if self.decision is not None:
+            self.decision.conclude(committed)
+        return committed.outcome
 
     @property
     def idempotency_key(self) -> str | None:

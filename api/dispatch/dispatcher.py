@@ -18,6 +18,7 @@ from api.auth.identity import Identity
 from api.auth.rate_limits import FREE_READER, Use, enforce, make_limit_headers, pick_tighter
 from api.auth.revocable import RevocableBody, RevocablePieces
 from api.dispatch.call import Call, Services
+from api.dispatch.handling import decide
 from api.dispatch.idempotency import REPLAYED, KeyedWrite, is_keyed
 from api.dispatch.leaderless import LEADERLESS_ROUTES, is_exempt
 from api.http import compression, versions
@@ -243,7 +244,7 @@ class Dispatcher(Struct, frozen=True):
         # A request without a body only reads what was accepted before, and a deletion must always work.
         budget = nullcontext() if call.route.body is None else limit_request()
         with budget, self.services.deps.tracer.request(call.route.name, call.headers.get("traceparent")) as call.span:
-            return _add_warnings(await call.route.handler(call), call.warnings)
+            return _add_warnings(await run_handler(call), call.warnings)
 
     async def _run_read(self, call: Call) -> Response | Raw | Stream:
         """Return the result of a read.
@@ -427,7 +428,7 @@ async def run_handler(call: Call) -> Response | Raw | Stream:
     """Run the route's handler, and apply the parameter `fields` to a single object. Lists apply it to their items."""
     route = call.route
     fields = listing.read_fields(call.query, route.answer) if route.selects_fields else None
-    response = await route.handler(call)
+    response = await decide(call)
     if fields is None or not isinstance(response, Response):
         return response
     return replace(response, data=listing.select_fields([response.data], fields, route.answer)[0])

@@ -28,7 +28,7 @@ LEADERLESS_ROUTES = frozenset(
         "POST /auth/login",
         "POST /auth/route-logins",
         "POST /auth/sso/start",
-        # Queries and tests.
+        # Queries and tests. A scan warns if it cannot store its result.
         "POST /alert-receivers/{receiver_name}/test",
         "POST /graphql",
         "POST /helm/charts/fetch",
@@ -36,6 +36,7 @@ LEADERLESS_ROUTES = frozenset(
         "POST /images/check-login",
         "POST /observability/logging/test",
         "POST /observability/tracing/test",
+        "POST /security/scan",
         "POST /stacks/{stack_name}/compose",
         "POST /stacks/{stack_name}/inspect",
         "POST /variables/parse",

@@ -11,6 +11,7 @@ ApiError
 ├── RequestTimeout          408 request_timeout
 ├── NotAcceptable           406 not_acceptable
 ├── Conflict                409 resource_conflict
+│   ├── Overtaken
 │   └── ResponseLost        409 response_lost
 ├── PreconditionFailed      412 precondition_failed
 ├── PayloadTooLarge         413 payload_too_large
@@ -128,6 +129,10 @@ class RequestTimeout(ApiError):
 
 class Conflict(ApiError):
     status, code = 409, "resource_conflict"
+
+
+class Overtaken(Conflict):
+    """A concurrent write has changed what a request was decided on. The dispatcher runs the handler again."""
 
 
 class ResponseLost(Conflict):

@@ -23,6 +23,8 @@ IGNORING_KEYS = frozenset(
 """Queries that are sent by POST, and the build, whose response is a stream."""
 _ONLY_PROPOSING = ("/batch", "/catalog/", "/helm/repositories", "/manifests", "/stacks/")
 """Prefixes of routes that are not `replicated` only because they make a batch of their own."""
+_ENDING_WITH_COMMIT = frozenset({"POST /cluster/reboot/cancel", "PUT /backups/policy"})
+"""EXTERNAL routes that describe the state after their only command."""
 
 
 class Effects(Enum):
@@ -38,3 +40,8 @@ def classify_effects(route: Route[Any]) -> Effects:
     if route.reads or route.access is Access.PUBLIC or route.name in IGNORING_KEYS:
         return Effects.UNTRACKED
     return Effects.LOG if route.replicated or route.path.startswith(_ONLY_PROPOSING) else Effects.EXTERNAL
+
+
+def commits_once(route: Route[Any]) -> bool:
+    """Return whether the handler needs no state that is newer than its own commit."""
+    return classify_effects(route) is Effects.LOG or route.name in _ENDING_WITH_COMMIT

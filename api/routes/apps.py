@@ -117,6 +117,8 @@ async def deploy(call: Call) -> Response:
     looks = updates and call.reach.holds(spec.namespace)
     name = call.resolve_key("apps", qualified(spec.namespace, spec.name)) if looks else ""
     before = call.state.apps.get(name)
+    if looks and before is None:
+        call.depend_on_name("apps", spec.namespace, spec.name)
     if before is not None and not call.query.boolean(_DRY_RUN.name):
         call.identity.authorise_in(_TO_UPDATE, spec.namespace)
         done = await update(call, name, spec, before.spec)

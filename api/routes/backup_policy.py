@@ -24,6 +24,7 @@ from consensus.model.backup import DirectoryTarget, S3Place, S3Target, Target
 from consensus.model.backup_policy import (
     NEW_KEEP_HOURS,
     NEW_VERIFY_BUDGET_BYTES,
+    POLICY_ID,
     BackupPolicy,
     Hours,
     PolicySettings,
@@ -248,6 +249,7 @@ async def _probe_nodes(call: Call, access: RepositoryAccess) -> list[str]:
 async def update_backup_policy(call: Call) -> Response:
     """Change the schedule or the retention of all backups."""
     change, policy = await call.decode_body(BackupPolicyChange), _require_policy(call)
+    call.depend_on("backup_policies", POLICY_ID)
     settings = _merge_settings(call, change)
     await call.propose(UpdateBackupPolicy(settings))
     return Response(view_policy(call.state, replace(policy, settings=settings), call.now_s))

@@ -196,6 +196,8 @@ async def create(call: Call) -> Response:
 
 async def update(call: Call) -> Response:
     """Replace the spec of a backup schedule. Omitted secrets are unchanged."""
+    # The command has the stored passphrase and S3 key, unless the body replaces them.
+    call.depend_on("backup_schedules", call.path["name"])
     known, body = _schedule(call), await call.decode_body(ScheduleBody)
     if short(body.name) != short(known.name):
         raise InvalidRequest(f"name: expected {short(known.name)!r}, as in the path, got {body.name!r}")
@@ -208,7 +210,7 @@ async def update(call: Call) -> Response:
     await call.propose(UpdateBackupSchedule(spec))
     warnings = warn_of_retention(spec, namespace)
     if _name_place(spec) != _name_place(known.spec):
-        warnings += await _check_target(call, call.deps.replica.state.backup_schedules.get(known.name, known).spec)
+        warnings += await _check_target(call, call.committed_state.backup_schedules.get(known.name, known).spec)
     return Response(Message(name=short(known.name), message="Backup schedule updated successfully", warnings=warnings))
 
 
@@ -221,7 +223,7 @@ def _name_place(spec: BackupSpec) -> tuple[str | None, ...]:
 
 async def _check_target(call: Call, spec: BackupSpec) -> list[str]:
     """Return the warnings about the target of a schedule that was just written. The cluster has chosen its key."""
-    state = call.deps.replica.state
+    state = call.committed_state
     volume = state.volumes.get(spec.volume)
     found = [] if volume is None else state.list_backup_schedules(volume.name)
     warnings = [await warn_of_earlier_backups(call, each) for each in found if short(each.name) == short(spec.name)]

@@ -138,6 +138,7 @@ async def get_backup_status(call: Call) -> Response:
 async def set_backup_settings(call: Call) -> Response:
     """Replace the backup settings of a stack."""
     stack, settings = _require_stack(call), await call.decode_body(StackBackupSettings)
+    call.depend_on("stack_backups", stack)
     present = get_stack_backup(call.state, stack).settings
     # Version 0.6.0 rejects settings with these fields.
     settings = replace(settings, include=(present.include if settings.include is UNSET else settings.include) or UNSET)

@@ -146,6 +146,8 @@ async def update(call: Call) -> Response:
     if body.content is not None:
         content = await data_body.read("content", body.content, body.encoding, allow_empty=body.allow_empty)
         admit_content(call.state, "config_files", key, "content", content)
+    # The state after an atomic batch also has the versions that its later operations add.
+    version = _predict_version(call, key, content) if call.is_batched else None
     await call.propose(
         UpdateConfigFile(
             name=key,
@@ -157,9 +159,16 @@ async def update(call: Call) -> Response:
             approve=body.approve,
         )
     )
-    row = call.state.config_files.get(key)
-    version = 1 if row is None else row.version
+    version = version or _file(call).version
     return Response(NewestVersionAnswer(name=short(key), version=version, message="Config file updated successfully"))
+
+
+def _predict_version(call: Call, key: str, content: bytes | None) -> int | None:
+    """Return the newest version after an update to `content`; None if the file is missing."""
+    call.depend_on("config_files", key)
+    if (row := call.state.config_files.get(key)) is None:
+        return None
+    return row.version + (content not in (None, call.state.config_versions[version_id(key, row.version)].content))
 
 
 async def delete(call: Call) -> Response:

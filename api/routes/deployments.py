@@ -235,6 +235,7 @@ async def history(call: Call) -> Response:
 async def revert(call: Call) -> Response:
     """Roll an app back to a revision of its history, by default to the previous one."""
     app = _app(call)
+    call.depend_on("apps", app.name)
     body = await call.decode_body(RevertBody) if await call.has_body() else RevertBody()
     if body.strategy is not None:
         refuse_problems((f"strategy.{name}", expected) for name, expected in body.strategy.problems())

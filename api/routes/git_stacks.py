@@ -76,6 +76,7 @@ async def follow_repository(call: Call) -> Response:
     if find_stack_pipeline(call.state, name) is not None:
         save = Operation("PUT", f"{path}?namespace={name}", spec)
     elif find_key(map_namespaces(call.state, "pipelines"), name, name) is None:
+        call.depend_on_name("pipelines", name, name)
         save = Operation("POST", "/cicd/pipelines", spec)
     else:
         raise Conflict(f"namespace {name!r} has a pipeline {name!r} of an app, and the stack needs that name")

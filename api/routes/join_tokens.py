@@ -10,7 +10,7 @@ from msgspec import Meta, Struct
 
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_list_route
-from api.http.errors import Conflict, InvalidRequest
+from api.http.errors import Conflict, InternalError, InvalidRequest
 from api.http.responses import Message, Response
 from api.resources.listing import Listing
 from api.resources.noun import Noun
@@ -118,7 +118,17 @@ async def rotate_join_token(call: Call) -> Response:
     """Rotate the cluster's join token. Nodes can no longer join with the old one or with `cluster_secret`."""
     delegation.require_lasting(call, "the cluster's join token")
     await call.propose(plan_rotation(call))
-    return Response(RotatedJoinToken(await call.deps.join_token(), "Join token replaced"))
+    if (cluster := call.state.cluster) is None:
+        raise InternalError("the join token was replaced, but the state has no cluster")
+    # The daemon's current token may already be that of a later rotation.
+    secret = call.deps.unseal(cluster.join_secret_sealed).decode()
+    return Response(RotatedJoinToken(await _format_token(call, secret), "Join token replaced"))
+
+
+async def _format_token(call: Call, secret: str) -> str:
+    """Return the token for `secret`. It also has the CA's fingerprint, by which new nodes verify the cluster."""
+    prefix = (await call.deps.join_token()).rpartition(".")[0]
+    return f"{prefix}.{secret}"
 
 
 def plan_rotation(call: Call) -> RotateJoinSecret:
@@ -150,10 +160,8 @@ async def create_join_token(call: Call) -> Response:
     created = call.state.join_tokens.get(token.id)
     if created is None:
         raise Conflict("an earlier request with this Idempotency-Key created a token, which was revoked since")
-    # The token also has the fingerprint of the cluster's CA, by which new nodes know the cluster.
-    known = (await call.deps.join_token()).rpartition(".")[0]
     same = same_fields(JoinTokenItem, token_item(created))
-    return Response(CreatedJoinToken(**same, token=f"{known}.{secret}"), status=201)
+    return Response(CreatedJoinToken(**same, token=await _format_token(call, secret)), status=201)
 
 
 async def delete_join_token(call: Call) -> Response:

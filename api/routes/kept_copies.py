@@ -18,7 +18,7 @@ from api.resources.listing import Listing
 from api.resources.noun import Noun
 from api.resources.route import Route
 from api.resources.subject import Subject
-from api.routes.volume_data import COMPRESSION, MEDIA_TYPES, read_compression
+from api.routes.volume_data import COMPRESSION, MEDIA_TYPES, confirm_writer, read_compression
 from api.routes.volume_files import format_file_time
 from api.views.volume import KeptCopyItem, kept_copy_item
 from consensus.commands import DeleteKeptCopy, RestoreKeptCopy
@@ -145,6 +145,7 @@ async def fetch_kept_files(call: Call) -> Stream:
 async def recover_kept_files(call: Call) -> Response:
     """Copy the files that only a kept copy has back into its volume, which may be in use. No file is replaced."""
     body = await call.decode_body(RecoverFilesBody) if await call.has_body() else RecoverFilesBody()
+    await confirm_writer(call, _find_reachable(call).volume)
     copy, selection = _select(call, body.paths)
     count = await call.deps.nodes.call(copy.node_id, RECOVER_KEPT, selection)
     message = f"Copied {count} file{'s' * (count != 1)} back into volume {short(copy.volume)}"

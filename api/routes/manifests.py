@@ -136,6 +136,10 @@ async def delete_manifests(call: Call) -> Response:
     """Delete the apps, jobs, secrets and config files that Kubernetes manifests describe."""
     body = await call.decode_body(UnwantedManifestsBody)
     namespace = body.namespace or _namespace(body.objects)
+    return await replanning(call, namespace, lambda: _delete_once(call, namespace, body))
+
+
+async def _delete_once(call: Call, namespace: str, body: UnwantedManifestsBody) -> Response:
     unwanted, objects = (
         await trio.to_thread.run_sync(translate_manifests, body.objects, namespace),
         list(flatten_lists(body.objects)),

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from api.admission.secret_references import admit_content
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_detail_route, make_list_route
-from api.http.errors import InvalidRequest, translate_refusal
+from api.http.errors import InvalidRequest
 from api.http.responses import Message, Response
 from api.repeatable import RANDOM
 from api.resources.listing import Listing
@@ -30,7 +30,6 @@ from consensus.commands import CreateSecret, DeleteSecret, UpdateSecret
 from consensus.model.namespace import DEFAULT, Name, Reference, short
 from consensus.model.secret import SealedValue, Secret
 from consensus.model.versions import Encoding
-from consensus.outcomes import Refusal, RefusalCode
 from consensus.rights.access import Access
 from runtime.pipelines.deploy_keys import generate_key_pair
 
@@ -38,7 +37,6 @@ Host = Annotated[
     str, Meta(pattern=r"^[a-zA-Z0-9]([a-zA-Z0-9.-]*[a-zA-Z0-9])?(:[0-9]{1,5})?(/[a-z0-9._/-]+)?$", max_length=255)
 ]
 Username = Annotated[str, Meta(min_length=1, max_length=255)]
-_ATTEMPTS = 5
 
 
 class SecretBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -155,6 +153,9 @@ async def _store(call: Call, body: SecretBody) -> None:
         host=body.host,
         username=body.username,
     )
+    if call.writes_record:
+        # The request updates the secret instead if another one creates it first.
+        call.depend_on_name("secrets", body.namespace, body.name)
     sealed = await _sealed(call, value, body.namespace, body.name, 1)
     await call.propose(CreateSecret(row=row, value=sealed, author_rights=find_rights_to_record(call)))
 
@@ -183,32 +184,24 @@ async def update(call: Call) -> Response:
         author_rights=find_rights_to_record(call),
         approve=body.approve,
     )
-    version, message = row.version, "Secret updated successfully"
-    if value is not None and has_value(call, row, value):
-        value, message = None, "The secret already has this value"
+    message = "Secret updated successfully"
     if value is None:
         await call.propose(command)
+        # A later operation of an atomic batch may have deleted the secret.
+        version = call.state.secrets.get(row.name, row).version
     else:
-        admit_content(call.state, "secrets", row.name, "value", value)
-        version = await _add_version(call, command, value)
-    return Response(NewestVersionAnswer(name=short(row.name), version=version, message=message))
-
-
-async def _add_version(call: Call, command: UpdateSecret, value: bytes) -> int:
-    """Proposes `command` with `value` as the next version, and again if another version came first."""
-    attempt = 0
-    while True:
-        attempt += 1
+        # The state machine cannot compare encrypted values, and a value is encrypted for one version number.
         row = call.require_row(call.state.secrets, "secret_name", "secret")
-        version = row.version + 1
-        sealed = await _sealed(call, value, row.namespace, short(row.name), version)
-        outcome = await call.submit(replace(command, version=version, value=sealed))
-        if not isinstance(outcome, Refusal):
-            return version
-        now = call.state.secrets.get(row.name)
-        overtaken = outcome.code is RefusalCode.CONFLICT and now is not None and now.version >= version
-        if not overtaken or attempt == _ATTEMPTS:
-            raise translate_refusal(outcome)
+        call.depend_on("secrets", row.name)
+        if has_value(call, row, value):
+            version, message = row.version, "The secret already has this value"
+        else:
+            admit_content(call.state, "secrets", row.name, "value", value)
+            version = row.version + 1
+            sealed = await _sealed(call, value, row.namespace, short(row.name), version)
+            command = replace(command, version=version, value=sealed)
+        await call.propose(command)
+    return Response(NewestVersionAnswer(name=short(row.name), version=version, message=message))
 
 
 async def delete(call: Call) -> Response:

@@ -16,10 +16,8 @@ from api.resources.subject import Subject
 from api.specs.mirror_warnings import warn_of_policy, warn_of_size
 from api.views.replication import VolumeCopyView, list_copies
 from consensus.commands import PromoteCopy, SetVolumePolicy
-from consensus.encoding.digest import digest_row
 from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import short
-from consensus.model.origin import Guard
 from consensus.model.quantity import Duration, Memory, memory_bytes, unreadable
 from consensus.model.volume import Volume
 from consensus.model.volume_group import MOST_COPIES, PolicyRequest, VolumeGroup, VolumePolicy
@@ -149,9 +147,8 @@ async def update_volume(call: Call) -> Response:
     elif policy is None:
         raise InvalidRequest(f"expected at least one of the fields {', '.join(VolumeChangeBody.__struct_fields__)}")
     authorise_companions(call, volume)
-    if volume.name in call.state.volume_policies:
-        # The command has all fields, so it would undo a change that another request makes meanwhile.
-        call = call.add_guard(Guard("volume_policies", volume.name, digest_row(before)), is_first=True)
+    # The command has all fields, so it would undo a change that another request makes meanwhile.
+    call.depend_on("volume_policies", volume.name)
     await call.propose(SetVolumePolicy(policy or before, size=body.size))
     warnings = list(_warn_of_change(call.state, volume, body))
     if policy is not None:

@@ -123,6 +123,15 @@ class DataAnswer(Struct, frozen=True, kw_only=True, omit_defaults=True):
     warnings: list[str] = []
 
 
+async def confirm_writer(call: Call, volume: str) -> None:
+    """Confirm the state before files of a replicated volume are written. Raises Unavailable.
+
+    After a failover that this node has missed, the files would go to the former writer, and be lost.
+    """
+    if volume in call.state.group_by_volume:
+        await call.services.catch_up.prepare_write()
+
+
 def find_local(call: Call) -> Volume:
     """Raises NotFound, Conflict."""
     volume = call.require_row(call.state.volumes, "volume_name", "volume")
@@ -246,7 +255,9 @@ async def sync(call: Call) -> Response:
     The body is a compressed tar archive with ``index.json``, which describes the folder, and the contents of the
     edited files, named by their SHA-256. `hivemind stack deploy` sends it.
     """
-    volume, dry_run = call.require_row(call.state.volumes, "volume_name", "volume"), call.query.boolean("dry_run")
+    if not (dry_run := call.query.boolean("dry_run")):
+        await confirm_writer(call, call.path["volume_name"])
+    volume = call.require_row(call.state.volumes, "volume_name", "volume")
     if volume.snapshot:
         raise Conflict(f"volume {volume.name!r} is a snapshot, whose files do not change")
     if volume.type == "folder":

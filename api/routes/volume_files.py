@@ -13,7 +13,7 @@ from api.http.parameter import Parameter
 from api.http.responses import Response, Stream
 from api.resources.route import Route
 from api.resources.subject import Subject
-from api.routes.volume_data import find_local, require_node_id
+from api.routes.volume_data import confirm_writer, find_local, require_node_id
 from consensus.encoding.timestamp import format_utc
 from consensus.model.volume import Volume
 from consensus.rights.access import Access
@@ -93,6 +93,7 @@ async def download_volume_file(call: Call) -> Stream:
 
 async def upload_volume_file(call: Call) -> Response:
     """Create or replace a file in a volume, which may be in use. The body is the file's contents."""
+    await confirm_writer(call, call.path["volume_name"])
     volume, path = find_local(call), _read_path(call)
     if volume.snapshot:
         raise Conflict(f"volume {volume.name!r} is a snapshot, whose files do not change")

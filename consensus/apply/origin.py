@@ -6,7 +6,7 @@ so its key can be used again.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from consensus.apply import apply_command, apply_resolved, batch, clone, naming, ownership, restore, stack_deploy
 from consensus.apply.draft import Draft
@@ -23,6 +23,8 @@ from consensus.queries.namespaces import check_reach
 from consensus.steps import Steps
 from consensus.store.persistent_map import Map
 from consensus.store.state import State
+
+OVERTAKEN = conflict("a concurrent request has changed the same object")
 
 
 def apply_entry(draft: Draft, entry: Entry) -> Steps[tuple[Draft, AnyOutcome]]:
@@ -43,6 +45,9 @@ def apply_entry(draft: Draft, entry: Entry) -> Steps[tuple[Draft, AnyOutcome]]:
     if remembered is not None:
         return draft, remembered
     broken = _revoked(draft.state, origin) or check_guard(draft.state, origin.guard)
+    if broken is None and not holds(draft.state, origin.premises):
+        # No audit note: the request is decided again, and that attempt leaves one.
+        return draft, OVERTAKEN
     if broken is None and isinstance(entry.command, Batch):
         apply_part = _each_within(origin.reach) if origin.reach else apply_command
         outcome = yield from batch.apply_in_steps(draft, entry.command, apply_part)
@@ -139,6 +144,16 @@ def check_guard(state: State, guard: Guard | None) -> Refusal | None:
     if guard.digest != "*" and digest_row(row) != guard.digest:  # type: ignore[arg-type]
         return Refusal(code=RefusalCode.CHANGED, message=f"{guard.key!r} has changed since; get it again")
     return None
+
+
+def make_premise(state: State, table: str, key: str) -> Guard:
+    """Return the condition that a row is as in `state`, or is still missing."""
+    row = getattr(state, table).get(key)
+    return Guard(table, key, "" if row is None else digest_row(row))
+
+
+def holds(state: State, premises: Iterable[Guard]) -> bool:
+    return all(make_premise(state, each.table, each.key) == each for each in premises)
 
 
 def _note(draft: Draft, origin: Origin, outcome: AnyOutcome) -> AuditNote:

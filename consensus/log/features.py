@@ -445,6 +445,8 @@ ANNOUNCED_SERVERS = 7
 """A node ends a WAL stream's confirmation before it starts another server, so placing one need not."""
 SYNC_INTERVALS = 7
 VERIFIED_POOLS = 7
+PREMISES = 8
+"""An entry names the rows from which its command was derived, and is refused if one has changed."""
 COMMANDS_SINCE: Mapping[type[Struct], int] = {
     CreateBackupSchedule: 2,
     UpdateBackupSchedule: 2,
@@ -852,6 +854,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (BackupSpec, "incremental"): INCREMENTAL_BACKUPS,
     (DeleteUser, "heir"): OWNERS,
     (Origin, "objects"): OWNERS,
+    (Origin, "premises"): PREMISES,
     (Once, "context"): STORED_RESPONSES,
     (AuditNote, "objects"): OWNERS,
     (Tenant, "payer"): OWNERS,

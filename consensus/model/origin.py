@@ -51,6 +51,8 @@ class Origin(Struct, frozen=True, kw_only=True, omit_defaults=True):
         login: with `session_id` and `objects`, for the audit log; see `AuditNote`.
         run_id: the run of a pipeline that sent the request for the user, or "". The command is refused unless its
             attempt `run_attempt` still goes on, so an older run never overwrites a newer one.
+        premises: the rows from which the command was derived, with the digest "" for a missing one. The command is
+            refused if one has changed.
     """
 
     user_id: str
@@ -68,6 +70,7 @@ class Origin(Struct, frozen=True, kw_only=True, omit_defaults=True):
     run_id: str = ""
     run_attempt: int = 0
     objects: tuple[str, ...] = ()
+    premises: tuple[Guard, ...] = ()
 
 
 class OnceRecord(Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -21,6 +21,7 @@ from consensus.log.features import compute_level
 from consensus.model.origin import Origin
 from consensus.outcomes import AnyOutcome, Refusal, invalid, refuse_level
 from consensus.replica.state_machine import StateMachine
+from consensus.store.state import State
 
 log = structlog.get_logger()
 
@@ -33,10 +34,14 @@ class Committed(Struct, frozen=True):
 
     A Refusal is in the log too, except for a command that needs a higher feature level or could not be decoded: that
     is not proposed at all.
+
+    `state` is the state right after the entry. Only the commands of users get it, because a long-lived task would keep
+    it in memory.
     """
 
     index: int
     outcome: AnyOutcome
+    state: State | None = None
 
 
 class Proposer(Protocol):
@@ -85,7 +90,8 @@ def _encode(entry: Entry) -> list[bytes] | Refusal:
 
 
 class _Waiter:
-    def __init__(self) -> None:
+    def __init__(self, *, wants_state: bool) -> None:
+        self.wants_state = wants_state
         self.answered: trio.Event | None = None
         """Made only for a wait. At the leader, the answer is there when the attempt ends."""
         self.answer: Committed | None = None
@@ -117,7 +123,7 @@ class ClusterProposer:
             return
         waiter = self._waiters.get(command_id.number)
         if waiter is not None and waiter.answer is None:
-            waiter.answer = Committed(index, outcome)
+            waiter.answer = Committed(index, outcome, self._fsm.state if waiter.wants_state else None)
             if waiter.answered is not None:
                 waiter.answered.set()
 
@@ -133,7 +139,7 @@ class ClusterProposer:
             await self._slots.acquire()
         self._last_number += 1
         number = self._last_number
-        waiter = self._waiters[number] = _Waiter()
+        waiter = self._waiters[number] = _Waiter(wants_state=origin is not None)
         try:
             entry = Entry(
                 id=CommandId(self._session, number),
@@ -202,4 +208,4 @@ class LocalProposer:
         outcome: Any = None
         for piece in pieces:
             outcome = self._fsm.apply(self._fsm.index + 1, piece)
-        return Committed(self._fsm.index, outcome)
+        return Committed(self._fsm.index, outcome, None if origin is None else self._fsm.state)

@@ -130,8 +130,8 @@ async def test_changes_at_the_same_time_do_not_undo_each_other(admin: Any, world
         return await propose(command, **options)
 
     monkeypatch.setattr(world.proposer, "propose", overtake)
-    assert (await admin.send("PATCH", "/volumes/data", {"max_loss": 5}))[0] == 412
-    assert await read_policy(admin, "data") == (3, False, 60, "auto")
+    assert (await admin.send("PATCH", "/volumes/data", {"max_loss": 5}))[0] == 200
+    assert await read_policy(admin, "data") == (3, False, 5, "auto")
 
 
 async def test_a_policy_is_part_of_an_atomic_batch(admin: Any, world: Any) -> None:

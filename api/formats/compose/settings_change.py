@@ -53,7 +53,7 @@ from consensus.model.mounts import DataMount
 from consensus.model.namespace import in_command
 from consensus.model.secret_references import SHORTEST
 from consensus.model.stack_deploy import DeploySource, StackDeployStatus
-from consensus.model.stack_settings import ServiceSettings, StackSettings
+from consensus.model.stack_settings import SETTINGS_SECRET, ServiceSettings, StackSettings
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import refuse_level
 from consensus.queries import data_uses
@@ -105,6 +105,7 @@ def describe_running(state: State, stack: str) -> Wanted:
 async def _change_once(call: Call, stack: str, body: StackSettingsChange) -> Deployed:
     state = call.state
     _refuse_unfinished_deploy(state, stack)
+    call.depend_on_name("secrets", stack, SETTINGS_SECRET)
     applied, present = load_deployed(call, stack), load_settings(call, stack)
     rely_on_settings(call, stack, applied)
     running = await trio.to_thread.run_sync(describe_running, state, stack)

@@ -1,0 +1,66 @@
+"""Ties a write to the state on which its handler decided, and its response to the state that it left.
+
+Other writes can commit between a handler's read and its commit. Most commands are unaffected, because the state machine
+evaluates them. A handler that derives its command from a row declares that row as a premise (`Call.depend_on`). If a
+premise has changed, the command has no effect, and `handling.decide` decides the request again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from api.http.errors import Overtaken
+from consensus.apply.origin import OVERTAKEN, holds, make_premise
+from consensus.log.features import PREMISES
+from consensus.model.origin import Guard, Origin
+from consensus.outcomes import Refusal
+from consensus.replica.proposer import Committed
+from consensus.store.state import State
+
+
+class Decision(Struct):
+    """One run of a handler that commits at most once. The operations of an atomic batch share it.
+
+    Attributes:
+        premises: by table and key.
+        batch_base: the state from which the operations of an atomic batch are being prepared.
+        after: the state right after the commit.
+    """
+
+    premises: dict[tuple[str, str], Guard] = {}
+    batch_base: State | None = None
+    after: State | None = None
+
+    @contextmanager
+    def preparing_batch(self, base: State) -> Iterator[None]:
+        self.batch_base = base
+        try:
+            yield
+        finally:
+            self.batch_base = None
+
+    def add_premise(self, state: State, table: str, key: str) -> None:
+        """Record the row as it is in `state`, unless the handler has read it before."""
+        if (table, key) not in self.premises:
+            self.premises[table, key] = make_premise(state, table, key)
+
+    def bind(self, origin: Origin, feature_level: int) -> Origin:
+        """Return `origin` with the premises. Before level 8, an entry has room for only one existing row."""
+        if not self.premises:
+            return origin
+        if feature_level >= PREMISES:
+            return replace(origin, premises=tuple(self.premises.values()))
+        first = next((each for each in self.premises.values() if each.digest), None)
+        return replace(origin, guard=origin.guard or first)
+
+    def conclude(self, committed: Committed) -> None:
+        """Record the result of the proposal. Raises Overtaken if it was refused after a premise had changed."""
+        premises = self.premises.values()
+        if not isinstance(committed.outcome, Refusal):
+            self.after, self.premises = committed.state, {}
+        elif committed.outcome == OVERTAKEN or (committed.state is not None and not holds(committed.state, premises)):
+            raise Overtaken(OVERTAKEN.message)

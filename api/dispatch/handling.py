@@ -1,0 +1,51 @@
+"""Runs a request's handler, and runs it again if a concurrent write has overtaken it (see decision.py)."""
+
+from __future__ import annotations
+
+import random
+from contextlib import nullcontext
+
+import trio
+
+from api import repeatable
+from api.dispatch.call import Call
+from api.dispatch.decision import Decision
+from api.http.errors import Overtaken, Unavailable
+from api.http.responses import Raw, Response, Stream
+from api.resources.effects import commits_once
+from consensus.model.expansion import limit_request
+
+FIRST_BACKOFF_S = 0.01
+MAX_BACKOFF_S = 0.25
+
+
+async def decide(call: Call) -> Response | Raw | Stream:
+    """Return the handler's result. Raises its errors, and Unavailable if other writes keep overtaking it."""
+    # An atomic batch is decided again as a whole.
+    if call.is_batched or not commits_once(call.route):
+        return await call.route.handler(call)
+    result = await _run_once(call)
+    deadline_s, backoff_s = trio.current_time() + call.deps.settings.propose_timeout_s, FIRST_BACKOFF_S
+    while result is None:
+        if trio.current_time() >= deadline_s:
+            raise Unavailable("other requests keep changing the same object; nothing was done, so try again")
+        # Without a random pause, all losers would collide again, and those at the leader would always win.
+        await trio.sleep(random.uniform(0, backoff_s))
+        backoff_s = min(2 * backoff_s, MAX_BACKOFF_S)
+        # A lost response is rebuilt in one run, which must draw the same random values as this one.
+        with repeatable.restart(), nullcontext() if call.route.body is None else limit_request():
+            result = await _run_once(call)
+    return result
+
+
+async def _run_once(call: Call) -> Response | Raw | Stream | None:
+    """Run the handler once. Return None if it was overtaken, and so has changed nothing."""
+    warnings, image_warnings = len(call.warnings), len(call.image_warnings)
+    call.decision = Decision()
+    try:
+        return await call.route.handler(call)
+    except* Overtaken:
+        del call.warnings[warnings:], call.image_warnings[image_warnings:]
+    finally:
+        call.decision = None
+    return None

@@ -1,0 +1,67 @@
+"""A successful write takes effect, and reports its own version, under partitions and contention."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from functools import partial
+from itertools import count
+
+import pytest
+import trio
+
+from tests.support.leaders import catch_up, followers, leader, wait_all_voting
+from tests.support.simulated.cluster import SimulatedCluster
+from tests.support.simulated.faults import Faults
+
+SECRET = "/api/security/secrets/one"
+
+
+def start(simulate: Callable[..., SimulatedCluster]) -> SimulatedCluster:
+    cluster = simulate(nodes=3, seed=1)
+    wait_all_voting(cluster)
+    with cluster.client(1) as client:
+        client.post("/api/security/secrets/create", json={"name": "one", "value": "old"}).raise_for_status()
+        client.post("/api/config-files", json={"name": "one", "content": "old"}).raise_for_status()
+    catch_up(cluster)
+    return cluster
+
+
+@pytest.mark.parametrize("role", ["leader", "follower"])
+def test_a_write_at_an_isolated_node_waits_and_takes_effect(
+    simulate: Callable[..., SimulatedCluster], role: str
+) -> None:
+    """The isolated replica has the requested value, and its link is repaired while the request waits."""
+    cluster = start(simulate)
+    isolated = leader(cluster) if role == "leader" else followers(cluster)[0]
+    others = [node.number for node in cluster.nodes if node is not isolated]
+    with cluster.client(isolated.number, timeout_s=30) as stale, cluster.client(others[0], timeout_s=30) as current:
+        fault = Faults(cluster).isolate(isolated.number)
+        current.put(SECRET, json={"value": "new"}).raise_for_status()
+        time.sleep(2.5)
+
+        async def repair() -> None:
+            await trio.sleep(1.0)
+            await trio.to_thread.run_sync(fault.heal)
+
+        with cluster.loop.repeat([repair], pause_s=1.0):
+            response = stale.put(SECRET, json={"value": "old"}, headers={"Idempotency-Key": "back"})
+        assert response.raise_for_status().json()["data"]["version"] == 3
+        assert current.get(SECRET, params={"consistent": "true"}).json()["data"]["version"] == 3
+
+
+@pytest.mark.parametrize(("path", "field"), [(SECRET, "value"), ("/api/config-files/one", "content")])
+def test_concurrent_updates_get_distinct_versions(
+    simulate: Callable[..., SimulatedCluster], path: str, field: str
+) -> None:
+    cluster, values, responses = start(simulate), count(), []
+
+    async def update(node: int) -> None:
+        async with cluster.async_client(node, timeout_s=30) as client:
+            responses.append(await client.put(path, json={field: str(next(values))}))
+
+    with cluster.loop.repeat([partial(update, 1 + number % 3) for number in range(16)], pause_s=1.0):
+        time.sleep(1.5)
+    assert len(responses) >= 16
+    versions = sorted(each.raise_for_status().json()["data"]["version"] for each in responses)
+    assert versions == list(range(2, len(responses) + 2))
