@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+import sys
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -15,20 +16,27 @@ from tests.lab.commands import in_netns
 from tests.lab.place import fresh_place
 from tests.lab.switch import Switch
 from tests.support.apps import containers, deploy
-from tests.support.cluster import PEER_PORT, Cluster, Node
+from tests.support.cluster import PEER_PORT, PROGRAM, Cluster, Node
 from tests.support.leaders import NOT_YET, followers, leader, status, wait_all_voting
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.needs("root", "nft")
 
+_IMPATIENT = (
+    "import runpy; from hivemind.node import address_change as module; module.POLL_S = module.SETTLE_S = 0.5;"
+    " runpy.run_module('hivemind', run_name='__main__')"
+)
+"""The program with a short wait before it accepts a new address."""
+
 
 class SwitchedCluster(Cluster):
-    def __init__(self, switch: Switch, folder: Path, nodes: int) -> None:
-        self.switch = switch
+    def __init__(self, switch: Switch, folder: Path, nodes: int, daemon: Sequence[str]) -> None:
+        self.switch, self._daemon = switch, daemon
         super().__init__(data_dir=folder, addresses=[switch.address(k + 1) for k in range(nodes)], executed=True)
 
     def make_node(self, number: int, address: str, argv: Sequence[str]) -> Node:
         self.switch.plug(number)
+        argv = [*self._daemon, *argv[len(PROGRAM) :]]
         node = super().make_node(number, address, ["nsenter", f"--net=/run/netns/{self.switch.netns(number)}", *argv])
         node.argv = [word for word in node.argv if word not in ("--bind", "--advertise", address)]
         return node
@@ -43,11 +51,11 @@ class SwitchedCluster(Cluster):
 
 
 @contextmanager
-def open_cluster(folder: Path, nodes: int) -> Iterator[SwitchedCluster]:
+def open_cluster(folder: Path, nodes: int, daemon: Sequence[str] = PROGRAM) -> Iterator[SwitchedCluster]:
     switch = Switch(fresh_place())
     try:
         switch.up()
-        with SwitchedCluster(switch, folder, nodes) as cluster:
+        with SwitchedCluster(switch, folder, nodes, daemon) as cluster:
             yield cluster
     finally:
         switch.down(range(1, nodes + 1))
@@ -55,7 +63,7 @@ def open_cluster(folder: Path, nodes: int) -> Iterator[SwitchedCluster]:
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SwitchedCluster]:
-    with open_cluster(tmp_path_factory.mktemp("network"), 3) as running:
+    with open_cluster(tmp_path_factory.mktemp("network"), 3, (sys.executable, "-c", _IMPATIENT)) as running:
         wait_all_voting(running)
         yield running
 
