@@ -19,7 +19,8 @@ from api.routes.stacks import require_visible_apps
 from consensus.commands import CreateClone, RequestRestoreTests
 from consensus.model.clone import Clone
 from consensus.model.namespace import DEFAULT, Name
-from consensus.queries.stack_backups import explain_suspension, find_expected, get_stack_backup
+from consensus.queries.backup_checks import has_testable_backup
+from consensus.queries.stack_backups import explain_suspension
 from consensus.rights.access import Access
 
 
@@ -108,9 +109,7 @@ async def verify_backups(call: Call) -> Response:
     body = await call.decode_body(BackupVerifyBody) if await call.has_body() else BackupVerifyBody()
     check_point(body.point)
     state = call.state
-    stacks = sorted(set(body.stacks)) or [
-        each for each in list_own_stacks(call) if find_expected(get_stack_backup(state, each))
-    ]
+    stacks = sorted(set(body.stacks)) or [each for each in list_own_stacks(call) if has_testable_backup(state, each)]
     if not stacks:
         raise Conflict(explain_suspension(state) or "no stack has a backup yet: run `hivemind backup run`")
     await call.propose(RequestRestoreTests(tuple(stacks), body.point))

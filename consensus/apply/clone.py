@@ -14,6 +14,7 @@ from consensus.model.alert import AlertKind, Severity
 from consensus.model.backup_policy import StackBackup
 from consensus.model.clone import Clone, RestoreTestResult
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, not_found
+from consensus.queries.backup_checks import has_testable_backup
 from consensus.queries.clones import has_ended, is_in_use, is_occupied
 from consensus.queries.previews import has_objects
 from consensus.queries.stack_backups import explain_suspension, get_stack_backup, is_covered
@@ -58,7 +59,7 @@ def request_tests(draft: Draft, command: RequestRestoreTests) -> AnyOutcome:
     for stack in command.stacks:
         if not is_covered(draft.state, stack):
             return not_found("stack", stack)
-        if command.point is None and get_stack_backup(draft.state, stack).last_good is None:
+        if command.point is None and not has_testable_backup(draft.state, stack):
             return conflict(f"stack {stack!r} has no backup yet: run `hivemind backup run {stack}`")
         _update_tests(draft, stack, is_requested=True, wanted_point=command.point)
     return Done()

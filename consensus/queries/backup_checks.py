@@ -7,6 +7,7 @@ from typing import Literal
 
 from consensus.log.features import RECORDED_CHECKS
 from consensus.model.backup_policy import CheckReport, StackBackup
+from consensus.queries.stack_backups import get_stack_backup
 from consensus.store.state import State
 
 CheckStatus = Literal["passed", "damaged", "unchecked"]
@@ -30,6 +31,12 @@ def get_stack_status(row: StackBackup) -> CheckStatus:
     if row.last_good is not None:
         return get_point_status(row, row.last_good.point)[0]
     return "passed" if row.check.report.points and not row.check.error else "unchecked"
+
+
+def has_testable_backup(state: State, stack: str) -> bool:
+    """Return whether a user can request a restore test. A damaged backup counts, so that the test reports it."""
+    row = get_stack_backup(state, stack)
+    return row.last_good is not None or (row.lost is not None and state.feature_level >= RECORDED_CHECKS)
 
 
 def explain_unchecked(state: State, row: StackBackup) -> str:

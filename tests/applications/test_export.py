@@ -3,6 +3,7 @@
 import json
 import os
 import shutil
+import subprocess
 from functools import partial
 from pathlib import Path
 
@@ -38,9 +39,21 @@ class ReverseProxy(httpx2.HTTPTransport):
         )
 
 
-@pytest.mark.parametrize("kind", [Miniflux, Guestbook])
-def test_an_export_runs_under_docker_compose(kind, tmp_path):
-    location, project, plugins = tmp_path / "backups", tmp_path / "exported", tmp_path / "docker/cli-plugins"
+def restore_with_restic(home, stack):
+    """Create `home / "project"` as the manual describes, and return the output."""
+    (folder,) = home.glob(f"backups/clusters/*/restic/{stack}")
+    variables = {"RESTIC_REPOSITORY": str(folder), "RESTIC_PASSWORD_FILE": "passphrase", "RESTIC_CACHE_DIR": "cache"}
+    restore = f"restic --no-lock restore latest --host {stack} --tag hivemind:project --target ."
+    command = ["sh", "-c", f"{restore} && sh project/restore.sh"]
+    return subprocess.check_output(command, cwd=home, env=os.environ | variables, text=True)
+
+
+@pytest.mark.parametrize(
+    ("kind", "tool"),
+    [(Miniflux, "export"), (Guestbook, "export"), pytest.param(Miniflux, "restic", marks=pytest.mark.needs("restic"))],
+)
+def test_an_export_runs_under_docker_compose(kind, tool, tmp_path):
+    location, project, plugins = tmp_path / "backups", tmp_path / "project", tmp_path / "docker/cli-plugins"
     location.mkdir()
     plugins.mkdir(parents=True)
     (plugins / "docker-compose").symlink_to(COMPOSE)
@@ -59,7 +72,12 @@ def test_an_export_runs_under_docker_compose(kind, tmp_path):
         shutil.rmtree(tmp_path / kind.name)
 
         platform.run("backup", "export", *kept, "--verify")
-        output = platform.run("backup", "export", *kept, kind.name, "--to", str(project))
+        if tool == "restic":
+            output = restore_with_restic(tmp_path, kind.name)
+            start = f"cd {project} && {output.partition('in its directory: ')[2]}"
+        else:
+            output = platform.run("backup", "export", *kept, kind.name, "--to", str(project))
+            start = output.partition("To start it: ")[2]
         print((project / "compose.yaml").read_text())
         assert f"{kind.name}.example.com/ is at http://127.0.0.1:8080" in output
         assert (project / "dumps/database.sql").exists() == (project / "images").exists() == (kind is Guestbook)
@@ -70,7 +88,7 @@ def test_an_export_runs_under_docker_compose(kind, tmp_path):
         with platform.trust_registry():
             host.start_host()
             host.start_engine()
-            print(run("sh", "-c", output.partition("To start it: ")[2]))
+            print(run("sh", "-c", start))
         application.visitor._transport = ReverseProxy(host.address)
         application.wait_until_served()
         run("curl", "--fail", "--noproxy", "*", "--header", f"Host: {kind.name}.example.com", "http://127.0.0.1:8080/")

@@ -84,7 +84,7 @@ async def test_restic_returns_the_export_of_the_newest_complete_point_even_after
     incomplete, _ = await back_up(repository, 120, complete=False)
     await StackPoint(repository, point).extract(Path("export"))
 
-    assert run("restic", "forget", "--keep-daily", "7", "--prune").returncode == 0
+    assert run("restic", "forget", "--keep-daily", "1", "--prune").returncode == 0
     tags = {each["id"]: each["tags"] for each in json.loads(run_restic(FOLDER, "snapshots", "--json"))}
     assert tags.keys() == {*point.snapshots, *incomplete.snapshots}
     assert {name for name in tags if "hivemind:incomplete" in tags[name]} == incomplete.snapshots.keys()
