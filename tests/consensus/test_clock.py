@@ -132,6 +132,7 @@ OWN_CLOCK = {
     **dict.fromkeys(("runtime/volumes/sizes.py", "runtime/volumes/tree_copy.py"), "compares with the times of files"),
     "runtime/volumes/backups/increments.py": "compares with the times of files",
     **dict.fromkeys(("runtime/backups/repository/files.py", "runtime/backups/capture/session.py"), "likewise"),
+    "runtime/backups/capture/scan.py": "likewise",
     "runtime/backups/repository/restic/backup.py": "likewise",
     "runtime/volumes/pool/volumes.py": "stamps a file, as the engine does",
     "runtime/volumes/mirrors/stamps.py": "takes the larger of two clocks' ages",
