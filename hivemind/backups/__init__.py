@@ -5,7 +5,6 @@ checker.py      keeps the recorded checks of recovery points current between bac
 run.py          one backup: waits for deploys, has the volumes captured, writes the manifest, prunes
 consistency.py  captures a stack's volumes by the best method that works
 images.py       has nodes store a stack's registry images
-project.py      stores a stack's compose project for restic
 presets.py      which volumes can be backed up as a dump
 verify_driver.py  starts due restore tests, and deletes their clones
 verify_run.py   one restore test; verify_plan.py: how much of a stack it can run

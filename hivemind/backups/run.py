@@ -33,7 +33,6 @@ from consensus.store.tables import list_keys
 from hivemind.backups.consistency import StackCapture
 from hivemind.backups.images import StackImages
 from hivemind.backups.presets import find_dump
-from hivemind.backups.project import add_project
 from hivemind.backups.retention import list_protected, warn_of_drop
 from runtime.backups.capture.services import CHECK_PATH
 from runtime.backups.opening import Repositories
@@ -51,13 +50,14 @@ _MAX_GAPS = 1000
 
 
 class RunDeps(Struct, frozen=True, kw_only=True):
-    """`collect` blocks, and raises SecretUnavailable. `store_images` raises StoreError."""
+    """`collect` blocks, and raises SecretUnavailable. `store_images` and `add_project` raise StoreError."""
 
     fsm: StateMachine
     nodes: Nodes
     repositories: Repositories
     collect: Callable[[State, str], StackContents]
     store_images: Callable[[Repository, Iterable[ImageVersion]], Awaitable[None]]
+    add_project: Callable[[Repository, RecoveryPoint, bytes], Awaitable[tuple[RecoveryPoint, str]]]
 
 
 class StackRun:
@@ -172,7 +172,7 @@ class StackRun:
         point = replace(point, volumes=volumes, images=images, tenant=contents.tenant, complete=not flaws)
         encoded, project_warning = await trio.to_thread.run_sync(encode_contents, contents), ""
         if repository.writes_restic and fsm.state.feature_level >= PROJECT_SNAPSHOTS:
-            point, project_warning = await add_project(repository, point, encoded)
+            point, project_warning = await self._deps.add_project(repository, point, encoded)
         point = await repository.write_point(point, encoded)
         self._is_stored = True
         warnings = [*(text for each in volumes for text in (each.warning, each.data.warning)), await self.prune()]

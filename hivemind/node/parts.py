@@ -52,6 +52,7 @@ from hivemind.orchestrator.volumes.growth import ReplicaGrowth
 from hivemind.orchestrator.volumes.keeper import VolumeKeeper
 from hivemind.reboots.keeper import RebootKeeper
 from hivemind.reboots.machine import Machine
+from hivemind.recovery.project_snapshot import add_project
 from hivemind.stack_drivers.deploys import DeployDriver
 from hivemind.stack_drivers.restores import RestoreDriver
 from hivemind.upgrade.upgrader import Upgrader
@@ -176,6 +177,7 @@ class Parts:
             repositories=self.containers.repositories,
             collect=partial(collect_contents, deps),
             store_images=lambda repository, versions: store_images(repository, self.images.content, versions),
+            add_project=add_project,
         )
         self._recovery = RecoveryParts(core, self.containers.repositories.open, self.images.content, keys.member_keys)
         self._backup_driver = BackupDriver(backup_deps, core.leader_proposer, LeaderRaft(core.raft))

@@ -10,6 +10,7 @@ lacks.py      lists what is missing after a restore or a recovery, and the comma
 The whole cluster in a backup repository:
 
 portable_settings.py  the daemon settings in a saved state
+project_snapshot.py  stores the compose project of a recovery point for restic
 state_backups.py      uploads states and images; declared.py, pure: which changes need an upload
 cluster_plan.py       chooses the state and the recovery points; first_state.py, pure: turns them into restores
 pruning.py            prunes a repository from outside its cluster

@@ -18,9 +18,9 @@ import pytest
 
 from consensus.model.recovery_point import PointRetention, RecoveryPoint, VolumeEntry, make_point_id
 from consensus.model.stack_contents import StackContents, encode_contents
-from hivemind.backups.project import add_project
 from hivemind.recovery.export.point import ExportError
 from hivemind.recovery.export.stacks import StackPoint
+from hivemind.recovery.project_snapshot import add_project
 from runtime.backups.repository import image_blobs, last_check
 from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.image_blobs import BlobFolder, ImageBlobs

@@ -11,9 +11,9 @@ import pytest
 
 from consensus.model.recovery_point import RecoveryPoint, VolumeEntry, make_point_id
 from consensus.model.stack_contents import StackContents, encode_contents
-from hivemind.backups.project import add_project
 from hivemind.recovery.export.point import ExportError
 from hivemind.recovery.export.stacks import StackPoint
+from hivemind.recovery.project_snapshot import add_project
 from runtime.backups.repository.restic import store
 from runtime.volumes import sealing
 from tests.hivemind.recovery.test_stack_export import SHOP, WEB
