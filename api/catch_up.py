@@ -24,6 +24,8 @@ REST_S = 5.0
 """After a timeout, reads do not wait for this long, so that a node which cannot catch up still answers them at once."""
 PAUSE_S = 0.05
 """Between two checks before a refusal, so that requests for what does not exist cannot keep the leader busy."""
+RECENT_S = 0.1
+"""How long a confirmation makes it likely that the next one succeeds. Correctness does not depend on it."""
 RETRY_PAUSE_S = 0.05
 """Between two attempts to confirm a write with the same leader."""
 
@@ -76,7 +78,7 @@ class CatchUp:
         self._settings = deps.settings
         self._unconfirmed = _SharedCall(lambda: deps.cluster.catch_up())
         self._confirmed = _SharedCall(lambda: deps.cluster.catch_up(confirmed=True))
-        self._next_check_s = self._rests_until_s = self._failed_at_s = -math.inf
+        self._next_check_s = self._rests_until_s = self._failed_at_s = self._confirmed_at_s = -math.inf
 
     @property
     def is_stale(self) -> bool:
@@ -87,6 +89,17 @@ class CatchUp:
         age_s = trio.current_time() - self._failed_at_s
         return age_s <= REST_S and (cluster.is_behind or (cluster.last_leader_contact_s or 0.0) > age_s)
 
+    @property
+    def was_just_confirmed(self) -> bool:
+        return trio.current_time() - self._confirmed_at_s < RECENT_S
+
+    def note_confirmation(self) -> None:
+        self._confirmed_at_s = trio.current_time()
+
+    async def try_confirm(self) -> bool:
+        """Make one attempt of `prepare_write`, and return whether it has succeeded."""
+        return await self._ask_leader(self._confirmed, TIMEOUT_S) is None
+
     async def prepare_read(self) -> None:
         """Wait for the entries that this node has received and not yet applied."""
         if self._cluster.is_behind and trio.current_time() >= self._rests_until_s:
@@ -94,7 +107,7 @@ class CatchUp:
 
     async def prepare_leaderless(self) -> None:
         """Wait for the leader's commits if it responds, before a request that also works without a leader."""
-        if self._may_lag():
+        if self.may_lag:
             await self._ask_leader(self._unconfirmed, TIMEOUT_S)
 
     async def prepare_write(self, is_exempt: Callable[[], Awaitable[bool]] | None = None) -> None:
@@ -120,7 +133,7 @@ class CatchUp:
 
     async def find_newer(self, state: State) -> State | None:
         """Catch up before a request is refused by `state`. Return the newer State, or None if there is none."""
-        if self._may_lag():
+        if self.may_lag:
             now_s = trio.current_time()
             if now_s >= self._next_check_s:
                 self._next_check_s = max(now_s, self._next_check_s + PAUSE_S)
@@ -128,13 +141,17 @@ class CatchUp:
             await self._ask_leader(self._unconfirmed, TIMEOUT_S)
         return None if self._replica.state is state else self._replica.state
 
-    def _may_lag(self) -> bool:
+    @property
+    def may_lag(self) -> bool:
+        """False only if this node believes that it leads, and has applied all its commits."""
         return self._cluster.leader_id != self._cluster.node_id or self._cluster.is_behind
 
     async def _ask_leader(self, call: _SharedCall, timeout_s: float) -> Unavailable | None:
         with trio.move_on_after(timeout_s):
             failure = await call.join()
             self._failed_at_s = -math.inf if failure is None else trio.current_time()
+            if failure is None and call is self._confirmed:
+                self.note_confirmation()
             return failure
         self._failed_at_s = trio.current_time()
         self._rests_until_s = self._failed_at_s + REST_S

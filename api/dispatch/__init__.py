@@ -11,6 +11,7 @@ handling.py        runs a handler, again if a concurrent write has overtaken it
 idempotency.py     replays the first successful response for a retry with the same Idempotency-Key
 leaderless.py      the requests that work without a leader
 noun_routes.py     the generic list and get routes of a resource type
+own_term.py        lets the leader confirm a write by its own commit
 repositories.py    the backup repository, for handlers
 plain_noun.py      resource types whose rows are created, replaced and deleted as a whole
 request_context.py  what is stored about an idempotent request, and who may replay its response

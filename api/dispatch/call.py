@@ -29,6 +29,7 @@ from api.dispatch.attempt import Attempt
 from api.dispatch.audit_objects import name_objects
 from api.dispatch.background import Background
 from api.dispatch.decision import Decision
+from api.dispatch.own_term import OwnTerm
 from api.dispatch.response_store import ResponseStore
 from api.events.frames import Frames
 from api.http import body as bodies
@@ -139,6 +140,7 @@ class Call:
         warnings: those of admission. They are added to the answer, and the operations of a batch share them.
         attempt: set while the request runs as a `KeyedWrite`.
         decision: set while `handling.decide` runs a handler that commits at most once.
+        own_term: set if the leader has begun the request before confirming its state.
         depth: in how many batches this operation is.
         is_recovery: whether the request only brings back what the cluster has run, after a failure. Its specs may
             then keep their unresolved secret references.
@@ -189,6 +191,7 @@ class Call:
         self.depth = 0
         self.attempt: Attempt | None = None
         self.decision: Decision | None = None
+        self.own_term: OwnTerm | None = None
         self._fingerprint = ""
         self.is_recovery = False
         self.writes_record = False
@@ -318,6 +321,11 @@ class Call:
             raise translate_refusal(outcome)
         return outcome
 
+    async def confirm(self) -> None:
+        """Confirm the state before a `replicated` route has any effect other than `propose`. Raises Unavailable."""
+        if self.own_term is not None:
+            await self.own_term.confirm()
+
     def depend_on(self, table: str, key: str) -> None:
         """Declare that the command is derived from this row, or from its absence. Call it where the row is read.
 
@@ -446,7 +454,10 @@ class Call:
         timeout_s = self.deps.settings.propose_timeout_s
         if self.decision is not None:
             origin = self.decision.bind(origin, self.state.feature_level)
-        committed = await self.deps.proposer.propose(command, timeout_s=timeout_s, origin=origin)
+        if self.own_term is not None:
+            committed = await self.own_term.propose(command, origin)
+        else:
+            committed = await self.deps.proposer.propose(command, timeout_s=timeout_s, origin=origin)
         if self.decision is not None:
             self.decision.conclude(committed)
         return committed.outcome

@@ -21,6 +21,7 @@ from api.dispatch.call import Call, Services
 from api.dispatch.handling import decide
 from api.dispatch.idempotency import REPLAYED, KeyedWrite, is_keyed
 from api.dispatch.leaderless import LEADERLESS_ROUTES, is_exempt
+from api.dispatch.own_term import OwnTerm
 from api.http import compression, versions
 from api.http.byte_body import ByteBody
 from api.http.errors import Conflict, InvalidRequest, NotFound, PermissionDenied
@@ -97,6 +98,14 @@ class Dispatcher(Struct, frozen=True):
         `free`: whether the request counts for no rate limit of its user.
         """
         if not route.reads:
+            if (term := OwnTerm.begin(self.services.deps, self.services.catch_up, route)) is not None:
+                try:
+                    with self._explain_quorum_loss():
+                        return await self._dispatch_once(request, caller, route, path, free=free, own_term=term)
+                except Exception:
+                    # Any error may be due to stale state. Then the request starts again below.
+                    if await term.stands():
+                        raise
             await self._prepare_write(request, route, caller.address)
         elif not route.probe:
             await self.services.catch_up.prepare_read()
@@ -136,7 +145,14 @@ class Dispatcher(Struct, frozen=True):
             raise
 
     async def _dispatch_once(
-        self, request: Request, caller: Caller, route: Route[Call], path: Mapping[str, str], *, free: bool
+        self,
+        request: Request,
+        caller: Caller,
+        route: Route[Call],
+        path: Mapping[str, str],
+        *,
+        free: bool,
+        own_term: OwnTerm | None = None,
     ) -> Reply:
         address = caller.address
         versions.check(request.headers.get("accept"))
@@ -183,6 +199,7 @@ class Dispatcher(Struct, frozen=True):
             is_head=request.method == "HEAD",
             pieces=pieces,
         )
+        call.own_term = own_term
         if has_key and names is not None:
             write = make_keyed_write(call, names, partial(self._run_write, call))
             reply = await render(await write.respond(), call)

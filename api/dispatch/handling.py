@@ -35,6 +35,7 @@ async def decide(call: Call) -> Response | Raw | Stream:
         # A lost response is rebuilt in one run, which must draw the same random values as this one.
         with repeatable.restart(), nullcontext() if call.route.body is None else limit_request():
             result = await _run_once(call)
+    await call.confirm()
     return result
 
 

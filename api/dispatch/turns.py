@@ -30,6 +30,7 @@ async def taking_volume(
     Without `replaces`, the data goes to a new volume, so the request only keeps its node from leaving.
     An atomic batch cannot wait, so the state machine refuses its command if there is a conflict.
     """
+    await call.confirm()
     if call.is_batched or call.is_rebuilt or volume not in call.state.volumes:
         yield
         return

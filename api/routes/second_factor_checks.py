@@ -80,5 +80,6 @@ def raise_refusal(call: Call, user_id: str, outcome: AnyOutcome) -> None:
 
 async def _propose(call: Call, user_id: str, command: AnyCommand) -> None:
     """Propose without the request's origin: a login has no identity yet, and no Idempotency-Key may hide a guess."""
+    await call.confirm()
     committed = await call.deps.proposer.propose(command, timeout_s=call.deps.settings.propose_timeout_s)
     raise_refusal(call, user_id, committed.outcome)

@@ -44,10 +44,10 @@ def apply_entry(draft: Draft, entry: Entry) -> Steps[tuple[Draft, AnyOutcome]]:
     remembered = _remembered(draft, origin)
     if remembered is not None:
         return draft, remembered
-    broken = _revoked(draft.state, origin) or check_guard(draft.state, origin.guard)
-    if broken is None and not holds(draft.state, origin.premises):
+    if not holds(draft.state, origin.premises):
         # No audit note: the request is decided again, and that attempt leaves one.
         return draft, OVERTAKEN
+    broken = _revoked(draft.state, origin) or check_guard(draft.state, origin.guard)
     if broken is None and isinstance(entry.command, Batch):
         apply_part = _each_within(origin.reach) if origin.reach else apply_command
         outcome = yield from batch.apply_in_steps(draft, entry.command, apply_part)

@@ -12,13 +12,15 @@ from typing import Any, Protocol
 import structlog
 import trio
 from msgspec import Struct
+from msgspec.structs import replace
 
 from consensus import clock
-from consensus.commands import AnyCommand
+from consensus.apply.origin import OVERTAKEN
+from consensus.commands import AnyCommand, Batch
 from consensus.log.entry import CommandId, Entry, encode_checked
 from consensus.log.errors import OutcomeUnknown, StorageFull, Unavailable
-from consensus.log.features import compute_level
-from consensus.model.origin import Origin
+from consensus.log.features import PREMISES, compute_level
+from consensus.model.origin import Guard, Origin
 from consensus.outcomes import AnyOutcome, Refusal, invalid, refuse_level
 from consensus.replica.state_machine import StateMachine
 from consensus.store.state import State
@@ -27,6 +29,8 @@ log = structlog.get_logger()
 
 MAX_OUTSTANDING = 1024
 RETRY_PAUSE_S = 0.05
+_VOID = Origin(user_id="", address="", action="", premises=(Guard("apps", "", "void"),))
+"""Its premise never holds, so its entry changes nothing and gets `OVERTAKEN`."""
 
 
 class Committed(Struct, frozen=True):
@@ -58,10 +62,19 @@ class Proposer(Protocol):
 
 
 class UserProposer(Protocol):
-    """As Proposer, for the commands of users. `origin` names the user and the request."""
+    """As Proposer, for the commands of users. `origin` names the user and the request.
+
+    With `still_leads`, the command is only appended to this node's own log, and only if that function returns True. If
+    that entry does not commit, the outcome is `OVERTAKEN`. This needs feature level 8.
+    """
 
     async def propose(
-        self, command: AnyCommand, *, timeout_s: float = 10.0, origin: Origin | None = None
+        self,
+        command: AnyCommand,
+        *,
+        timeout_s: float = 10.0,
+        origin: Origin | None = None,
+        still_leads: Callable[[], bool] | None = None,
     ) -> Committed: ...
 
 
@@ -103,13 +116,23 @@ class ClusterProposer:
     Args:
         fsm: this node's replica, from which the answers come.
         submit: makes one attempt, at the current leader.
+        submit_here: as `submit`, but never forwards. It must queue the entry without yielding.
         session: an id that is unique to each run of the daemon.
         leader_wait_s: how long to wait for a leader before raising Unavailable.
     """
 
-    def __init__(self, fsm: StateMachine, submit: Submit, *, session: str, leader_wait_s: float = 5.0) -> None:
+    def __init__(
+        self,
+        fsm: StateMachine,
+        submit: Submit,
+        *,
+        session: str,
+        leader_wait_s: float = 5.0,
+        submit_here: Submit | None = None,
+    ) -> None:
         self._fsm = fsm
         self._submit = submit
+        self._submit_here = submit_here
         self._session = session
         self._leader_wait_s = leader_wait_s
         self._last_number = 0
@@ -127,7 +150,14 @@ class ClusterProposer:
             if waiter.answered is not None:
                 waiter.answered.set()
 
-    async def propose(self, command: AnyCommand, *, timeout_s: float = 10.0, origin: Origin | None = None) -> Committed:
+    async def propose(
+        self,
+        command: AnyCommand,
+        *,
+        timeout_s: float = 10.0,
+        origin: Origin | None = None,
+        still_leads: Callable[[], bool] | None = None,
+    ) -> Committed:
         level, agreed = compute_level(command, origin), self._fsm.state.feature_level
         if level > agreed:
             return Committed(self._fsm.index, refuse_level(agreed, level))
@@ -153,15 +183,38 @@ class ClusterProposer:
             if isinstance(pieces, Refusal):
                 await trio.lowlevel.checkpoint()
                 return Committed(self._fsm.index, pieces)
+            if still_leads is not None:
+                return await self._try_as_leader(waiter, entry, pieces, timeout_s, still_leads)
             return await self._try_until_answered(waiter, pieces, timeout_s)
         finally:
             del self._waiters[number]
             self._slots.release()
 
-    async def _try_until_answered(self, waiter: _Waiter, pieces: list[bytes], timeout_s: float) -> Committed:
+    async def _try_as_leader(
+        self, waiter: _Waiter, entry: Entry, pieces: list[bytes], timeout_s: float, still_leads: Callable[[], bool]
+    ) -> Committed:
+        # The term could change between two pieces.
+        if self._submit_here is None or len(pieces) > 1 or not still_leads():
+            return Committed(self._fsm.index, OVERTAKEN)
         start_s = trio.current_time()
+        try:
+            await self._submit_here(pieces, timeout_s)
+        except NotAccepted as error:
+            if waiter.answer is None and not error.ambiguous:
+                return Committed(self._fsm.index, OVERTAKEN)
+        if waiter.answer is not None:
+            return waiter.answer
+        # The next leader gets a void entry with the same id. The first of the two in the log decides the outcome.
+        void = replace(entry, command=Batch(commands=[]), origin=_VOID, level=PREMISES)
+        return await self._try_until_answered(waiter, encode_checked(void), timeout_s, sent_at_s=start_s)
+
+    async def _try_until_answered(
+        self, waiter: _Waiter, pieces: list[bytes], timeout_s: float, *, sent_at_s: float | None = None
+    ) -> Committed:
+        """Submit until there is an outcome. `sent_at_s`: when an attempt with an unknown outcome began, if any."""
+        start_s = trio.current_time() if sent_at_s is None else sent_at_s
         deadline_s = start_s + timeout_s
-        ambiguous, problem, storage_full = False, "no answer", False
+        ambiguous, problem, storage_full = sent_at_s is not None, "no answer", False
         while waiter.answer is None and (now_s := trio.current_time()) < deadline_s:
             if not ambiguous and now_s - start_s > self._leader_wait_s:
                 break
@@ -198,8 +251,17 @@ class LocalProposer:
         self._session = session
         self._number = 0
 
-    async def propose(self, command: AnyCommand, *, timeout_s: float = 10.0, origin: Origin | None = None) -> Committed:
+    async def propose(
+        self,
+        command: AnyCommand,
+        *,
+        timeout_s: float = 10.0,
+        origin: Origin | None = None,
+        still_leads: Callable[[], bool] | None = None,
+    ) -> Committed:
         await trio.lowlevel.checkpoint()
+        if still_leads is not None and not still_leads():
+            return Committed(self._fsm.index, OVERTAKEN)
         self._number += 1
         entry = Entry(id=CommandId(self._session, self._number), time_s=self._now_s(), command=command, origin=origin)
         pieces = _encode(entry)

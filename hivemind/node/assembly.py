@@ -86,7 +86,13 @@ def make_core(
         nodes=Nodes(identity.node_id, channel, lambda: fsm.index),
         raft=raft,
         leader_calls=leader_calls,
-        proposer=ClusterProposer(fsm, to_leader.submit, session=session, leader_wait_s=config.leader_wait_s),
+        proposer=ClusterProposer(
+            fsm,
+            to_leader.submit,
+            session=session,
+            leader_wait_s=config.leader_wait_s,
+            submit_here=to_leader.submit_here,
+        ),
         leader_proposer=ClusterProposer(
             fsm, to_leader.submit_here, session=f"{session}-leader", leader_wait_s=_LEADER_PROPOSALS_WAIT_S
         ),

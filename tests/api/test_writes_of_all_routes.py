@@ -11,10 +11,13 @@ from msgspec.structs import force_setattr
 
 from api import repeatable
 from api.catalog import all_routes
+from api.catch_up import CatchUp
 from api.dispatch.leaderless import LEADERLESS_ROUTES
 from api.resources.effects import commits_once
 from api.resources.route import Route
+from consensus.apply.origin import OVERTAKEN
 from consensus.log.errors import Unavailable
+from consensus.replica.proposer import Committed
 from consensus.store.state import State
 from tests.api.conftest import Client, World
 from tests.api.valid_requests import ValidRequest, prepare_request
@@ -25,13 +28,20 @@ pytestmark = pytest.mark.slow
 
 
 def depose(world: World, patch: pytest.MonkeyPatch) -> None:
-    """Make the node a leader that no quorum confirms. Its proposals would still commit, as after a repaired link."""
+    """Make the node a leader that no quorum confirms. Forwarded proposals would commit, as after a repaired link."""
+    propose = world.proposer.propose
+
+    async def forward(command: Any, *, still_leads: Any = None, **options: Any) -> Committed:
+        return Committed(0, OVERTAKEN) if still_leads else await propose(command, **options)
 
     async def ask(*, confirmed: bool = False) -> None:
         if confirmed:
             raise Unavailable("not confirmed")
 
     patch.setattr(world.cluster, "catch_up", ask)
+    patch.setattr(world.proposer, "propose", forward)
+    patch.setattr(world.cluster, "voters", ("node-1", "node-2", "node-3"))
+    patch.setattr(CatchUp, "was_just_confirmed", True)
     force_setattr(world.deps.settings, "leader_wait_s", 0.0)
 
 
@@ -72,7 +82,7 @@ async def test_a_write_at_a_deposed_leader(route: Route[Any], monkeypatch: pytes
         async def rejoin() -> None:
             world.fsm.state = current
 
-        monkeypatch.delattr(world.cluster, "catch_up")
+        monkeypatch.undo()
         world.cluster.lag(rejoin)
         world.cluster.leader_id = world.cluster.node_id
         assert (await request.send()).status_code < 300

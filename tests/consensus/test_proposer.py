@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import random
 from collections.abc import Awaitable, Callable
+from typing import Any
 
 import pytest
 import trio
 import trio.testing
 
 from consensus import commands as c
+from consensus.apply.origin import OVERTAKEN
+from consensus.commands import SetSetting
 from consensus.log.errors import OutcomeUnknown, Unavailable
 from consensus.outcomes import Deployed, Refusal
 from consensus.replica.proposer import MAX_OUTSTANDING, ClusterProposer, LocalProposer, NotAccepted
@@ -238,3 +241,24 @@ async def test_watchers_wake_when_their_index_is_applied() -> None:
             await trio.testing.wait_all_tasks_blocked()
     assert reached == [1, 2, 3]
     assert await fsm.watch.wait_past(2) == 3
+
+
+@pytest.mark.parametrize("commits", ["first", "late"])
+async def test_a_command_for_the_own_log_is_never_forwarded(feed: Any, commits: str) -> None:
+    """The leader is deposed after it has appended the entry, which the log has before or after the void one."""
+    fsm, appended = feed.fsm, []
+
+    async def submit_here(pieces: list[bytes], timeout_s: float) -> None:
+        appended.extend(pieces)
+        raise NotAccepted("the leader changed", ambiguous=True)
+
+    async def forward(pieces: list[bytes], timeout_s: float) -> None:
+        for piece in appended + pieces if commits == "first" else pieces + appended:
+            fsm.apply(fsm.index + 1, piece)
+
+    proposer, before = ClusterProposer(fsm, forward, session="own", submit_here=submit_here), fsm.state
+    command = SetSetting("domains.api", "hive.test")
+    assert (await proposer.propose(command, still_leads=lambda: False)).outcome == OVERTAKEN
+    assert not appended
+    outcome = (await proposer.propose(command, still_leads=lambda: True)).outcome
+    assert (outcome == OVERTAKEN, fsm.state == before) == (commits == "late",) * 2

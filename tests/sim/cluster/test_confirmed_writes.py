@@ -65,3 +65,25 @@ def test_concurrent_updates_get_distinct_versions(
     assert len(responses) >= 16
     versions = sorted(each.raise_for_status().json()["data"]["version"] for each in responses)
     assert versions == list(range(2, len(responses) + 2))
+
+
+@pytest.mark.parametrize("is_delivered", [False, True])
+def test_the_entry_of_a_deposed_leader_takes_effect_once(
+    simulate: Callable[..., SimulatedCluster], is_delivered: bool
+) -> None:
+    """The leader appends without confirming first, and cannot know whether its successor has the entry."""
+    cluster = start(simulate)
+    chief, others = leader(cluster).number, [node.number for node in followers(cluster)]
+    with cluster.client(chief, timeout_s=30) as client:
+        client.put(SECRET, json={"value": "new"}).raise_for_status()
+        fault = Faults(cluster).partition(others, [chief], one_way=is_delivered)
+
+        async def repair() -> None:
+            # A request that waited for a confirmation would get 503 before this.
+            await trio.sleep(9.0)
+            await trio.to_thread.run_sync(fault.heal)
+
+        with cluster.loop.repeat([repair], pause_s=1.0):
+            response = client.post("/api/security/secrets/create", json={"name": "two", "value": "text"})
+        assert response.status_code == 201, response.text
+        assert client.get("/api/security/secrets/two", params={"consistent": "true"}).is_success
