@@ -17,6 +17,7 @@ from tests.api.valid_requests import prepare_request
 
 SECRET = "/security/secrets/one"
 ROUTES = {route.name: route for route in all_routes() if classify_effects(route) is Effects.LOG}
+IN_CI = ("PUT", "PATCH", "POST /manifests", "POST /catalog")
 TAKING_TURNS = {"POST /volumes/{volume_name}/undo"}
 """A second request waits for the first, so it cannot overtake it."""
 
@@ -102,7 +103,13 @@ async def test_patches_of_different_fields_both_take_effect(path: str, first: An
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", sorted(ROUTES.keys() - TAKING_TURNS))
+@pytest.mark.parametrize(
+    "name",
+    [
+        pytest.param(name, marks=() if name.startswith(IN_CI) else pytest.mark.soak)
+        for name in sorted(ROUTES.keys() - TAKING_TURNS)
+    ],
+)
 async def test_a_request_that_can_follow_its_twin_can_also_overlap_it(name: str) -> None:
     async with prepare_request(ROUTES[name]) as request:
         world = request.world

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import random
 from collections.abc import Awaitable, Callable
-from typing import Any
 
 import pytest
 import trio
@@ -17,7 +16,7 @@ from consensus.log.errors import OutcomeUnknown, Unavailable
 from consensus.outcomes import Deployed, Refusal
 from consensus.replica.proposer import MAX_OUTSTANDING, ClusterProposer, LocalProposer, NotAccepted
 from consensus.replica.state_machine import StateMachine
-from tests.consensus.making import spec
+from tests.consensus.making import Feed, spec
 
 
 @pytest.fixture
@@ -244,9 +243,9 @@ async def test_watchers_wake_when_their_index_is_applied() -> None:
 
 
 @pytest.mark.parametrize("commits", ["first", "late"])
-async def test_a_command_for_the_own_log_is_never_forwarded(feed: Any, commits: str) -> None:
+async def test_a_command_for_the_own_log_is_never_forwarded(commits: str) -> None:
     """The leader is deposed after it has appended the entry, which the log has before or after the void one."""
-    fsm, appended = feed.fsm, []
+    fsm, appended = Feed().fsm, []
 
     async def submit_here(pieces: list[bytes], timeout_s: float) -> None:
         appended.extend(pieces)
