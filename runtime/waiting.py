@@ -35,3 +35,10 @@ async def open_plain_nursery() -> AsyncIterator[trio.Nursery]:
             # Avoids reference cycles, through this frame and through the group.
             errors[0].__context__ = None
             del errors
+
+
+async def wait_all(*steps: Callable[[], Awaitable[object]]) -> None:
+    """Run the steps concurrently. The first error cancels the others, and is raised."""
+    async with open_plain_nursery() as nursery:
+        for step in steps:
+            nursery.start_soon(step)

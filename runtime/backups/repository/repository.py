@@ -74,6 +74,7 @@ from runtime.volumes.backups.retries import fail_fast, tolerate_refusal
 from runtime.volumes.backups.s3_addresses import Resolve
 from runtime.volumes.backups.store import DeletionRefused, ObjectUnreadable, StoreError, read_start, write_bytes
 from runtime.volumes.thread_streams import in_turn, join_pieces, open_pieces
+from runtime.waiting import open_plain_nursery
 
 _POINTS, _DATA = "points", "data"
 CONTENTS_FILE = "stack.json"
@@ -254,8 +255,15 @@ class Repository:
     @asynccontextmanager
     async def _begin_snapshot(self, name: str, point_id: str, *, is_doubtful: bool) -> AsyncIterator[Blobs]:
         store = self._restic.open(self._require_incarnation(), name, is_writable=True, is_cached=not is_doubtful)
-        await store.initialize(await self._restic.read_passkey())
-        async with open_blobs(store, self._scratch) as blobs:
+
+        async def initialize() -> None:
+            await store.initialize(await self._restic.read_passkey())
+
+        await store.prepare()
+        async with AsyncExitStack() as stack:
+            async with open_plain_nursery() as nursery:
+                nursery.start_soon(initialize)
+                blobs = await stack.enter_async_context(open_blobs(store, self._scratch))
             await blobs.adopt(point_id)
             blobs.doubtful = set(blobs.index.list_packs() if is_doubtful else ())
             yield blobs

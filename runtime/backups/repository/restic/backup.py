@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from consensus.model.recovery_point import SNAPSHOT_PREFIX, StoredData, parse_id_time
 from runtime.backups.repository.restic.blobs import Blobs
+from runtime.backups.repository.restic.crypto import compute_id
 from runtime.backups.repository.restic.index import run_blocking
 from runtime.backups.repository.restic.packs import Blob, NewPack, make_key
 from runtime.backups.repository.restic.project import write_project
@@ -27,7 +28,7 @@ from runtime.volumes.backups.dump_format import unpack_dump
 from runtime.volumes.backups.retries import Backoff, StoreUnavailable
 from runtime.volumes.backups.store import StoreError
 from runtime.volumes.thread_streams import ThreadReader, join_pieces
-from runtime.waiting import open_plain_nursery
+from runtime.waiting import open_plain_nursery, wait_all
 
 T = TypeVar("T")
 _PARALLEL_UPLOADS = 3
@@ -179,15 +180,19 @@ class SnapshotBackup:
         sealed = store.encode_snapshot(
             self._stack, self._point_id, self._volume, done.tree, is_dump=is_dump, is_incomplete=self.is_incomplete
         )
-        snapshot = await store.add(SNAPSHOTS, sealed)
-        while problem := await store.explain_lock(exclusive_only=True):
-            await backoff.pause(StoreUnavailable(problem))
-        await run_blocking(blobs.require_tree, done.tree)
-        await blobs.refresh()
+
+        async def publish() -> None:
+            await store.add(SNAPSHOTS, sealed)
+            while problem := await store.explain_lock(exclusive_only=True):
+                await backoff.pause(StoreUnavailable(problem))
+            await blobs.refresh()
+
+        # This backup has kept all its trees locally, so reading them does not depend on the listings.
+        await wait_all(publish, partial(run_blocking, blobs.require_tree, done.tree))
         if not (survey := await blobs.secure(self._point_id)).is_safe:
             raise StoreError(f"data in {store} was deleted or damaged during the backup; the next one uploads it again")
         return StoredData(
-            name=SNAPSHOT_PREFIX + snapshot,
+            name=SNAPSHOT_PREFIX + compute_id(sealed),
             tree=done.tree,
             settled_s=done.settled_s,
             stored_bytes=survey.stored_bytes,

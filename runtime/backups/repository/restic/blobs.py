@@ -28,7 +28,7 @@ from runtime.volumes.backups.store import ObjectMissing, StoreError
 
 log = structlog.get_logger()
 
-BATCH_BYTES = 4 << 20
+BATCH_BYTES = 8 << 20
 _GAP_BYTES = 256 << 10
 """Reading over a gap of this size is faster than another request."""
 _SMALL_TREE_BYTES = 1 << 20

@@ -54,6 +54,7 @@ FROM needed LEFT JOIN main.blobs a ON a.key = needed.key LEFT JOIN saved.blobs b
 GROUP BY needed.key
 """
 """Each needed blob with its pack, or with NULL unless it has exactly one copy."""
+_TOTALS = f"SELECT pack, sum(length), sum(ifnull(nullif(size, 0), length)) FROM ({_SURVEY}) GROUP BY pack"
 _SCHEMA = f"""
 PRAGMA journal_mode = OFF;
 PRAGMA cache_size = -4000;
@@ -294,11 +295,18 @@ class Index:
     def survey(self) -> Survey:
         found = Survey()
         with self._lock:
-            usable = {each.number: each for each in self._numbered.values() if each.is_usable}
-            for key, number, length, size in self._database.execute(_SURVEY):
-                if (pack := usable.get(number)) is not None:
+            counted = set[int]()
+            totals = self._database.execute(_TOTALS).fetchall()
+            for number, length, size in totals:
+                if (pack := self._numbered.get(number)) is not None and pack.is_usable:
                     found.add(pack, length, size)
-                elif places := self.locate(key):
+                    counted.add(number)
+            if len(counted) == len(totals):
+                return found
+            for key, number in self._database.execute(f"SELECT key, pack FROM ({_SURVEY})"):
+                if number in counted:
+                    continue
+                if places := self.locate(key):
                     found.add(places[0].pack, places[0].length, places[0].size)
                     if not places[0].pack.is_usable:
                         found.endangered += places

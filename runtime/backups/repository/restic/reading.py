@@ -27,8 +27,8 @@ from runtime.volumes.file_headers import encode_file_headers
 from runtime.waiting import open_plain_nursery
 
 _PACKS_AT_ONCE = 2
-_BATCHES_AHEAD = 4
-_BATCH_ITEMS = 1000
+_BATCHES_AHEAD = 2
+_BATCH_ITEMS = 2000
 
 
 class Chunk(NamedTuple):

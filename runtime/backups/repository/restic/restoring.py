@@ -8,14 +8,15 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
+import msgspec
 import trio
 
 from consensus.model.recovery_point import StoredData
 from runtime.backups.repository.errors import RepositoryDamaged
 from runtime.backups.repository.restic.blobs import Blobs
 from runtime.backups.repository.restic.crypto import compute_id
-from runtime.backups.repository.restic.index import run_blocking
-from runtime.backups.repository.restic.reading import Chunk, Entry, Item, list_entries, read_items, walk_tree
+from runtime.backups.repository.restic.index import Index, run_blocking
+from runtime.backups.repository.restic.reading import Chunk, Entry, Item, list_entries, read_items
 from runtime.backups.repository.restic.trees import FORMATS, Node
 from runtime.volumes.attributes import set_attributes
 from runtime.volumes.backups.store import StoreError
@@ -36,12 +37,12 @@ async def restore_snapshot(
 ) -> None:
     """Fill a directory that is empty, or has an interrupted restore of the same data. Raises StoreError and OSError."""
     marker = directory / (_MARKER + data.tree)
-    writer = _Writer(str(directory), is_resumed=await run_blocking(_begin, marker))
+    writer = _Writer(str(directory), blobs.index, is_resumed=await run_blocking(_begin, marker))
     entries = list_entries(blobs, data)
     async with read_items(blobs, writer.skip_present(entries, progress), progress, lost) as items:
         await run_blocking(writer.write_all, items)
     await run_blocking(marker.unlink)
-    await run_blocking(writer.finish_folders, walk_tree(blobs, data.tree))
+    await run_blocking(writer.finish_folders)
 
 
 def _begin(marker: Path) -> bool:
@@ -58,9 +59,14 @@ def _begin(marker: Path) -> bool:
 class _Writer:
     """The methods block. Paths lead through no link, because `walk_tree` yields no name twice."""
 
-    def __init__(self, root: str, *, is_resumed: bool) -> None:
+    def __init__(self, root: str, index: Index, *, is_resumed: bool) -> None:
         self._root, self._is_resumed = root, is_resumed
         self._is_root = os.geteuid() == 0
+        self._index = index
+        self._folders: list[tuple[int, int]] = []
+        """Where the index has spooled the path and the node of each directory."""
+        self._creator: tuple[int, int] | None = None
+        """The owner and group that new files get. All directories inherit what decides that from the root."""
 
     def skip_present(self, entries: Iterable[Entry], progress: Callable[[int], object] | None) -> Iterator[Entry]:
         """Leave out the chunks that are on the disk. They are compared, since a power cut may have lost any."""
@@ -99,6 +105,9 @@ class _Writer:
     def _create(self, entry: Entry) -> int | None:
         """Return the descriptor of a regular file, whose contents follow."""
         path, node = self._root + entry.path[1:], entry.node
+        if node.type == "dir":
+            record = msgspec.msgpack.encode((os.fsencode(path), node))
+            self._folders.append((self._index.spool(record), len(record)))
         if entry.path == ".":
             if node.type != "dir":
                 raise RepositoryDamaged("the snapshot of a volume is not a directory")
@@ -134,17 +143,26 @@ class _Writer:
         finally:
             os.close(descriptor)
 
-    def finish_folders(self, nodes: Iterable[tuple[str, Node, bool | None]]) -> None:
+    def finish_folders(self) -> None:
         """Directories get their metadata last, since it would affect the files in them."""
-        for path, node, is_lost in nodes:
-            if is_lost is None:
-                self._set_metadata(self._root + path[1:], node)
+        for place in reversed(self._folders):
+            trio.from_thread.check_cancelled()
+            path, node = msgspec.msgpack.decode(self._index.read_spooled(*place), type=tuple[bytes, Node])
+            self._set_metadata(os.fsdecode(path), node)
+
+    def _has_owner(self, node: Node, descriptor: int | None) -> bool:
+        if descriptor is None or self._is_resumed:
+            return False
+        if self._creator is None:
+            status = os.fstat(descriptor)
+            self._creator = status.st_uid, status.st_gid
+        return self._creator == (node.uid, node.gid)
 
     def _set_metadata(self, path: str, node: Node, descriptor: int | None = None) -> None:
         file, follows = path if descriptor is None else descriptor, node.type != "symlink"
         # A file system without owners or modes does not fail the restore.
         with suppress(OSError):
-            if self._is_root:
+            if self._is_root and not self._has_owner(node, descriptor):
                 os.chown(file, node.uid, node.gid, follow_symlinks=follows)
         # Attributes come after the owner, which clears capabilities, and before a mode that forbids writing them.
         if node.extended_attributes:

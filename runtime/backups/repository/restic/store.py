@@ -139,7 +139,8 @@ class ResticStore:
         if self.cache is not None:
             await trio.to_thread.run_sync(_remove_copies, self.cache, kept)
 
-    async def _prepare(self) -> None:
+    async def prepare(self) -> None:
+        """Check the location and create the folder, once. Every write begins with this."""
         if self._check is None:
             raise StoreError(f"{self} is read-only for this cluster")
         if not self._is_prepared:
@@ -149,7 +150,7 @@ class ResticStore:
             self._is_prepared = True
 
     async def _put(self, folder: str, name: str, data: bytes) -> None:
-        await self._prepare()
+        await self.prepare()
         store = self._location.open(self._path).open_folder(folder)
         await store.create_folder()
         await store.put(name, data)
@@ -166,13 +167,13 @@ class ResticStore:
 
     async def remove_many(self, folder: str, names: Sequence[str]) -> None:
         if names:
-            await self._prepare()
+            await self.prepare()
             paths = [f"{name[:2]}/{name}" for name in names] if folder == DATA else names
             await self._location.open(self._path, folder).remove_many(paths)
 
     async def clear(self) -> None:
         """Remove the remains of interrupted writes."""
-        await self._prepare()
+        await self.prepare()
         await self._location.open(self._path).clear_nested()
 
     async def has_room(self, size_bytes: int) -> bool:
@@ -190,7 +191,7 @@ class ResticStore:
 
     async def initialize(self, passkey: Passkey | None) -> None:
         """Write what restic needs to open the repository, unless it is there and intact."""
-        await self._prepare()
+        await self.prepare()
         await self._provide("", _CONFIG, self.key.encode_config())
         if passkey is not None:
             key_file = self.key.encode_key_file(passkey)

@@ -38,6 +38,7 @@ _PERMISSION_BITS = 0o777
 _SPECIAL_BITS = ((stat.S_ISUID, 1 << 23), (stat.S_ISGID, 1 << 22), (stat.S_ISVTX, 1 << 20))
 _START, _END = b'{"nodes":[\n', b"]}\n"
 _BUFFERED_BYTES = 1 << 20
+_DECODED_BYTES = 32 << 10
 _BATCH_WEIGHT = 512
 _EPOCH, _SECOND = datetime(1970, 1, 1), timedelta(seconds=1)
 _FIRST_S, _LAST_S = (datetime.min - _EPOCH) // _SECOND, (datetime.max - _EPOCH) // _SECOND
@@ -100,7 +101,7 @@ class _Tree(Struct, frozen=True):
     nodes: list[Node] | None = None
 
 
-_ENCODER, _DECODER = msgspec.json.Encoder(), msgspec.json.Decoder(Node)
+_ENCODER, _DECODER = msgspec.json.Encoder(), msgspec.json.Decoder(list[Node])
 
 
 def _decode(name: bytes) -> str:
@@ -133,7 +134,7 @@ def _parse_second(text: str) -> int:
 
 
 def format_time(time_ns: int) -> str:
-    return f"{_format_second(time_ns // 10**9)}.{time_ns % 10**9:09}Z"
+    return f"{_format_second(time_ns // 10**9)}.{str(time_ns % 10**9).zfill(9)}Z"
 
 
 def describe_file(name: bytes, status: os.stat_result, attributes: Mapping[str, bytes], target: str) -> Node:
@@ -217,8 +218,9 @@ def decode_tree(pieces: Iterable[bytes]) -> Iterator[Node]:
             # restic has written it.
             yield from msgspec.json.decode(first + plain.read(), type=_Tree).nodes or ()
             return
-        for line in plain:
-            if line != _END:
-                yield _DECODER.decode(line.removeprefix(b","))
+        while lines := plain.readlines(_DECODED_BYTES):
+            yield from _DECODER.decode(
+                b"[%s]" % b"".join(lines[:-1] if lines[-1] == _END else lines).removeprefix(b",")
+            )
     except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
         raise Corrupt from error
