@@ -1,6 +1,6 @@
 """Measures the bytes that a replication round writes to the disks, in this version and in a released one.
 
-    .venv/bin/python -m scripts.bench.replication_writes [--rounds 60] [--files 0] [--release e3e27609]
+    .venv/bin/python -m scripts.bench.replication_writes [--rounds 60] [--files 0] [--release COMMIT]
 
 Each version replicates a volume between two pools that it has created. A round has two appended log lines. The figures
 are the counters of the pools' loop devices, and include freeing the deleted snapshots. They do not depend on the load.

@@ -25,6 +25,7 @@ from msgspec import inspect
 import runtime
 from consensus.outcomes import AnyOutcome
 from consensus.raft.messages import FIELDS
+from membership.driver import EXCHANGE_KINDS
 from runtime.peers.nodes import Service, StreamingService
 from runtime.peers.responses import ErrorFamily
 
@@ -124,6 +125,7 @@ def _describe_raft() -> Iterator[str]:
 def describe_messages() -> dict[str, set[str]]:
     """Return the facts about all messages, by label."""
     found = defaultdict(set, raft=set(_describe_raft()), outcomes=set(describe_type(inspect.type_info(AnyOutcome))))
+    found["gossip exchanges"] = set(EXCHANGE_KINDS)
     for package in ("hivemind", "membership", "runtime"):
         for path in (_ROOT / package).rglob("[!_]*.py"):
             module, source = ".".join(path.relative_to(_ROOT).with_suffix("").parts), path.read_text()

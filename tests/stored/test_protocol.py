@@ -16,10 +16,10 @@ each_release = pytest.mark.parametrize("release", FULLY_RECORDED, ids=name_folde
 HARMLESS_TEXTS = {
     # The same text is now composed of two parts.
     ("consensus.queries.owners.find_owner_fault", "its owner {} lacks permission {}{}"),
-    # A part of a regular expression.
+    # A part of a regular expression in 0.5.0. Later releases parse escapes in character classes, and that must stay.
     ("consensus.model.path_patterns._translate", "[{}]"),
 }
-"""Released strings whose removal changes no row and no outcome."""
+"""Released strings that are gone, but appear in no row or outcome in that form."""
 
 
 def read_sets(release, recorder):

@@ -21,7 +21,11 @@ from tests.stored.volume_backups import COMPRESSIONS, FILE, PASSPHRASES, describ
 from tests.support.archives import unpack
 
 pytestmark = [
-    pytest.mark.parametrize("release", FULLY_RECORDED, ids=lambda path: path.name),
+    pytest.mark.parametrize(
+        "release",
+        [pytest.param(each, marks=pytest.mark.soak if each in FULLY_RECORDED[1:-1] else ()) for each in FULLY_RECORDED],
+        ids=lambda path: path.name,
+    ),
     pytest.mark.parametrize("compression", COMPRESSIONS),
     # The cost of the key derivation is part of the format, so these tests must not lower it.
     pytest.mark.parametrize("encryption", ["plain", pytest.param("encrypted", marks=pytest.mark.slow)]),
