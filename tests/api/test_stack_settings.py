@@ -8,6 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from consensus import commands
+from consensus.log.features import LEVEL
 from consensus.model.app_spec import STACK_LABEL, Port
 from consensus.model.deployment import Change
 from consensus.model.http_route import HttpRoute
@@ -106,7 +107,7 @@ async def test_a_change_waits_for_a_deploy_that_has_yet_to_delete_services(world
 
 
 @pytest.mark.parametrize(
-    ("engine", "level", "stays"), [("docker", 7, True), ("process", 7, False), ("docker", 6, False)]
+    ("engine", "level", "stays"), [("docker", LEVEL, True), ("process", LEVEL, False), ("docker", 6, False)]
 )
 def test_the_port_of_a_new_domain_needs_no_new_container(engine: str, level: int, stays: bool) -> None:
     feed = Feed(level=level)
