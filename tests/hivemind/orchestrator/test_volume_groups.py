@@ -642,3 +642,24 @@ def test_records_stay_whole_and_plans_end_after_any_commands(seeds):
                 cluster.settle()
                 check_records(cluster.state, cluster.state)
     assert all(done[kind] for kind in (c.FinishHandover, c.FinishFailover, c.ArrangeGroups, c.DeleteVolume))
+
+
+@pytest.mark.parametrize("flaw", ["architecture", "damage"])
+def test_the_only_replica_is_not_given_up_for_a_better_node(flaw):
+    cluster = Cluster()
+    cluster.create(copies=2)
+    cluster.accepted(c.DeployApp(replace(spec("db", volumes=[VolumeMount("data", "/data")]), image="postgres:17")))
+    cluster.settle()
+    cluster.complete()
+    (mirror,) = cluster.group.mirror_ids
+    if flaw == "damage":
+        report_damage(cluster, mirror)
+    else:
+        for node in cluster.state.nodes.values():
+            architecture = "arm64" if node.id == mirror else "amd64"
+            cluster.accepted(c.ReportFacts(node.id, node.boot_id, replace(node.facts, architecture=architecture)))
+    cluster.settle()
+    assert cluster.group.mirror_ids == [mirror]
+    cluster.accepted(c.ReportPool(StoragePoolReport(node_id=mirror, kind="file", damage=PoolDamage())))
+    cluster.lose_writer()
+    assert cluster.choose(**{mirror: 12}).promotion.node_id == mirror

@@ -12,9 +12,11 @@ import trio
 from msgspec.structs import replace
 
 from consensus.log.errors import Unavailable
+from hivemind.cluster import known_peers, seed_search
 from hivemind.cluster.duplicates import DuplicateGuard
 from hivemind.cluster.view import ClusterView
 from hivemind.lifecycle import clones
+from hivemind.node import sole_member
 from hivemind.peer.ca import ClusterCA, make_csr
 from hivemind.peer.identity import Identity
 from hivemind.peer.messages import Claim, Refused
@@ -246,3 +248,26 @@ def test_a_clone_waits_while_no_member_can_confirm_its_state(simulate: Simulate)
         assert clone.is_running()
     assert clone.wait(60) == 1
     assert "link_up" not in clone.log.read_text()
+
+
+def test_the_search_for_a_missing_member_ignores_a_namesake_in_another_cluster(simulate: Simulate) -> None:
+    cluster = simulate(nodes=2, seed=1)
+    seed = cluster.node(1)
+    namesake = cluster.make_newcomer(name=seed.name)
+    seed.kill9()
+    cluster.move(namesake, seed.address)
+    namesake.start()
+    time.sleep(2 * seed_search.MAX_PAUSE_S)
+    assert "member_found" not in cluster.node(2).log.read_text()
+    assert namesake.sigterm() == 0
+    seed.start()
+    cluster.wait_ready([1, 2])
+
+
+def test_a_member_that_has_lost_its_peer_list_does_not_renew_its_own_certificate(simulate: Simulate) -> None:
+    node = simulate(nodes=2, seed=1).node(1)
+    node.kill9()
+    expire(node)
+    (node.data_dir / known_peers.FILE).unlink()
+    sole_member.renew_if_expired(node.data_dir, time.time())
+    assert Identity.load(node.data_dir).expired(time.time())
