@@ -6,7 +6,11 @@ import itertools
 import math
 import random
 
-from tests.faults.history import Operation, is_linearizable
+from tests.faults.history import History, Operation
+
+
+def is_linearizable(operations: list[Operation]) -> bool:
+    return not History({"key": operations}).violations()
 
 
 def write(value: str, began_s: float, ended_s: float = math.inf) -> Operation:

@@ -250,6 +250,7 @@ def test_a_clone_waits_while_no_member_can_confirm_its_state(simulate: Simulate)
     assert "link_up" not in clone.log.read_text()
 
 
+@pytest.mark.soak
 def test_the_search_for_a_missing_member_ignores_a_namesake_in_another_cluster(simulate: Simulate) -> None:
     cluster = simulate(nodes=2, seed=1)
     seed = cluster.node(1)
