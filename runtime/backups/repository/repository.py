@@ -609,7 +609,7 @@ class Repository:
                 if key in found.listing.pinned or orphan.was_completed:
                     absent.append((stack, key))
         if (listing := await self.list_points(name, self.incarnation)).problems:
-            raise RepositoryDamaged(listing.problems[0])
+            raise RepositoryDamaged(f"an unreadable recovery point may need them: {listing.problems[0]}")
         for stack, key in absent:
             if key not in listing.ids:
                 advice = f"put it back, or run `hivemind backup rm {stack} {key}`"
