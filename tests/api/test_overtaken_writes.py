@@ -11,7 +11,7 @@ from msgspec.structs import force_setattr, replace
 
 from api.catalog import all_routes
 from api.resources.effects import Effects, classify_effects
-from consensus.log.features import PREMISES
+from consensus.log.features import LEVEL, PREMISES
 from tests.api.conftest import Client, World
 from tests.api.valid_requests import prepare_request
 
@@ -41,7 +41,7 @@ async def secret(admin: Client) -> None:
     assert (await admin.send("POST", "/security/secrets/create", {"name": "one", "value": "old"}))[0] == 201
 
 
-@pytest.mark.parametrize("level", [PREMISES - 1, PREMISES])
+@pytest.mark.parametrize("level", [PREMISES - 1, LEVEL])
 @pytest.mark.parametrize("value", ["old", "own"])
 @pytest.mark.parametrize("form", ["plain", "keyed", "batch", "atomic"])
 async def test_a_secret_update_takes_effect(

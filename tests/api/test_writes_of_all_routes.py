@@ -73,7 +73,7 @@ async def test_a_write_at_a_deposed_leader(route: Route[Any], monkeypatch: pytes
             assert world.fsm.index == index + (route.name == "POST /security/scan")
             return
         # The first state would accept the request, and the second, which has only the users, would refuse most.
-        for world.fsm.state in (current, State(users=current.users, cluster=current.cluster)):
+        for world.fsm.state in (current, State(cluster=current.cluster, users=current.users)):
             for headers in ({}, {"Idempotency-Key": "new"}):
                 response = await request.send(**headers)
                 assert (response.status_code, (await response.get_json())["error"]["message"]) == (503, "not confirmed")
