@@ -76,9 +76,11 @@ def mark_exposed(draft: Draft, command: commands.MarkRepositoryExposed) -> AnyOu
 
 def _forget_results(draft: Draft) -> None:
     for stack, row in sorted(draft.state.stack_backups.items()):
-        draft.put(
-            StackBackup(stack=stack, settings=row.settings, next_number=row.next_number, included_by=row.included_by)
-        )
+        new = StackBackup(stack=stack, settings=row.settings, next_number=row.next_number, included_by=row.included_by)
+        if draft.state.feature_level >= RECORDED_FAILURES:
+            # This cancels a running backup, whose remains must not become orphans if the repository is used again.
+            new = replace(new, unstored=(*row.unstored, *([row.running.point] if row.running else ())))
+        draft.put(new)
         alert.resolve_kind(draft, AlertKind.RESTORE_TEST_FAILED, stack)
         alert.resolve_kind(draft, _FAILED, stack)
         _update_check_alerts(draft, stack)

@@ -72,7 +72,7 @@ class RepositoryArchive(WalArchive):
         except ObjectLost:
             raise
         except RepositoryDamaged as error:
-            raise ObjectDamaged(entry, "it cannot be decrypted") from error
+            raise ObjectDamaged(entry, "it cannot be decrypted or read") from error
 
     @asynccontextmanager
     async def read_backup(self, name: str) -> AsyncIterator[AsyncIterator[bytes]]:

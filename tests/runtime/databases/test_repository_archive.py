@@ -10,6 +10,7 @@ from runtime.databases.archive import ObjectDamaged
 from runtime.databases.catalog import Base, Chunk
 from runtime.databases.repository_archive import RepositoryArchive
 from runtime.volumes import sealing
+from tests.support.damage import BAD_SECTOR, emulate_bad_sectors
 from tests.support.repositories import make_repository
 
 
@@ -29,6 +30,10 @@ async def test_wal_is_kept_for_a_week_and_a_later_cluster_only_reads_it(tmp_path
         await repository.write_point(manifest, b"{}")
         await archive.write(Base(history, 1, number, number, at_s * 1000, number), b"{}")
         await archive.write(chunk := Chunk(history, 1, number, number + 1, at_s * 1000), b"x")
+    # The WAL of a point whose manifest is absent only looks expired.
+    (absent := sorted(tmp_path.glob("repository/*/*/points/*"))[1]).rename(tmp_path / "away")
+    await archive.remove((await archive.read_catalog()).list_expired(history))
+    (tmp_path / "away").rename(absent)
     await archive.remove((await archive.read_catalog()).list_expired(history))
 
     later = RepositoryArchive(Repository(repository.location, repository.key, "second"), "shop", "data")
@@ -38,6 +43,9 @@ async def test_wal_is_kept_for_a_week_and_a_later_cluster_only_reads_it(tmp_path
     assert not catalog.list_expired(await later.name_history("cd", "1"))
     assert await later.read(chunk) == b"x"
     (file,) = tmp_path.rglob(chunk.name)
-    file.write_bytes(file.read_bytes()[:-1])
-    with pytest.raises(ObjectDamaged):
-        await later.read(chunk)
+    intact = file.read_bytes()
+    emulate_bad_sectors(monkeypatch, tmp_path / "repository")
+    for damaged in (intact[:-1], BAD_SECTOR):
+        file.write_bytes(damaged)
+        with pytest.raises(ObjectDamaged):
+            await later.read(chunk)
