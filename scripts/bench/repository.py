@@ -327,20 +327,20 @@ def main() -> None:
     if unknown := set(settings.parts).difference(_PARTS):
         parser.error(f"expected parts among {', '.join(_PARTS)}, got {min(unknown)}")
     require_programs("restic", "time")
-    with_s3 = [part for name, part in (("restic", compare_restic), ("daemon", time_daemon)) if name in settings.parts]
+    with_s3 = [part for name, part in (("daemon", time_daemon), ("restic", compare_restic)) if name in settings.parts]
     if with_s3 and (problem := why_no_garage()):
         sys.exit(problem)
     with tempfile.TemporaryDirectory(prefix="hivemind-repository-", dir="/var/tmp") as temporary:
         home = (settings.keep or Path(temporary)).absolute()
+        if "index" in settings.parts:
+            compare_index(home / f"index-{settings.index_gigabytes}", settings.index_gigabytes, settings.rounds)
+        if "database" in settings.parts:
+            compare_increments(Path(temporary), settings.database_mb)
         if with_s3:
             provide_volume((folder := home / f"files-{files}") / "volume", files)
             with serve_garage(folder / "garage") as garage, add_latency(garage.url, settings.latency_ms / 1000) as url:
                 for part in with_s3:
                     part(folder, garage, url, files, settings.rounds)
-        if "index" in settings.parts:
-            compare_index(home / f"index-{settings.index_gigabytes}", settings.index_gigabytes, settings.rounds)
-        if "database" in settings.parts:
-            compare_increments(Path(temporary), settings.database_mb)
     print(f"medians of {settings.rounds} round(s), load {os.getloadavg()[0]:.1f} on {os.cpu_count()} cores")
 
 

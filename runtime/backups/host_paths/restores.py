@@ -55,7 +55,10 @@ class PathRestorer:
                 raise RepositoryDamaged(f"recovery point {point.id} has changed during the restore")
             new = await trio.to_thread.run_sync(_prepare_download, work, wanted)
             lost: list[str] | None = [] if source.salvages else None
-            reserve = partial(trio.to_thread.run_sync, _require_space, new)
+
+            async def reserve(size_bytes: int) -> None:
+                await trio.to_thread.run_sync(_require_space, new, size_bytes)
+
             await repository.restore_files(point, entry, new, lost=lost, reserve=reserve)
             if wanted.is_file and len(await trio.to_thread.run_sync(os.listdir, new)) != 1:
                 raise RepositoryDamaged(f"recovery point {point.id} does not have the file {wanted.path}")

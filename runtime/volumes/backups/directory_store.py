@@ -46,7 +46,7 @@ class DirectoryStore:
             files = (each for each in entries if each.is_file(follow_symlinks=False))
             found = read_entries(files, os.DirEntry.stat)
             return [
-                StoredBackup(file.name, each.st_size) for file, each in found if not file.name.endswith(_UNFINISHED)
+                StoredBackup(file.name, status.st_size) for file, status in found if not file.name.endswith(_UNFINISHED)
             ]
 
     async def list_nested(self) -> list[StoredBackup]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import random
 import time
+from types import SimpleNamespace
 
 import msgspec
 import pytest
@@ -16,8 +17,10 @@ from consensus.model.alert import AlertKind
 from consensus.queries.restores import find_newest_restore, is_closed
 from hivemind.node.parts import Parts
 from runtime.backups.repository.repository import Repository
-from runtime.backups.repository.restic import reading
+from runtime.backups.repository.restic import reading, walk
+from runtime.backups.restore import fetch
 from runtime.node import disks
+from runtime.node.disks import Disk
 from runtime.supervision import problems
 from runtime.volumes.backups.directory_store import DirectoryStore
 from tests.sim.cluster.test_backup_policy import Owner
@@ -419,6 +422,22 @@ def test_the_backup_after_a_failed_restore_test_does_not_build_on_damaged_data(o
     shop.back_up()
     shop.restore()
     shop.check("old")
+
+
+def test_free_space_is_checked_against_the_files_and_not_the_manifest(open_shop, monkeypatch):
+    """Version 0.7.0 could declare too small a size."""
+    shop, photo = open_shop(), random.Random(0).randbytes(600_000)
+    shop.release("old")
+    (find_uploads(shop) / "photo").write_bytes(photo)
+    monkeypatch.setattr(walk.DirectoryWriter, "_count", lambda *_: None)
+    shop.back_up()
+    (find_uploads(shop) / "photo").unlink()
+    with monkeypatch.context() as patch:
+        patch.setattr(fetch, "disks", SimpleNamespace(Disk=Disk, measure=lambda _: Disk(1_000_000, 500_000)))
+        assert "the restore needs" in shop.restore(fails=True)
+    shop.wait_tidy()
+    shop.restore()
+    assert (find_uploads(shop) / "photo").read_bytes() == photo
 
 
 def test_a_restore_can_skip_the_migrations(open_shop):

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import structlog
 
-from runtime.folders import list_folder
+from runtime.folders import list_folder, read_entries
 
 log = structlog.get_logger()
 
@@ -27,8 +27,9 @@ _UNFINISHED = ".unfinished"
 def load(cache: Path, attach: Callable[[str], object]) -> bool:
     """Pass the URI of an intact saved index to `attach`. Returns whether that has succeeded."""
     try:
-        for path in list_folder(cache / FOLDER):
-            if path.suffix != _UNFINISHED and _compute_checksum(path) == path.name:
+        finished = (each for each in list_folder(cache / FOLDER) if each.suffix != _UNFINISHED)
+        for path, checksum in read_entries(finished, _compute_checksum):
+            if checksum == path.name:
                 attach(f"{path.absolute().as_uri()}?mode=ro&immutable=1")
                 return True
     except (OSError, sqlite3.Error) as error:
