@@ -106,10 +106,9 @@ async def test_node_health(admin: Any, world: Any) -> None:
 @pytest.mark.parametrize(("level", "data_status"), [(VOLUME_COPIES - 1, "unknown"), (LEVEL, "empty")])
 async def test_volumes(admin: Any, world: Any, data_status: str) -> None:
     body = {"name": "data", "size": "10G", "type": "local", "labels": {"app": "db"}}
-    assert await admin.send("POST", "/volumes/create", body) == (
-        201,
-        {"name": "data", "message": "Volume created successfully"},
-    )
+    status, created = await admin.send("POST", "/volumes/create", body)
+    assert [each.partition(":")[0] for each in created.pop("warnings")] == ["size"]
+    assert (status, created) == (201, {"name": "data", "message": "Volume created successfully"})
     assert (await admin.send("POST", "/volumes/create", body))[0] == 409
     for wrong, field in (
         ({"type": "tape"}, "type"),

@@ -42,8 +42,15 @@ def stored(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.M
     return tmp_path / "stored"
 
 
-@pytest.fixture(params=[f"{packed}-{sealed}" for packed in COMPRESSIONS for sealed in PASSPHRASES])
+@pytest.fixture(
+    params=[
+        pytest.param(f"{packed}-{sealed}", marks=[pytest.mark.soak] * ((row + column) % 2))
+        for row, packed in enumerate(COMPRESSIONS)
+        for column, sealed in enumerate(PASSPHRASES)
+    ]
+)
 def variant(request: pytest.FixtureRequest) -> str:
+    """CI has each compression and each encryption; the soaks have the other combinations."""
     return request.param
 
 

@@ -11,12 +11,12 @@ VALUES = ("a", "b")
 """Few values, so that many writes repeat the current value, or the one that a stale node has."""
 
 
-class State(NamedTuple):
+class Register(NamedTuple):
     version: int
     value: str
 
 
-INITIAL = State(1, VALUES[0])
+INITIAL = Register(1, VALUES[0])
 
 
 @dataclass(frozen=True)
@@ -29,7 +29,7 @@ class Read:
     value: str | None = None
     source: str = ""
 
-    def apply(self, state: State) -> Iterator[State]:
+    def apply(self, state: Register) -> Iterator[Register]:
         if self.version == state.version and self.value in (None, state.value):
             yield state
 
@@ -53,9 +53,9 @@ class Write:
     if_version: int | None = None
     source: str = ""
 
-    def apply(self, state: State) -> Iterator[State]:
+    def apply(self, state: Register) -> Iterator[Register]:
         if self.if_version in (None, state.version):
-            after = State(state.version + (self.value != state.value), self.value)
+            after = Register(state.version + (self.value != state.value), self.value)
             if self.version == after.version or math.isinf(self.ended_s):
                 yield after
         elif self.version is None:
