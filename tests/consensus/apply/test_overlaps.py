@@ -202,7 +202,10 @@ def test_a_requested_backup_follows_the_load_even_if_its_schedule_is_suspended()
     overlaps.load_dump(site)
     assert site.accepted(c.TriggerBackup("nightly")).number == 1
     assert BackupWatch().plan(site.state, 2000.0) == []
-    assert [each.title for each in list_waiters(site.state, STACK, 0.0)] == ["the backup of volume data"]
+    before_first_backup_s = site.state.backup_policy.created_at_s - 1
+    assert [each.title for each in list_waiters(site.state, STACK, before_first_backup_s)] == [
+        "the backup of volume data"
+    ]
     site.accepted(c.EndDumpLoad("data", "n1", site.live.engine_name, True))
     site.accepted(*BackupWatch().plan(site.state, 2000.0))
     assert site.state.backup_schedules["nightly"].running.number == 1
