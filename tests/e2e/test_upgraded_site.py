@@ -1,6 +1,5 @@
 """After an upgrade from the last release, real stacks keep their settings, and restore its dump and WAL."""
 
-
 import pytest
 
 from consensus.log.features import LEVEL
