@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from shlex import join
 
-from consensus.model.recovery_point import VolumeEntry
+from consensus.model.recovery_point import POINT_ID, RecoveryPoint, VolumeEntry
 from hivemind.recovery.export.compose import VOLUMES, ProjectFile
 
 SCRIPT = "restore.sh"
@@ -38,19 +38,28 @@ prepare_mount() {
     *) printf 'The mounted path %s leads out of %s. Do not start the project.\n' "$2" "$1" >&2; exit 1 ;;
   esac
 }
+
+# A point may have no project, and `restic restore latest` then selects an older one.
+warn_of_newer() {
+  newest=$({ echo "$2"; restic --no-lock snapshots --json --host "$1"; } | grep -oE "$3" | sort | tail -n 1)
+  [ "$newest" != "$2" ] || return 0
+  printf 'Warning: this is recovery point %s, but %s has newer data.\n' "$2" "$newest" >&2
+  printf 'To restore a volume from it: restic --no-lock restore latest --tag %s,VOLUME --target DIR\n' "$newest" >&2
+}
 """
 
 
 def build_script(
-    point_id: str,
+    point: RecoveryPoint,
     entries: Mapping[str, VolumeEntry],
     files: Mapping[str, ProjectFile],
     sub_paths: Iterable[tuple[str, str]],
     notes: Iterable[str],
 ) -> bytes:
     """Return the script, which prints `notes` at its end. `entries` and `files` are by their paths in the project."""
-    steps = [["restore", f"{point_id},{entry.name}", path] for path, entry in entries.items()]
+    steps = [["restore", f"{point.id},{entry.name}", path] for path, entry in entries.items()]
     steps += (["set_access", f"{file.mode:o}", f"{file.uid}:{file.gid}", path] for path, file in files.items())
     steps += (["prepare_mount", root, path] for name, path in sub_paths if (root := f"{VOLUMES}/{name}") in entries)
     steps += (["printf", r"%s\n", each] for each in notes)
+    steps.append(["warn_of_newer", point.name, point.id, POINT_ID])
     return "\n".join([_START, *map(join, steps), ""]).encode()

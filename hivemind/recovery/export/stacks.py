@@ -196,7 +196,7 @@ class StackPoint(Point):
         notes += (f"restic does not have the folder {path}: copy it from the stack's source." for path in folders)
         steps = [*[f"./{_LOAD}"] * (_LOAD in plan.files), "docker compose up -d"]
         notes.append(f"To start the project, run this in its directory: {' && '.join(steps)}")
-        script = build_script(self._point.id, entries, plan.files, plan.sub_paths, [*plan.notes, *notes])
+        script = build_script(self._point, entries, plan.files, plan.sub_paths, [*plan.notes, *notes])
         return {path: file.content for path, file in plan.files.items()} | {SCRIPT: script}
 
     def _list_engine_images(self) -> list[SavedImage]:

@@ -91,6 +91,7 @@ async def test_restic_returns_the_export_of_the_newest_complete_point_even_after
 
     done = restore_project()
     assert (done.returncode, warning) == (0, ""), done.stderr
+    assert "newer data" not in done.stderr
     os.remove("out/project/restore.sh")
     assert describe("out/project") == describe("export")
     assert os.listdir("out/project/volumes/data/it's") == ["below"]
@@ -127,6 +128,9 @@ async def test_no_secrets_are_stored_while_another_password_opens_the_volumes(re
     shutil.copy(FOLDER / "keys" / key, FOLDER / "keys" / ("a" * 64))
     point, warning = await back_up(repository, 60)
     assert (point.project, "restic key aaaaaaaa" in warning) == (None, True)
+    (FOLDER / "keys" / ("a" * 64)).rename("key")  # restic rejects a key file whose name is not its checksum.
+    assert f"{point.id} has newer data" in restore_project().stderr
+    os.rename("key", FOLDER / "keys" / ("a" * 64))
     await repository.change_passphrase(PASSPHRASE)
     assert (await back_up(repository, 120))[0].project
 
