@@ -90,10 +90,13 @@ class StackRun:
         fsm, stack, warnings = self._deps.fsm, self._stack, list[str]()
         if fsm.state.backup_policy is None:
             return ""
+        is_pruned = False
         try:
-            await self._delete_expired(warnings)
+            is_pruned = await self._delete_expired(warnings)
         except StoreError as error:
             warnings.append(f"expired recovery points were not deleted: {error}")
+        if self._is_stored and not is_pruned:
+            await self._repair_index(warnings)
         try:
             if stack_backups.is_covered(fsm.state, stack):
                 self.findings = await self._deps.repositories.open().survey(
@@ -103,14 +106,25 @@ class StackRun:
             warnings.append(f"the recovery points were not checked: {error}")
         return "; ".join(filter(None, warnings))
 
-    async def _delete_expired(self, warnings: list[str]) -> None:
+    async def _repair_index(self, warnings: list[str]) -> None:
+        """Keep the new point readable for restic, which would otherwise look for its data in damaged packs."""
+        try:
+            repository = self._deps.repositories.open()
+            if repository.writes_restic and not repository.is_append_only:
+                await repository.repair_index(self._stack, at_s=self._run.started_at_s)
+        except StoreError as error:
+            if not any(str(error) in each for each in warnings):
+                warnings.append(f"restic's index was not checked: {error}")
+
+    async def _delete_expired(self, warnings: list[str]) -> bool:
+        """Prune the stack unless its retention is paused. Returns whether it was pruned."""
         fsm, stack, began_s = self._deps.fsm, self._stack, self._run.started_at_s
         repository, row = self._deps.repositories.open(), stack_backups.get_stack_backup(fsm.state, stack)
         # If the stack was deleted during this backup, the state has no record of the failure.
         failed = row.failed_points | (set() if self._is_stored else {self._run.point})
         await repository.record_failures(stack, failed)
         if (policy := fsm.state.backup_policy) is None or not stack_backups.is_covered(fsm.state, stack):
-            return
+            return False
         points = (await repository.list_points(stack, repository.incarnation)).points
         warnings.append(warn_of_drop(points) if points and points[0].id == self._run.point else "")
         if not repository.is_append_only and may_prune(fsm.state, stack, clock.now_s()):
@@ -118,6 +132,8 @@ class StackRun:
             protect = list_protected(fsm.state, stack, points, clock.expiry_s(began_s), clock.get_steps())
             pruned = await repository.prune(stack, keep, before_s=began_s, protect=protect, failed=failed)
             warnings.append(pruned.warning)
+            return True
+        return False
 
     async def _should_read_back(self, repository: Repository) -> bool:
         """Return whether this backup must verify the stored data that it reuses.

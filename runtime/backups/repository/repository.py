@@ -265,7 +265,9 @@ class Repository:
                 nursery.start_soon(initialize)
                 blobs = await stack.enter_async_context(open_blobs(store, self._scratch))
             await blobs.adopt(point_id)
-            blobs.doubtful = set(blobs.index.list_packs() if is_doubtful else ())
+            await blobs.mark_truncated()
+            # The walk does not read the earlier trees of a directory that has moved, or whose parent is damaged.
+            blobs.doubtful = {each for each in blobs.index.list_packs() if is_doubtful or each.is_tree}
             yield blobs
 
     async def write_dump(
@@ -576,6 +578,11 @@ class Repository:
         """
         folders = self._open_stack(name, self._require_incarnation())
         return await StackPrune(folders, self._checks[name], before_s, resumes=resumes).run(keep, protect, failed)
+
+    async def repair_index(self, name: str, *, at_s: float) -> None:
+        """Repair restic's index of a stack that cannot be pruned now. No data is deleted."""
+        async with open_pruner(self._open_stack(name, self._require_incarnation()), at_s) as pruner:
+            await pruner.repair_index()
 
     async def survey(self, name: str, *, before_s: float, is_doubtful: bool = False) -> Findings:
         """Return this incarnation's damaged points and orphans of a stack. Nothing is deleted.

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import hashlib
 import random
 import time
+from functools import partial
 
 import pytest
 
@@ -15,6 +17,7 @@ from tests.sim.cluster.test_append_only_backups import run_offline
 from tests.sim.cluster.test_backup_status import DAMAGED, ORPHANED, Shop
 from tests.sim.cluster.test_backup_verification import list_packs
 from tests.support.damage import DAMAGES, damage_object, emulate_bad_sectors
+from tests.support.restic import run_restic
 
 pytestmark = pytest.mark.slow
 shop, overlay = test_clones.shop, test_clones.overlay
@@ -46,6 +49,32 @@ def test_unreadable_specs_are_salvaged_and_a_pinned_orphan_needs_two_decisions(o
     run_offline("prune", owner.target, "--passphrase-file", tmp_path / "passphrase", "--delete", old)
     assert not list(owner.target.rglob(f"*{old}*"))
     assert not owner.check()["orphaned_points"]
+
+
+@pytest.mark.needs("restic")
+@pytest.mark.parametrize(
+    "pause", ["restore", *(pytest.param(each, marks=pytest.mark.soak) for each in ("manifest", "none"))]
+)
+def test_restic_reads_a_repaired_backup_even_while_retention_pauses(owner, tmp_path, pause):
+    (owner.locate("uploads") / "photo").write_bytes(photo := random.Random(0).randbytes(50_000))
+    old, added = owner.back_up("a")
+    (folder,) = owner.target.glob("*/*/restic/shop")
+    if pause == "restore":
+        owner.run("backup", "restore", "shop", "--yes")
+        (index := min(folder.glob("index/*"), key=lambda path: path.stat().st_size)).write_bytes(b"damaged")
+        (folder / "marks").mkdir(exist_ok=True)
+        (folder / "marks" / index.name).touch()
+    elif pause == "manifest":
+        next(owner.target.glob(f"*/*/points/shop.{old}")).write_bytes(b"damaged")
+    max(added, key=lambda path: path.stat().st_size).write_bytes(b"truncated")
+    owner.check()
+    new = owner.read("backup", "run", "shop")[0]["point"]
+
+    # restic picks any of a blob's copies, so a restore alone could pass by chance.
+    restic = partial(run_restic, folder, passphrase="correct horse")
+    assert restic("list", "blobs").count(hashlib.sha256(photo).hexdigest()) == 1
+    restic("restore", "latest", "--tag", f"{new},uploads", "--target", tmp_path / "out")
+    assert (tmp_path / "out/volume/photo").read_bytes() == photo
 
 
 def test_failures_during_an_outage_leave_no_orphans(owner, monkeypatch):

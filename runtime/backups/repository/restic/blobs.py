@@ -68,6 +68,11 @@ class Blobs(Catalog):
 
         await run_each(adopt, [each for each in self.index.list_packs() if each.is_sound and not each.index_files])
 
+    async def mark_truncated(self) -> None:
+        """Mark the packs that have a wrong size. A prune looks for damage in the listings, which cannot show this."""
+        truncated = {each.id for each in self.index.list_packs() if each.stored_bytes not in (None, each.size_bytes)}
+        await run_each(self.store.mark, truncated - self.marks)
+
     async def write_pack(self, new: NewPack, run: str) -> None:
         name = await self.store.add(DATA, new.data)
         self.added_bytes += len(new.data)
@@ -205,6 +210,7 @@ class Blobs(Catalog):
             return False
         if await run_blocking(compute_id, data) != pack.id:
             await self.note_damage(DATA, pack.id)
+        self.doubtful.discard(pack)
         self._spooled[pack] = await run_blocking(self.index.spool, data)
         return True
 

@@ -92,6 +92,14 @@ class Pruner:
         with tolerate_refusal(str(self._store)):
             await self._hide_damaged_copies()
 
+    async def repair_index(self) -> None:
+        """Make restic's index lead to the intact copies, as `prune` does, but without deleting any pack."""
+        if problem := await self._store.explain_lock(exclusive_only=False):
+            raise StoreError(problem)
+        await self._blobs.adopt(self._run)
+        await self._store.remove_many(INDEX, sorted(self._blobs.index_files.keys() & self._blobs.marks))
+        await self._hide_damaged_copies()
+
     async def _adopt(self) -> None:
         # On a full target, the prune must go on. A pack without an index file never counts as a copy.
         with tolerate_refusal(str(self._store)):

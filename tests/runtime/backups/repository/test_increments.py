@@ -109,6 +109,19 @@ async def test_a_disk_image_that_version_0_7_has_undercounted_restores(repositor
     assert (await back_up(repository, "shop", {"data": root})).size_bytes == size_bytes
 
 
+async def test_a_moved_directory_does_not_reuse_its_damaged_tree(repository, tmp_path):
+    ((root := tmp_path / "volume") / "old").mkdir(parents=True)
+    (root / "old/empty").touch()
+    await back_up(repository, "shop", {"data": root})
+    (trees,) = tmp_path.glob("repository/clusters/first/restic/shop/data/*/*")
+    (root / "added").touch()
+    await back_up(repository, "shop", {"data": root})
+    trees.write_bytes(bytes(trees.stat().st_size))
+    (root / "old").rename(root / "new")
+    point = await back_up(repository, "shop", {"data": root})
+    await check_restores(repository, point, describe_tree(root), tmp_path / "copies")
+
+
 async def test_only_changed_files_are_opened(repository, tmp_path, monkeypatch):
     generate_tree(root := tmp_path / "volume", random.Random(0))
     (root / "changed").write_text("old")
