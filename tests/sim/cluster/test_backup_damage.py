@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import random
 import time
 from functools import partial
@@ -57,7 +56,7 @@ def test_unreadable_specs_are_salvaged_and_a_pinned_orphan_needs_two_decisions(o
 )
 def test_restic_reads_a_repaired_backup_even_while_retention_pauses(owner, tmp_path, pause):
     (owner.locate("uploads") / "photo").write_bytes(photo := random.Random(0).randbytes(50_000))
-    old, added = owner.back_up("a")
+    old, _ = owner.back_up("a")
     (folder,) = owner.target.glob("*/*/restic/shop")
     if pause == "restore":
         owner.run("backup", "restore", "shop", "--yes")
@@ -66,13 +65,15 @@ def test_restic_reads_a_repaired_backup_even_while_retention_pauses(owner, tmp_p
         (folder / "marks" / index.name).touch()
     elif pause == "manifest":
         next(owner.target.glob(f"*/*/points/shop.{old}")).write_bytes(b"damaged")
-    max(added, key=lambda path: path.stat().st_size).write_bytes(b"truncated")
+    for pack in folder.glob("data/*/*"):
+        pack.write_bytes(b"truncated")
     owner.check()
     new = owner.read("backup", "run", "shop")[0]["point"]
 
     # restic picks any of a blob's copies, so a restore alone could pass by chance.
     restic = partial(run_restic, folder, passphrase="correct horse")
-    assert restic("list", "blobs").count(hashlib.sha256(photo).hexdigest()) == 1
+    blobs = restic("list", "blobs").splitlines()
+    assert len(blobs) == len(set(blobs))
     restic("restore", "latest", "--tag", f"{new},uploads", "--target", tmp_path / "out")
     assert (tmp_path / "out/volume/photo").read_bytes() == photo
 

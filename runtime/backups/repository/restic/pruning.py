@@ -108,10 +108,12 @@ class Pruner:
     async def _hide_damaged_copies(self) -> None:
         """Remove the blobs that have a good copy from restic's index of each damaged pack that has to stay.
 
-        `restic restore` tries only one copy of a data blob, so it could otherwise fail for intact points too.
+        `restic restore` tries only one copy of a data blob, so it could otherwise fail for intact points too. It tries
+        every copy of a tree, but first retries a missing or truncated pack, for each directory.
         """
         blobs, store = self._blobs, self._store
-        damaged = {each.id: each for each in blobs.index.list_packs() if not each.is_sound and not each.is_tree}
+        unsound = (each for each in blobs.index.list_packs() if not each.is_sound)
+        damaged = {each.id: each for each in unsound if not each.is_tree or each.stored_bytes != each.size_bytes}
 
         def narrow(listed: PackList) -> PackList:
             if listed.id not in damaged:
