@@ -17,7 +17,7 @@ import re
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Iterable
 from contextlib import aclosing, suppress
 from functools import partial
-from typing import TYPE_CHECKING, Self
+from typing import Protocol, Self
 
 import structlog
 import trio
@@ -26,14 +26,12 @@ import zstandard
 from consensus.model.recovery_point import RecoveryPoint
 from runtime.backups.repository.errors import ObjectLost, RepositoryDamaged
 from runtime.backups.repository.names import IMAGES, LAYERS, name_blob
-from runtime.backups.repository.sealed_store import MOST_BYTES
+from runtime.backups.repository.sealed_store import MOST_BYTES, SealedStore
 from runtime.registry.digests import DIGEST, WrongDigest, digest_of
+from runtime.volumes.backups.location import Location
 from runtime.volumes.backups.retries import tolerate_refusal
 from runtime.volumes.backups.store import StoreError
 from runtime.waiting import open_plain_nursery
-
-if TYPE_CHECKING:
-    from runtime.backups.repository.repository import Repository
 
 log = structlog.get_logger()
 
@@ -42,6 +40,18 @@ _MAX_OBJECT_BYTES = 16 << 20
 _PARALLEL_UPLOADS = 3
 _PARTS = ".parts"
 _MARKER = re.compile(r"(?P<name>.+)\.(?P<kind>damaged|replaced)-(?P<number>[0-9]{1,9})")
+
+
+class Repository(Protocol):
+    """The members of `repository.Repository` that this module uses. That class depends on this module."""
+
+    location: Location
+    incarnation: str
+    writes_restic: bool
+
+    def open_folder(self, *folders: str, incarnation: str | None = None, expected_bytes: int = 0) -> SealedStore: ...
+
+    async def list_incarnations(self) -> list[str]: ...
 
 
 class BlobFolder:
