@@ -137,7 +137,10 @@ async def init_backups(call: Call) -> Response:
         warnings += await check_backups(call, sorted(call.state.stack_backups))
     elif known is not None:
         place = describe_target(known.access.target)
-        warnings.append(f"the earlier recovery points stay in {place}; `hivemind backup restore --from` reads them")
+        if place == describe_target(target):
+            warnings.append(f"{place} no longer has the earlier repository and its recovery points")
+        else:
+            warnings.append(f"the earlier recovery points stay in {place}; `hivemind backup restore --from` reads them")
     if known is not None and known.exposed_to:
         warnings += _warn_of_exposure(call, known, target)
     if isinstance(target, DirectoryTarget):
