@@ -149,8 +149,15 @@ def test_a_bucket(stored: Path) -> None:
         assert "NoSuchBucket" in refuse("s3://missing", *s3)
 
 
-@pytest.mark.parametrize("encryption", PASSPHRASES)
-@pytest.mark.parametrize("kind", KINDS)
+# Each damaged salt costs a key derivation, so CI has only one encrypted kind.
+@pytest.mark.parametrize(
+    ("kind", "encryption"),
+    [
+        pytest.param(kind, each, marks=[pytest.mark.soak] * (each == "encrypted" and kind != "incremental"))
+        for kind in KINDS
+        for each in PASSPHRASES
+    ],
+)
 def test_damage_to_any_object_fails_and_leaves_nothing(stored: Path, kind: str, encryption: str) -> None:
     target = stored / f"{kind}-zstd-{encryption}"
     point = "wal" if kind == "wal" else list(read_expected(target))[-1]
