@@ -222,7 +222,7 @@ class Clock:
             )
 
     def compare(self, others: Sequence[Reading], absent: int = 0) -> None:
-        """Take the time of the majority, or else that of the node with the most credible clock.
+        """Take the time of the majority, or else follow the node with the most credible clock.
 
         `others` are the readings of the nodes that have responded, as of now. `absent` nodes have not responded.
         """

@@ -120,7 +120,7 @@ async def rotate_join_token(call: Call) -> Response:
     await call.propose(plan_rotation(call))
     if (cluster := call.state.cluster) is None:
         raise InternalError("the join token was replaced, but the state has no cluster")
-    # The daemon's current token may already be that of a later rotation.
+    # The daemon's current token may already come from a later rotation.
     secret = call.deps.unseal(cluster.join_secret_sealed).decode()
     return Response(RotatedJoinToken(await _format_token(call, secret), "Join token replaced"))
 

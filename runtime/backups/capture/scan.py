@@ -37,7 +37,7 @@ class Scan(Struct):
         fingerprint: differs after any change of a file; None if not all files could be seen.
         changed_at_s: the newest ctime.
         database: the path of a file that belongs to a database, or "".
-        ordinary: sorted digests of the files whose header is not that of a database. The next scan need not open them.
+        ordinary: sorted digests of the files without a database header. The next scan need not open them.
     """
 
     fingerprint: int | None
@@ -54,7 +54,7 @@ def scan_directory(
 
     Args:
         checkpoint: is called often, and may raise to end the scan.
-        ordinary: that of an earlier scan in this process.
+        ordinary: the same attribute of an earlier scan in this process.
     """
     top, detector = root.stat(), _DatabaseDetector(root, ordinary)
     scan, waiting = Scan(top.st_ctime_ns, top.st_ctime), [str(root)]

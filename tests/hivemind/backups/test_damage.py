@@ -1,6 +1,6 @@
 """Enumerates damage: every object of a repository, in both formats, with every kind of damage and every operation.
 
-The objects are listed from the disk, so a new kind joins by itself.
+The objects are listed from the disk, so a new kind is included automatically.
 """
 
 from __future__ import annotations

@@ -85,7 +85,7 @@ def test_each_lost_object_is_named_everywhere_until_it_returns(shop):
     shop.check()
     assert shop.observe() == intact
 
-    # A backup finds the loss by itself.
+    # A backup finds the loss without a requested check.
     old_objects[0].unlink()
     newest, _ = shop.back_up("c")
     assert shop.observe() == (newest, "damaged", ["passed", "passed", "damaged"], {DAMAGED})
