@@ -13,15 +13,18 @@ from ipaddress import ip_address
 import structlog
 import trio
 
+from consensus.clock import read_machine_s
 from consensus.replica.state_machine import StateMachine
 from hivemind.config import DaemonConfig
 from hivemind.own_address import LOOPBACK, find_link, own_address
+from runtime.supervision.problems import note_problem
 
 log = structlog.get_logger()
 
 POLL_S = 2.0
 SETTLE_S = 10.0
 """How long the same replacement must last. Restarting an interface or renewing a lease takes less."""
+_EXPIRED = "its certificate has expired by this machine's clock, so the daemon cannot restart with a new address"
 
 
 class AddressChange:
@@ -30,13 +33,22 @@ class AddressChange:
     Args:
         original: the address that this process advertised before its first restart.
         restart: asks for a restart of the daemon.
+        is_expired: whether the node's certificate has expired at the given time.
     """
 
-    def __init__(self, config: DaemonConfig, fsm: StateMachine, original: str, restart: Callable[[], None]) -> None:
+    def __init__(
+        self,
+        config: DaemonConfig,
+        fsm: StateMachine,
+        original: str,
+        restart: Callable[[], None],
+        is_expired: Callable[[float], bool],
+    ) -> None:
         self._config = config
         self._fsm = fsm
         self._original = original
         self._restart = restart
+        self._is_expired = is_expired
         self._was_local = find_link(config.advertise) is not None
         """False behind NAT, where no interface ever has the address."""
 
@@ -49,8 +61,13 @@ class AddressChange:
             if found != candidate:
                 candidate, since_s = found, now_s
             elif found is not None and now_s >= since_s + SETTLE_S:
-                log.info("address_replaced", old=self._config.advertise, new=found, action="restarting the daemon")
-                self._restart()
+                # A starting daemon knows only the machine's time, and exits if its certificate seems expired.
+                if self._is_expired(read_machine_s()):
+                    log.error("daemon_not_restarted", reason=_EXPIRED)
+                    note_problem("daemon_not_restarted", _EXPIRED)
+                else:
+                    log.info("address_replaced", old=self._config.advertise, new=found, action="restarting the daemon")
+                    self._restart()
                 since_s = now_s
 
     def explain_loss(self) -> str:
@@ -58,7 +75,9 @@ class AddressChange:
         address = self._config.advertise
         if not self._was_local or find_link(address) is not None:
             return ""
-        if self._config.is_address_automatic:
+        if self._config.is_address_automatic and self._is_expired(read_machine_s()):
+            advice = f"Check its clock: {_EXPIRED}"
+        elif self._config.is_address_automatic:
             advice = "Check its network; the daemon switches to a new address automatically"
         else:
             advice = "Restore that address, or correct the settings `advertise` and `bind` and restart the daemon"

@@ -79,7 +79,13 @@ class ClusterParts:
         self.state_check = _state_check(core, membership)
         core.raft.image_failed = self.state_check.report_damage
         self.members = GossipMembers(membership)
-        self._address = AddressChange(config, fsm, core.restart.original_address, core.restart.request)
+        self._address = AddressChange(
+            config,
+            fsm,
+            core.restart.original_address,
+            core.restart.request,
+            lambda at_s: core.identity_keeper.identity.expired(at_s),
+        )
         self._watch_udp = partial(watch_udp, node_id, fsm, core.proposer, membership.health)
         self.quorum = QuorumWatch(
             core.raft, fsm, self.members, self._address.explain_loss, restart_grace_s=config.restart_grace_s

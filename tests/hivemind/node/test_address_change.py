@@ -26,12 +26,13 @@ def play(monkeypatch, tmp_path):
     monkeypatch.setattr(address_change, "own_address", lambda _: next(iter(present), LOOPBACK))
     monkeypatch.setattr(address_change, "find_link", lambda each: "eth0" if each in [*present, LOOPBACK] else None)
 
-    async def run(steps, *, advertise=OLD, original=OLD, peer=OTHER, is_automatic=True):
+    async def run(steps, *, advertise=OLD, original=OLD, peer=OTHER, is_automatic=True, expired_for_s=0):
         config = DaemonConfig(data_dir=tmp_path, advertise=advertise, is_address_automatic=is_automatic)
         nodes = {k: SimpleNamespace(facts=SimpleNamespace(address=each)) for k, each in enumerate([advertise, peer])}
         fsm, restart = SimpleNamespace(state=SimpleNamespace(nodes=nodes, addresses={FLOATING})), trio.Event()
         present[:] = [advertise]
-        watch = AddressChange(config, fsm, original, restart.set)
+        corrected_s = trio.current_time() + expired_for_s
+        watch = AddressChange(config, fsm, original, restart.set, lambda _: trio.current_time() < corrected_s)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(watch.run)
             for seconds, addresses in steps:
@@ -58,6 +59,13 @@ def play(monkeypatch, tmp_path):
 )
 async def test_only_a_lasting_replacement_restarts_the_daemon(play, autojump_clock, steps, restarts):
     assert (await play(steps)).restarts is restarts
+
+
+async def test_the_restart_waits_while_a_wrong_clock_would_prevent_the_start(play, autojump_clock):
+    result = await play([(60, [NEW])], expired_for_s=100)
+    assert not result.restarts
+    assert "Check its clock" in result.advice
+    assert (await play([(115, [NEW])], expired_for_s=100)).restarts
 
 
 async def test_the_daemon_returns_from_a_backup_link(play, autojump_clock):
