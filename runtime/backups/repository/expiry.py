@@ -148,6 +148,7 @@ class StackPrune:
     async def _expire(self, keep: PointRetention, protect: Collection[str]) -> list[RecoveryPoint]:
         folders, last = self._folders, self._last
         listing = await folders.manifests.read_all(folders.name)
+        await folders.manifests.duplicate_pins({f"{folders.name}.{each}" for each in listing.pinned})
         if any(each.id not in protect for each in list_expired(listing.points, keep)):
             # A cached manifest that has since been damaged must not displace an intact one.
             listing = await folders.manifests.read_all(folders.name, reread=True)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 
 import msgspec
@@ -22,6 +22,7 @@ from consensus.model.recovery_point import (
 from runtime.backups.repository.errors import ObjectLost, RepositoryDamaged
 from runtime.backups.repository.pins import Marker, map_markers
 from runtime.backups.repository.sealed_store import SealedStore
+from runtime.volumes.backups.retries import tolerate_refusal
 from runtime.volumes.backups.store import StoreError
 from runtime.waiting import open_plain_nursery
 
@@ -134,6 +135,14 @@ class Manifests:
             marker = Marker(step + (markers[0].number if markers else 0), is_pinned, name)
             await self._store.put(marker.name, marker.name.encode())
         return True
+
+    async def duplicate_pins(self, names: Collection[str]) -> None:
+        """Add the second marker to these manifests' pins, if it was lost or version 0.7.0 wrote only one."""
+        for name, (newest, *older) in map_markers(await self._store.list_sizes() if names else ()).items():
+            if name in names and newest.is_pin and not (older and older[0].is_pin):
+                copy = newest._replace(number=newest.number + 1)
+                with tolerate_refusal(self.describe(copy.name)):
+                    await self._store.put(copy.name, copy.name.encode())
 
     def describe(self, name: str) -> str:
         return self._store.describe(name)

@@ -81,3 +81,15 @@ async def test_a_pin_just_before_the_deletion_holds(repository, old, tmp_path, m
     monkeypatch.setattr(DirectoryStore, "remove_many", pin_first)
     assert await prune(repository) == []
     assert await read(repository, old, tmp_path / "copy") == "day 1"
+
+
+async def test_a_prune_duplicates_a_single_pin_marker(repository, old, tmp_path):
+    await repository.set_pinned(old, is_pinned=True)
+    # Version 0.7.0 wrote only the first marker.
+    for lost in ("pin-2", "pin-1"):
+        (marker,) = tmp_path.glob(f"repository/*/*/points/*.{lost}")
+        marker.unlink()
+        assert await prune(repository) == await prune(repository) == []
+        assert len(list(tmp_path.glob("repository/*/*/points/*.pin-*"))) == 2
+    await repository.set_pinned(old, is_pinned=False)
+    assert await prune(repository) == [old.id]
