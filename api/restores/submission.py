@@ -92,6 +92,9 @@ async def read_point(
             if host_paths and is_by_time:
                 points = [p for p in points if {v.host_path for v in p.volumes}.issuperset(host_paths)] or points
             point = replace(listing, points=points).select(wanted)
+            skipped = list[str]()
+            if (limit_s := find_time_limit(wanted)) is not None:
+                skipped = await repository.warn_of_absent(stack, point.incarnation, point.id, limit_s)
             if not salvages:
                 await repository.check_manifest(point)
             # The index of a large stack takes longer than a client waits. The download then finds what is missing.
@@ -125,7 +128,7 @@ async def read_point(
         contents,
         source,
         volumes,
-        tuple(warnings),
+        (*warnings, *skipped),
         explain_doubt(point, contents, visible),
     )
 

@@ -103,6 +103,8 @@ async def read_plan(
     for name in sorted({*list_stacks(state), *(each.name for each in points if is_later(each))}):
         try:
             chosen = nearest.get(name) or await _find_point(repository, name, history)
+            for own, end_s in () if name in nearest else history:
+                warnings += await repository.warn_of_absent(name, own.lineage.id, chosen.id if chosen else "", end_s)
             if chosen is None or (not is_later(chosen) and await _predates_stack(repository, state, chosen)):
                 continue
             await repository.check_point(chosen)

@@ -90,6 +90,7 @@ async def _find_in_repository(repository: Repository, listing: PointListing, pas
             found.append(made := StackPoint(repository, point))
             made.doubt, made.is_automatic = doubt, point.complete and point.id in meant_ids
             made.describe_alternatives = partial(choice.describe_alternatives, point, points)
+            made.warn_of_absent = partial(repository.warn_of_absent, stack, point.incarnation, point.id)
             made.newer_commits = _describe_newer_commits(point, wal[point.incarnation])
         found += (each for of_cluster in wal.values() for each in of_cluster)
     return found

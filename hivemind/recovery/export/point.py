@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 from types import MappingProxyType
 
@@ -52,6 +52,7 @@ class Point(ABC):
 
     Attributes:
         describe_alternatives: names the points of other clusters that a selection by time could have meant.
+        warn_of_absent: returns a warning if a newer point, up to the given time, has no manifest.
         newer_commits: a note about archived database commits that this point lacks, or "".
         salvages: whether to pass over the files that are damaged, where the format allows that.
         damaged_files: the paths of those that were found, as keys. Only a stack has any.
@@ -61,6 +62,7 @@ class Point(ABC):
     doubt = ""
     is_automatic = True
     describe_alternatives: Callable[[], str] | None = None
+    warn_of_absent: Callable[[float], Awaitable[list[str]]] | None = None
     newer_commits = ""
     salvages = False
     damaged_files: Mapping[str, None] = MappingProxyType({})

@@ -13,6 +13,7 @@ person deletes.
 
 from __future__ import annotations
 
+import math
 import re
 from collections import defaultdict
 from collections.abc import Iterable
@@ -129,6 +130,17 @@ class StackFolders:
             named = {name for point in listing.points for name in point.snapshots}
             await run_each(read_stray, sorted(found.snapshots.keys() - named))
         return found
+
+    async def warn_of_absent(self, after: str, until_s: float) -> list[str]:
+        """Return a warning if a point later than the ID `after`, and up to a time, has data but no manifest."""
+        orphans = (await self.take_inventory(with_snapshots=False)).list_orphans(math.inf)
+        absent = [key for key, each in orphans.items() if each.was_completed and parse_id_time(key) <= until_s]
+        if (newest := max(absent, default="")) <= after:
+            return []
+        return [
+            f"the {'newer ' if after else ''}recovery point {newest} of stack {self.name} was skipped, because its"
+            " manifest is missing. If the repository is an unfinished copy, finish copying it to use that point"
+        ]
 
     async def write_tombstones(self, names: Iterable[str]) -> None:
         """Write tombstones if the store accepts them. A full store must still be pruned."""

@@ -356,6 +356,17 @@ class Repository:
         except NoSuchPoint as error:
             raise NoSuchPoint(f"stack {name!r} in {self.location}: {error}") from None
 
+    async def warn_of_absent(self, name: str, incarnation: str, after: str, until_s: float) -> list[str]:
+        """Return a warning if a selection by time has skipped a point. `after` is the selected ID, or ""."""
+        data = self.open_folder(_DATA, name, incarnation=incarnation)
+        restic = self._restic.open(incarnation, name, is_writable=False)
+        folders = StackFolders(name, self._open_manifests(incarnation), data, restic, self._scratch)
+        try:
+            return await folders.warn_of_absent(after, until_s)
+        except StoreError as error:
+            # The selected point may still be readable.
+            return [f"cannot check whether stack {name} has a newer recovery point: {error}"]
+
     async def check_point(self, point: RecoveryPoint) -> None:
         """Check that the manifest is intact, and that its objects exist with their sizes. No data is read."""
         await self.check_manifest(point)

@@ -86,9 +86,11 @@ def export(
             is_good = await _show_points(finding.select_points(points, point), output, verify=verify)
             return is_good and not (verify and problems)
         chosen = finding.choose_point(points, point)
-        is_by_time = find_time_limit(point) is not None
-        if is_by_time and chosen.describe_alternatives and (alternatives := chosen.describe_alternatives()):
-            warn(alternatives)
+        if (limit_s := find_time_limit(point)) is not None:
+            if chosen.describe_alternatives and (alternatives := chosen.describe_alternatives()):
+                warn(alternatives)
+            for warning in await chosen.warn_of_absent(limit_s) if chosen.warn_of_absent else ():
+                warn(warning)
         if passphrases is not None and not chosen.summary.encrypted:
             warn(f"{chosen.summary.point} is not encrypted, so anybody with access to {location} could have written it")
         chosen.salvages = salvage

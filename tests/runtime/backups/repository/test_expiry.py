@@ -137,3 +137,20 @@ async def test_a_large_stack_walks_its_trees_daily_and_after_a_loss(shop, monkey
     (pack,) = shop.list_data_packs()
     pack.unlink()
     assert (await shop.prune(27)).damaged == {point.id: (str(pack),)}
+
+
+async def test_a_selection_by_time_warns_of_a_newer_point_without_a_manifest(repository, tmp_path):
+    (root := tmp_path / "files").mkdir()
+    old, absent, new = [await back_up(repository, "shop", {"data": root}, at_s=day * 86400) for day in (1, 2, 3)]
+
+    async def warn(after, until_s=new.at_s):
+        return "".join(await repository.warn_of_absent("shop", old.incarnation, after, until_s))
+
+    assert not await warn(old.id)
+    next(tmp_path.glob(f"repository/*/*/points/shop.{absent.id}")).unlink()
+    assert not await warn(new.id)
+    assert not await warn(old.id, absent.at_s - 1)
+    # A point that a person has deleted is not missing.
+    await repository.remove_point(new)
+    for after in (old.id, ""):
+        assert absent.id in await warn(after)
