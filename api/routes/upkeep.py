@@ -45,14 +45,15 @@ async def correct_timestamps(call: Call) -> Response:
     API keys and join tokens with such a creation time keep their lifetime, and so expire earlier. This cannot be
     undone: check first that the clocks are right.
     """
+    future_s = await trio.to_thread.run_sync(find_future_s, call.state, call.now_s)
+    if not future_s:
+        return Response(TimestampCorrection(0, "No timestamp is in the future"))
     if clock.CLOCK.error_s or not clock.CLOCK.is_trusted:
         raise Conflict("this node's clock is wrong or has just changed: check it, and try again in 5 minutes")
-    future_s = await trio.to_thread.run_sync(find_future_s, call.state, call.now_s)
     # If the time of the clock's correction is known, what has happened since then stays later.
-    to_s = min(call.now_s, clock.get_steps().convert_s(max(future_s, default=call.now_s), call.now_s)) - 1.0
+    to_s = min(call.now_s, clock.get_steps().convert_s(max(future_s), call.now_s)) - 1.0
     await call.propose(RewindTimes(after_s=call.now_s + AHEAD_S, to_s=to_s))
-    message = "Timestamps corrected. The alert ends within a minute" if future_s else "No timestamp is in the future"
-    return Response(TimestampCorrection(len(future_s), message))
+    return Response(TimestampCorrection(len(future_s), "Timestamps corrected. The alert ends within a minute"))
 
 
 async def transfer_leader(call: Call) -> Response:

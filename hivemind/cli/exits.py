@@ -30,7 +30,8 @@ _BY_STATUS = {
 
 _IF_UNTRUSTED = (
     "hivemind: somebody may be intercepting the connection. If the cluster was recreated, run `hivemind admin ca"
-    " --fingerprint` on a node, and here `hivemind login --ca-fingerprint FINGERPRINT`"
+    " --fingerprint` on a node, and here `hivemind login --ca-fingerprint FINGERPRINT`. If the certificate is"
+    " expired or not yet valid, check the clocks of both machines"
 )
 _IF_UNKNOWN_CA = (
     "hivemind: at a node's own address, the certificate is from the cluster's CA. To trust it, log in with"

@@ -131,6 +131,7 @@ def describe_error(node_id: str, reading: Reading) -> Problem:
     source = "the time of the other nodes" if reading.is_confirmed else "its previous time, or another node's"
     message = (
         f"{headline} by {duration_text(abs(error_s))}: its daemon uses {source}, but its containers do not. Set the"
-        " clock, and enable time synchronization there, for example with `timedatectl set-ntp true`"
+        " clock, and enable time synchronization there, for example with `timedatectl set-ntp true`. If you have just"
+        f" corrected all clocks, the daemons follow them within {duration_text(SETTLED_S)}"
     )
     return Problem(Severity.WARNING, f"node/{node_id}", message, headline)
