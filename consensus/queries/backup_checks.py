@@ -67,8 +67,8 @@ def describe_orphans(stack: str, report: CheckReport) -> str:
     if not report.orphans:
         return ""
     return (
-        f"stack {stack} has snapshots without a manifest ({abbreviate(report.orphans)}). They are kept, but only restic"
-        " can restore them. Put the manifests back from a copy, or delete each point's data with"
+        f"stack {stack} has snapshots without a manifest ({abbreviate(report.orphans)}). They are kept, and restic"
+        " may be able to restore them. Put the manifests back from a copy, or delete each point's data with"
         f" `hivemind backup rm {stack} {report.orphans[0]}`"
     )
 

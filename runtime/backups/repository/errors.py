@@ -70,3 +70,11 @@ def describe_paths(paths: Sequence[str]) -> str:
         f" and {len(paths) - len(names)} more, which `backup export --verify` lists" if len(paths) > len(names) else ""
     )
     return f"{len(paths)} file{'s' * (len(paths) > 1)} ({', '.join(names)}{more})"
+
+
+def suggest_removal(stack: str, point_id: str) -> str:
+    """Name the commands that delete a point. For a damaged copy, `backup rm` would delete the intact original."""
+    return (
+        f"`hivemind backup rm {stack} {point_id}` if this is the cluster's current repository, and otherwise"
+        f" `backup prune --delete {point_id}`"
+    )

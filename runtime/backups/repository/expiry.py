@@ -10,7 +10,7 @@ from functools import partial
 from msgspec import Struct
 
 from consensus.model.recovery_point import PointRetention, RecoveryPoint, list_expired, make_point_id, parse_id_time
-from runtime.backups.repository.errors import PointPinned, RepositoryDamaged
+from runtime.backups.repository.errors import PointPinned, RepositoryDamaged, suggest_removal
 from runtime.backups.repository.files import check_objects
 from runtime.backups.repository.inventory import (
     DAMAGED,
@@ -49,8 +49,8 @@ def require_intact(stack: str, listing: PointListing) -> list[RecoveryPoint]:
     """Return the points, or raise RepositoryDamaged: a damaged manifest may need any of the stack's data."""
     for point_id, problem in sorted(listing.damaged.items()):
         raise RepositoryDamaged(
-            f"{problem}; no data of {stack} is deleted until that object is restored, or `hivemind backup rm {stack}"
-            f" {point_id}` deletes its recovery point, which restic may still be able to read"
+            f"{problem}; no data of {stack} is deleted until that object is restored, or its recovery point, which"
+            f" restic may still be able to read, is deleted with {suggest_removal(stack, point_id)}"
         )
     return listing.points
 

@@ -42,6 +42,7 @@ from runtime.backups.repository.errors import (
     PointPinned,
     RepositoryDamaged,
     RepositoryExists,
+    suggest_removal,
 )
 from runtime.backups.repository.expiry import (
     Pruned,
@@ -630,7 +631,7 @@ class Repository:
             raise RepositoryDamaged(f"an unreadable recovery point may need them: {listing.problems[0]}")
         for stack, key in absent:
             if key not in listing.ids:
-                advice = f"put it back, or run `hivemind backup rm {stack} {key}`"
+                advice = f"put it back, or run {suggest_removal(stack, key)}"
                 raise ObjectLost(f"the manifest of recovery point {key} is missing: {advice}")
         return listing.points
 

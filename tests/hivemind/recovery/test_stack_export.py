@@ -129,6 +129,13 @@ def test_docker_compose_reads_every_text_as_it_was(repository):
     assert {key: environment[key].replace("$$", "$") for key in WEB["env"]} == WEB["env"]
 
 
+def test_a_newer_point_without_a_manifest_is_named(repository):
+    store(repository, 1)
+    absent = store(repository, 2)
+    next(Path("backups").rglob(f"shop.{absent.id}")).unlink()
+    assert all(absent.id in export(option).stderr for option in ("--verify", "--list"))
+
+
 def test_the_choice_of_a_point(repository):
     read = partial(export, "--file", "volumes/data/day", "--to", "-")
     store(repository, 1)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import sys
 from collections.abc import Sequence
 from pathlib import Path
@@ -83,14 +84,16 @@ def export(
         for problem in problems:
             warn(f"not listed: {problem}")
         if destination is None and not lists_files:
+            # The default point of each stack comes first.
+            for newest in {each.summary.name: each for each in reversed(points)}.values():
+                await _warn_of_absent(newest, math.inf)
             is_good = await _show_points(finding.select_points(points, point), output, verify=verify)
             return is_good and not (verify and problems)
         chosen = finding.choose_point(points, point)
         if (limit_s := find_time_limit(point)) is not None:
             if chosen.describe_alternatives and (alternatives := chosen.describe_alternatives()):
                 warn(alternatives)
-            for warning in await chosen.warn_of_absent(limit_s) if chosen.warn_of_absent else ():
-                warn(warning)
+            await _warn_of_absent(chosen, limit_s)
         if passphrases is not None and not chosen.summary.encrypted:
             warn(f"{chosen.summary.point} is not encrypted, so anybody with access to {location} could have written it")
         chosen.salvages = salvage
@@ -108,6 +111,11 @@ def export(
                 sys.exit(Exit.GENERAL)
         except ExportError as error:
             raise click.ClickException(str(error)) from error
+
+
+async def _warn_of_absent(point: Point, limit_s: float) -> None:
+    for warning in await point.warn_of_absent(limit_s) if point.warn_of_absent else ():
+        warn(warning)
 
 
 def _parse_location(text: str, options: dict[str, Any]) -> Location | Path:

@@ -165,7 +165,7 @@ class Pruner:
                 self._block(f"a directory in {owner} is damaged")
 
     def _block(self, damage: str) -> None:
-        self.blocker = f"{damage}; no data in {self._store} is deleted until it is readable, or `backup rm` deletes it"
+        self.blocker = f"{damage}; no data in {self._store} is deleted until it is readable, or its point is deleted"
 
     async def _repack(self, packs: Collection[Pack]) -> None:
         """The copies come first, so that an interruption or a full target leaves no needed blob in a marked pack."""
