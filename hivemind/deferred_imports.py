@@ -101,9 +101,12 @@ def import_daemon_libraries() -> None:
     """Import those libraries of the daemon that would bring modules which it does not use."""
     # Since Python 3.12, each record of the log would ask asyncio for its task.
     vars(import_module("logging"))["logAsyncioTasks"] = False
-    # structlog has methods for asyncio, and tracebacks in colours by rich. The log uses neither.
-    with replace_modules(PackageStandIn("asyncio"), hidden=("rich",)):
+    # structlog has methods for asyncio and greenlet, and tracebacks in colours by rich. The log uses none of them.
+    with replace_modules(PackageStandIn("asyncio"), hidden=("greenlet", "rich")):
         import_module("structlog")
     # werkzeug's package imports its own server and test client. The API uses only its errors and its router.
     with replace_modules(defer_calls("werkzeug.serving", "run_simple"), defer_calls("werkzeug.test", "Client")):
         import_module("werkzeug")
+    # hypercorn can read the configuration of its log from a file. The daemon gives it none.
+    with replace_modules(defer_calls("logging.config", "dictConfig", "fileConfig")):
+        import_module("hypercorn.logging")

@@ -5,7 +5,6 @@ from __future__ import annotations
 import hashlib
 import os
 import shutil
-import sqlite3
 import tempfile
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing
@@ -99,6 +98,8 @@ def _share(source: Path, target: Path) -> None:
 
 
 def _write_empty_index(path: Path) -> None:
+    import sqlite3
+
     try:
         with closing(sqlite3.connect(path)) as index:
             index.executescript(_EMPTY_JAVA_INDEX)

@@ -117,4 +117,5 @@ finally:
     assert not modules & {
         *("asyncio", "botocore", "flask", "gotpl", "graphql", "jinja2", "jsonschema", "markdown_it", "pdb"),
         *("dns.resolver", "pygments", "quart", "rich", "werkzeug.serving", "werkzeug.test"),
+        *("greenlet", "logging.config", "sqlite3"),
     }

@@ -44,6 +44,6 @@ def test_an_idle_daemon_uses_few_resources(three: Cluster, measured_s: float, fi
     for node, process, cpu_s in zip(three.nodes, processes, before, strict=True):
         percent = 100 * (sum(process.cpu_times()[:2]) - cpu_s) / took_s
         resident = process.memory_info().rss
-        figure(f"idle: node {node.number}: {percent:.2f} % of one core, {resident / 2**20:.0f} MiB resident")
+        figure(f"idle: node {node.number}: {percent:.2f} % of one core, {resident / 2**20:.1f} MiB resident")
         assert percent < 2 * CPU_PERCENT * slowness
         assert resident < RESIDENT_BYTES

@@ -6,7 +6,6 @@ database, for the packs that this file lacks. Saved rows count only if `load_sav
 
 from __future__ import annotations
 
-import sqlite3
 import sys
 import tempfile
 import threading
@@ -67,6 +66,8 @@ CREATE TABLE seen (digest BLOB PRIMARY KEY, id TEXT) WITHOUT ROWID;
 
 async def run_blocking(function: Callable[..., T], *arguments: object) -> T:
     """Run a function that uses an index in a worker thread. Raises StoreError for the index's errors."""
+    import sqlite3
+
     try:
         return await trio.to_thread.run_sync(function, *arguments)
     except sqlite3.Error as error:
@@ -167,6 +168,8 @@ class Index:
     """
 
     def __init__(self, scratch: Path | None) -> None:
+        import sqlite3
+
         self.packs: dict[str, Pack] = {}
         self.saved_files: set[str] = set()
         self._numbered: dict[int, Pack] = {}

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import hashlib
 import secrets
-import sqlite3
 from collections.abc import Callable
 from pathlib import Path
 
@@ -26,6 +25,8 @@ _UNFINISHED = ".unfinished"
 
 def load(cache: Path, attach: Callable[[str], object]) -> bool:
     """Pass the URI of an intact saved index to `attach`. Returns whether that has succeeded."""
+    import sqlite3
+
     try:
         finished = (each for each in list_folder(cache / FOLDER) if each.suffix != _UNFINISHED)
         for path, checksum in read_entries(finished, _compute_checksum):
@@ -39,6 +40,8 @@ def load(cache: Path, attach: Callable[[str], object]) -> bool:
 
 def save(cache: Path, write: Callable[[str], object]) -> bool:
     """Replace the saved index by the database that `write` creates at a URI. Returns whether that has succeeded."""
+    import sqlite3
+
     path = cache / FOLDER / (secrets.token_hex(8) + _UNFINISHED)
     try:
         cache.mkdir(mode=0o700, parents=True, exist_ok=True)
