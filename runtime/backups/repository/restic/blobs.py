@@ -201,7 +201,8 @@ class Blobs(Catalog):
     async def _spool_pack(self, pack: Pack) -> bool:
         """One request for each directory would take too long."""
         try:
-            if self.uses_cached_trees:
+            # An intact copy in the cache would hide the damage of a marked pack.
+            if self.uses_cached_trees and not pack.is_marked:
                 data = await self.store.read_cached(DATA, pack.id, pack.size_bytes)
             else:
                 data = await self.store.read(DATA, pack.id, 0, pack.size_bytes)
