@@ -46,7 +46,7 @@ async def correct_timestamps(call: Call) -> Response:
     undone: check first that the clocks are right.
     """
     future_s = await trio.to_thread.run_sync(find_future_s, call.state, call.now_s)
-    if not future_s:
+    if not future_s and not clock.CLOCK.error_s:
         return Response(TimestampCorrection(0, "No timestamp is in the future"))
     if clock.CLOCK.error_s or not clock.CLOCK.is_trusted:
         raise Conflict("this node's clock is wrong or has just changed: check it, and try again in 5 minutes")
