@@ -14,6 +14,7 @@ STEPS = {
     Step.STACK_BACKUP: "stack backup",
     Step.VOLUME_BACKUP: "volume backup",
     Step.DEPLOY: "stack deploy",
+    Step.SETTINGS_CHANGE: "change of a stack's settings",
     Step.ROLLOUT: "update or restart of an app with volumes",
     Step.MIGRATION: "migration or hook",
     Step.RESTORE: "start of a restore",
@@ -33,6 +34,7 @@ _RESTORE = (Activity.RESTORE_FETCH, Activity.RESTORE_SWAP)
 NAMES: dict[tuple[Activity, ...], str] = {
     (Activity.BACKUP,): "backup",
     (Activity.DEPLOY,): "deploy or update",
+    (Activity.DEPLOY_PENDING,): "deploy with pending steps",
     (Activity.HELM_CHANGE,): "Helm change",
     (Activity.MIGRATION,): "migration",
     (*_RESTORE, Activity.RESTORE_START): "restore",

@@ -17,7 +17,7 @@ from consensus.queries.claims import CLUSTER, list_claims
 from consensus.rights.access import Access
 from consensus.store.state import State
 
-_SHOWN = frozenset(Activity) - {Activity.RESTORE_UNDOABLE, Activity.BACKUP}
+_SHOWN = frozenset(Activity) - {Activity.RESTORE_UNDOABLE, Activity.BACKUP, Activity.DEPLOY_PENDING}
 
 
 class LongOperation(Struct, frozen=True, kw_only=True):

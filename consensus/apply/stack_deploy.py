@@ -21,7 +21,7 @@ from consensus.apply.stack_migrations import attach_migrations, skip_one_shots, 
 from consensus.apply.stack_objects import capture, capture_working, list_rows
 from consensus.apply.stack_rollouts import find_running_deployment, find_step_blockers
 from consensus.commands import AdvanceStackDeploy, BeginStackDeploy
-from consensus.log.features import OPERATIONS, STACK_STATES
+from consensus.log.features import OPERATIONS, STACK_INTENT, STACK_STATES
 from consensus.model.adoption import Adoption, AdoptionStage
 from consensus.model.app import App
 from consensus.model.namespace import short
@@ -62,7 +62,8 @@ def begin(draft: Draft, command: BeginStackDeploy) -> AnyOutcome:
     expected = (1, 0) if previous is None else (previous.number + 1, previous.version)
     if (row.number, command.previous_version) != expected:
         return conflict(f"another deploy of stack {row.stack!r} has changed it meanwhile")
-    reason = explain_refusal(draft.state, Step.DEPLOY, row.stack) or explain_adopting(draft.state, row.stack)
+    step = Step.SETTINGS_CHANGE if row.source.settings and draft.state.feature_level >= STACK_INTENT else Step.DEPLOY
+    reason = explain_refusal(draft.state, step, row.stack) or explain_adopting(draft.state, row.stack)
     if reason := released_conflicts.explain_restoring(draft.state, row.stack) or reason:
         return conflict(reason)
     is_queued = row.status is StackDeployStatus.QUEUED

@@ -292,6 +292,8 @@ REPEATED_ROLLBACKS = 3
 """From this level on, a rollback of a deployment that already rolls back is accepted."""
 ROLLBACK_SHARES = 8
 """From this level on, a rollback records the serving replicas, which limit the rejected revision's traffic."""
+STACK_INTENT = 8
+"""From this level on, a stack's alerts and history follow its settings, and settings changes have a conflict rule."""
 RETURNS_TO_STANDBY = 3
 """From this level on, a blue-green deployment of the revision that stands by gets its replicas, not new ones."""
 DOMAINS_OF_NAMESPACES = 4

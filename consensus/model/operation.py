@@ -12,6 +12,7 @@ class Activity(enum.StrEnum):
 
     BACKUP = "backup"
     DEPLOY = "deploy"
+    DEPLOY_PENDING = "deploy-pending"
     HELM_CHANGE = "helm-change"
     MIGRATION = "migration"
     RESTORE_FETCH = "restore-fetch"
@@ -35,6 +36,7 @@ class Step(enum.StrEnum):
     STACK_BACKUP = "stack-backup"
     VOLUME_BACKUP = "volume-backup"
     DEPLOY = "deploy"
+    SETTINGS_CHANGE = "settings-change"
     ROLLOUT = "rollout"
     MIGRATION = "migration"
     RESTORE = "restore"

@@ -16,6 +16,7 @@ from consensus.model.node import NodeStatus
 from consensus.model.operation import Activity, Operation
 from consensus.model.restore import Restore, RestoreStatus
 from consensus.model.secret import RELEASE_PREFIX
+from consensus.model.stack_deploy import StackDeployStatus
 from consensus.model.strategy import RollingUpdate, Simple
 from consensus.model.task import Task
 from consensus.model.workload import WorkloadSpec
@@ -53,6 +54,7 @@ class Claim(Struct, frozen=True, kw_only=True):
         id: the key of its row.
         title: such as ``the migration migrate``.
         fact: a clause for refusals, if "`title` is in progress" does not fit.
+        wait: the command that waits for its end; "" if there is none.
         cancel: the command that ends it; "" if there is none.
         since_s: when it began, in Unix seconds.
     """
@@ -62,6 +64,7 @@ class Claim(Struct, frozen=True, kw_only=True):
     stack: str
     title: str
     fact: str = ""
+    wait: str = ""
     cancel: str = ""
     since_s: float = 0.0
     scope: Scope = Scope()
@@ -74,6 +77,8 @@ class Claim(Struct, frozen=True, kw_only=True):
         fact = self.fact or f"{self.title} is in progress"
         if self.activity is Activity.RESTORE_INCOMPLETE:
             return fact
+        if self.wait:
+            return f"{fact}: try again after `{self.wait}`" + f", or end it with `{self.cancel}`" * bool(self.cancel)
         return f"{fact}: wait for that, or run `{self.cancel}`" if self.cancel else f"{fact}: wait for its end"
 
 
@@ -324,6 +329,25 @@ def _claim_deploys(state: State, stack: str) -> Iterator[Claim]:
             )
 
 
+def _claim_pending_deploy(state: State, stack: str) -> Iterator[Claim]:
+    """Claim an open deploy whose remaining work would be lost if a settings change superseded it."""
+    row = find_open_deploy(state, stack)
+    if row is None or row.status is StackDeployStatus.FINISHING:
+        return
+    if row.status is not StackDeployStatus.APPLYING or row.has_deferred_changes or row.source.run_id:
+        is_reverting = row.status is StackDeployStatus.ROLLING_BACK
+        yield Claim(
+            activity=Activity.DEPLOY_PENDING,
+            id=row.id,
+            stack=stack,
+            title=f"deploy {row.number}",
+            fact=f"deploy {row.number} of stack {stack!r} is {'being rolled back' if is_reverting else 'in progress'}",
+            wait=f"hivemind stack wait {stack}",
+            cancel="" if is_reverting else f"hivemind stack cancel {stack}",
+            since_s=row.created_at_s,
+        )
+
+
 def _awaits_person(rollout: Deployment) -> bool:
     is_held = rollout.strategy.manual and rollout.approved_step < rollout.step and not rollout.promoted
     return rollout.status is DeploymentStatus.PAUSED or (rollout.status is DeploymentStatus.IN_PROGRESS and is_held)
@@ -403,6 +427,7 @@ _SOURCES: Mapping[Callable[[State, str], Iterator[Claim]], tuple[Activity, ...]]
     _claim_migrations: (Activity.MIGRATION,),
     _claim_moves: (Activity.MOVE,),
     _claim_deploys: (Activity.DEPLOY,),
+    _claim_pending_deploy: (Activity.DEPLOY_PENDING,),
     _claim_helm_changes: (Activity.HELM_CHANGE,),
     _claim_undo_data: (Activity.RESTORE_UNDOABLE,),
     _claim_backups: (Activity.BACKUP,),

@@ -51,14 +51,15 @@ from consensus.model.http_route import matches_route
 from consensus.model.job import JobSpec
 from consensus.model.mounts import DataMount
 from consensus.model.namespace import in_command
+from consensus.model.operation import Step
 from consensus.model.secret_references import SHORTEST
 from consensus.model.stack_deploy import DeploySource, StackDeployStatus
 from consensus.model.stack_settings import SETTINGS_SECRET, ServiceSettings, StackSettings
 from consensus.model.workload import WorkloadSpec
 from consensus.outcomes import refuse_level
 from consensus.queries import data_uses
-from consensus.queries.restores import find_open_restore
-from consensus.queries.stack_deploys import find_newest_deploy, find_open_deploy
+from consensus.queries.operations import explain_refusal
+from consensus.queries.stack_deploys import find_newest_deploy
 from consensus.queries.stack_state import find_current_deploy
 from consensus.store.state import State
 from consensus.store.tables import list_labelled
@@ -104,7 +105,8 @@ def describe_running(state: State, stack: str) -> Wanted:
 
 async def _change_once(call: Call, stack: str, body: StackSettingsChange) -> Deployed:
     state = call.state
-    _refuse_unfinished_deploy(state, stack)
+    if reason := explain_refusal(state, Step.SETTINGS_CHANGE, stack):
+        raise Conflict(reason)
     call.depend_on_name("secrets", stack, SETTINGS_SECRET)
     applied, present = load_deployed(call, stack), load_settings(call, stack)
     rely_on_settings(call, stack, applied)
@@ -158,22 +160,6 @@ def _retain_images(applied: StackSettings, settings: StackSettings, running: Wan
     specs = filter(None, (running.apps.get(name) or applied.services[name].spec for name in sorted(removed)))
     images = {name: image for name, image in settings.retained_images.items() if name not in settings.databases}
     return replace(settings, retained_images=images | {spec.name: spec.image for spec in specs})
-
-
-def _refuse_unfinished_deploy(state: State, stack: str) -> None:
-    """A new deploy starts from the running specs, so it would drop the changes that an open one has yet to make."""
-    if (restore := find_open_restore(state, stack)) is not None:
-        raise Conflict(
-            f"restore {restore.number} of stack {stack!r} is in progress; change the settings when it has ended"
-        )
-    row = find_open_deploy(state, stack)
-    if row is None or row.status is StackDeployStatus.FINISHING:
-        return
-    if row.status is not StackDeployStatus.APPLYING or row.has_deferred_changes or row.source.run_id:
-        raise Conflict(
-            f"deploy {row.number} of stack {stack!r} is in progress; change the settings after `hivemind stack wait"
-            f" {stack}`, or end it with `hivemind stack cancel {stack}`"
-        )
 
 
 def _check_removals(place: str, changes: VariableChanges, known: Collection[str]) -> None:

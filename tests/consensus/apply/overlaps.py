@@ -25,7 +25,7 @@ from consensus.model.restore import Restore, RestoreSource, RestoreStatus, Volum
 from consensus.model.secret import RELEASE_PREFIX, Secret
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_contents import StackContents, seal_contents
-from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
+from consensus.model.stack_deploy import DeploySource, StackDeploy, StackDeployStatus
 from consensus.model.strategy import RollingUpdate
 from consensus.outcomes import Refusal
 from consensus.queries.drain import measure_drain_progress
@@ -114,9 +114,10 @@ def run_hook(site):
 # Deploys
 
 
-def make_deploy(site, status):
+def make_deploy(site, status, **source):
     last = find_newest_deploy(site.state, STACK)
     row = StackDeploy(stack=STACK, number=last.number + 1 if last else 1, author=SYSTEM, status=status)
+    row = replace(row, source=DeploySource(**source))
     return c.BeginStackDeploy(row=row, pending=ReplacedObjects(), previous_version=last.version if last else 0)
 
 
@@ -250,6 +251,14 @@ STAGES = {
     "volume backup": (lambda site: require(back_up(site, "weekly") == RUNS), {A.BACKUP}),
     "stack backup": (lambda site: send(site, c.BeginStackBackup(STACK, 1)), {A.BACKUP}),
     "deploy": (lambda site: send(site, make_deploy(site, StackDeployStatus.APPLYING)), {A.DEPLOY}),
+    "deploy, queued": (
+        lambda site: send(site, make_deploy(site, StackDeployStatus.QUEUED)),
+        {A.DEPLOY, A.DEPLOY_PENDING},
+    ),
+    "deploy from git": (
+        lambda site: send(site, make_deploy(site, StackDeployStatus.APPLYING, run_id="run-1")),
+        {A.DEPLOY, A.DEPLOY_PENDING},
+    ),
     "app update": (update_app, {A.DEPLOY}),
     "Helm change": (change_release, {A.HELM_CHANGE}),
     "migration": (run_migration, {A.MIGRATION}),
@@ -304,8 +313,8 @@ def back_up(site, name="nightly"):
     return WAITS if site.state.backup_schedules[name].running is None else RUNS
 
 
-def deploy(site):
-    if isinstance(site(make_deploy(site, StackDeployStatus.QUEUED)), Refusal):
+def deploy(site, **source):
+    if isinstance(site(make_deploy(site, StackDeployStatus.QUEUED, **source)), Refusal):
         return REFUSED
     row = find_newest_deploy(site.state, STACK)
     start = c.AdvanceStackDeploy(stack=STACK, number=row.number, version=row.version, status=StackDeployStatus.APPLYING)
@@ -385,6 +394,7 @@ ATTEMPTS = {
     Step.STACK_BACKUP: Attempt(lambda site: WAITS if explain_delay(site.state, STACK) else RUNS),
     Step.VOLUME_BACKUP: Attempt(back_up),
     Step.DEPLOY: Attempt(deploy),
+    Step.SETTINGS_CHANGE: Attempt(lambda site: deploy(site, settings=("variable A",))),
     Step.ROLLOUT: Attempt(roll_out),
     Step.MIGRATION: Attempt(migrate, lambda site: add_migration(site, "second")),
     Step.RESTORE: Attempt(restore),
