@@ -82,14 +82,16 @@ class ComposeFiles(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
 
 class ComposeAnswer(Struct, frozen=True):
-    """The project in a compose file. `compose` and `source` are those of ``PUT /stacks/{stack_name}``.
+    """The project in a compose file. `compose`, `source` and `variables` are those of ``PUT /stacks/{stack_name}``.
 
     Attributes:
         source: the files without those of secrets.
         web_ports: where a domain could lead, the likeliest first. Empty if the file has domains.
+        variables: the stack variables that the file was read with.
     """
 
     compose: dict[str, Any]
     source: ComposeFiles
     warnings: list[str]
     web_ports: list[WebPort] = []
+    variables: dict[str, str] = {}

@@ -77,7 +77,9 @@ def read_project(
         secret = {item.get("file") for item in loaded.document.get("secrets", {}).values()}
         kept = {path: file for path, file in files.files.items() if str(root / path) not in secret}
         warnings, ports = [*embedded.warnings, *notes], list_web_ports(embedded.document)
-        return ComposeAnswer(embedded.deployed_document, replace(files, files=kept), warnings, ports)
+        return ComposeAnswer(
+            embedded.deployed_document, replace(files, files=kept), warnings, ports, dict(stack_variables)
+        )
 
 
 def _add_present(project: Project, given: Collection[Path], present: Mapping[str, Collection[str]]) -> Project:

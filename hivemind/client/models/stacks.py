@@ -273,14 +273,16 @@ class WebPort(Struct, frozen=True, kw_only=True):
 
 
 class Compose(Struct, frozen=True, kw_only=True):
-    """The project in a compose file. `compose` and `source` are those of ``PUT /stacks/{stack_name}``.
+    """The project in a compose file. `compose`, `source` and `variables` are those of ``PUT /stacks/{stack_name}``.
 
     Attributes:
         source: the files without those of secrets.
         web_ports: where a domain could lead, the likeliest first. Empty if the file has domains.
+        variables: the stack variables that the file was read with.
     """
 
     compose: dict[str, Any]
     source: dict[str, Any]
     warnings: list[str]
     web_ports: list[WebPort] = field(default_factory=list)
+    variables: dict[str, str] = field(default_factory=dict)

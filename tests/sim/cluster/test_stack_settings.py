@@ -13,6 +13,7 @@ from click.testing import CliRunner
 from api.formats.compose.loader.loading import load
 from consensus.model.secret_references import expand
 from hivemind.cli.main import cli
+from hivemind.deploying.older_nodes import put_stack
 from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.simulated.pipelines import OPTIONS, serve_runs
 from tests.support.waiting import wait_until
@@ -166,6 +167,24 @@ def shop(cluster, tmp_path):
     yield made
     for name in (made.name, f"{made.name}-copy"):
         cluster.cli(1, "stack", "rm", name)
+
+
+def test_every_request_of_a_diff_and_a_deploy_has_the_variables(shop, monkeypatch):
+    sent = []
+
+    def record(client, path, body, report):
+        sent.append(body.get("variables"))
+        return put_stack(client, path, body, report)
+
+    monkeypatch.setattr("hivemind.deploying.project.put_stack", record)
+    shop.env("set", "GREETING=hi")
+    shop.write()
+    output = shop.run("stack", "diff", shop.name, "-f", shop.file) + shop.deploy()
+    assert (sent, "stack variables" in output) == ([{"GREETING": "hi"}] * 2, False), output
+
+    read = shop.request("POST", f"/stacks/{shop.name}/compose", {"file": shop.file.read_text()})
+    body = {"compose": read["compose"], "variables": read["variables"], "dry_run": True}
+    assert "stack variables" not in str(shop.request("PUT", f"/stacks/{shop.name}", body)["warnings"])
 
 
 def test_settings_survive_the_deploys_of_every_client(shop, git):

@@ -99,10 +99,8 @@ class _Embedding:
             }
             document = {**document, kind: contents}
         services = {name: self._embed_service(name, service) for name, service in document["services"].items()}
-        return Project(
-            decrypted=self._project.decrypted,
-            inactive=self._project.inactive,
-            name=self._project.name,
+        return replace(
+            self._project,
             document={
                 **document,
                 "services": services,

@@ -65,12 +65,12 @@ export function ComposeForm({ stack, draft }) {
     setTried(source);
     return attempt(() =>
       make(async () => {
-        const { compose, warnings, source: kept, web_ports: ports = [] } = await post(`${path}/compose`, { ...source, environment: await SHELL.read(shell, source.environment) });
-        const answer = await planAtomically((fields) => put(path, { compose, prune, ...fields }));
+        const { compose, warnings, source: kept, web_ports: ports = [], variables } = await post(`${path}/compose`, { ...source, environment: await SHELL.read(shell, source.environment) });
+        const answer = await planAtomically((fields) => put(path, { compose, variables, prune, ...fields }));
         // This form also deploys to a stack that exists, whose domains stay as they are.
         const isFirst = answer.objects.every((/** @type {any} */ one) => one.kind !== "app" || one.change === "create");
         setTarget("0");
-        return { ports: !stack && isFirst ? ports : [], body: { compose, prune, source: kept, atomic: answer.atomic }, objects: answer.objects, warnings: [...warnings, ...answer.warnings] };
+        return { ports: !stack && isFirst ? ports : [], body: { compose, variables, prune, source: kept, atomic: answer.atomic }, objects: answer.objects, warnings: [...warnings, ...answer.warnings] };
       }),
     );
   };

@@ -297,7 +297,7 @@ type AdoptionCopy struct {
 	Source string `json:"source"`
 }
 
-// Compose is the project in a compose file. Compose and Source are those of PUT /stacks/{stack_name}.
+// Compose is the project in a compose file. Compose, Source and Variables are those of PUT /stacks/{stack_name}.
 type Compose struct {
 	Compose map[string]any `json:"compose"`
 	// Source: the files without those of secrets.
@@ -305,6 +305,8 @@ type Compose struct {
 	Warnings []string     `json:"warnings"`
 	// WebPorts: where a domain could lead, the likeliest first. Empty if the file has domains.
 	WebPorts []WebPort `json:"web_ports"`
+	// Variables: the stack variables that the file was read with.
+	Variables map[string]string `json:"variables"`
 }
 
 // WebPort is a container port that may serve HTTP.
