@@ -12,6 +12,8 @@ from api.deploy_engine.database_specs import ENGINE_LABEL, get_default_variable,
 from api.deploy_engine.settings_patch import DatabaseChange, StackSettingsChange
 from api.deploy_engine.wanted import ComposeContent, Wanted
 from api.http.errors import Conflict
+from consensus.apply.stack_rollouts import find_coming_spec
+from consensus.model.added_database import IMAGE_LABEL, find_added_volume
 from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.database import guess_major
 from consensus.model.database_settings import DatabaseSettings
@@ -37,17 +39,18 @@ def complete_databases(
     for name, change in body.services.items():
         if (given := change.database) is None:
             continue
-        own, app = settings.get_service(name), running.apps.get(name)
+        own = settings.get_service(name)
         if own.database is None or own.spec is None:
             _check_new(state, stack, name, given, is_taken=own.spec is not None or running.has_service(name))
             default = getattr(section_of(state.settings, DatabaseSettings), f"{given.engine}_image")
             has_data = find_row(state, "volumes", stack, name_volume(name)) is not None
-            image = given.image or (has_data and settings.retained_images.get(name)) or default
+            retained = has_data and settings.retained_images.get(name)
+            image = given.image or _find_data_image(state, stack, name) or retained or default
             spec, variable, clients = make_spec(name, given.engine, image), get_default_variable(given.engine), None
         elif own.database.engine != given.engine:
             raise Conflict(f"services.{name}.database.engine: {name} is {own.database.engine}; choose another name")
         else:
-            spec = _keep_image(own.spec, app)
+            spec = replace(own.spec, image=_find_data_image(state, stack, name) or own.spec.image)
             spec = _change_image(state, stack, spec, given.image or spec.image)
             variable, clients = own.database.variable, own.database.services
         clients = clients if given.services is UNSET else given.services
@@ -83,9 +86,25 @@ def _change_image(state: State, stack: str, spec: AppSpec, image: str) -> AppSpe
     return replace(spec, image=image)
 
 
-def _keep_image(spec: AppSpec, running: AppSpec | None) -> AppSpec:
-    """The data may need the running image, as after `database upgrade`."""
-    return spec if running is None else replace(spec, image=running.image)
+def keep_database_images(state: State, stack: str, settings: StackSettings) -> StackSettings:
+    """Return `settings` with the image that each added database's data needs, as after `database upgrade`.
+
+    Apply it to the stored settings, before a change that may choose another image.
+    """
+    services = dict(settings.services)
+    for name in settings.databases:
+        own = services[name]
+        if own.spec is not None and (image := _find_data_image(state, stack, name)):
+            services[name] = replace(own, spec=replace(own.spec, image=image))
+    return replace(settings, services=services)
+
+
+def _find_data_image(state: State, stack: str, name: str) -> str:
+    """Return the image of a database's server, or else the one that its volume has recorded; "" if there is none."""
+    if (app := find_row(state, "apps", stack, name)) is not None and find_added_volume(app.spec) is not None:
+        return find_coming_spec(state, app).image
+    volume = find_row(state, "volumes", stack, name_volume(name))
+    return "" if volume is None else volume.labels.get(IMAGE_LABEL, "")
 
 
 def list_missing_databases(state: State, stack: str, wanted: Wanted) -> list[str]:
@@ -99,13 +118,13 @@ def provide_databases(state: State, stack: str, wanted: Wanted) -> Wanted:
     if (settings := wanted.settings) is None or not (names := sorted(settings.databases.keys() & wanted.apps.keys())):
         return wanted
     apps, volumes, contents = dict(wanted.apps), dict(wanted.volumes), dict(wanted.secrets)
-    policies, services = dict(wanted.volume_policies), dict(settings.services)
+    policies = dict(wanted.volume_policies)
+    settings = keep_database_images(state, stack, settings) if wanted.from_files else settings
     for name in names:
         app, own = find_row(state, "apps", stack, name), settings.services[name]
         running = None if app is None else app.spec
         if wanted.from_files and own.spec is not None:
-            apps[name] = _keep_image(apps[name], running)
-            services[name] = replace(own, spec=_keep_image(own.spec, running))
+            apps[name] = replace(apps[name], image=own.spec.image)
         clients = (spec for spec in wanted.workloads if name in settings.list_connections(spec.name))
         networks = _choose_networks(stack, () if running is None else running.networks, clients)
         apps[name] = replace(apps[name], networks=networks)
@@ -124,7 +143,6 @@ def provide_databases(state: State, stack: str, wanted: Wanted) -> Wanted:
                     f" again with `hivemind secret create {in_command(password, stack)}`, or choose another name"
                 )
             contents[password] = ComposeContent(content=secrets.token_hex(_PASSWORD_BYTES), labels={STACK_LABEL: stack})
-    settings = replace(settings, services=services)
     return replace(wanted, apps=apps, volumes=volumes, secrets=contents, volume_policies=policies, settings=settings)
 
 

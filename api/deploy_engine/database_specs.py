@@ -10,6 +10,8 @@ from collections.abc import Mapping
 
 from msgspec import Struct
 
+from consensus.model.added_database import name_password
+from consensus.model.added_database import name_volume as name_volume
 from consensus.model.app_spec import AppSpec, Port
 from consensus.model.health_check import HealthCheck, TcpProbe
 from consensus.model.mounts import DataMount, VolumeMount
@@ -61,13 +63,9 @@ _KINDS: Mapping[Engine, _Kind] = {
 }
 
 
-def name_volume(database: str) -> str:
-    return f"{database}-data"
-
-
 def mount_password(database: str) -> DataMount:
     """Return the mount that the references to the password need."""
-    return DataMount(name=f"{database}.password", env=f"{PREFIX}PASSWORD_OF_{database.upper().replace('-', '_')}")
+    return DataMount(name=name_password(database), env=f"{PREFIX}PASSWORD_OF_{database.upper().replace('-', '_')}")
 
 
 def get_default_variable(engine: Engine) -> str:

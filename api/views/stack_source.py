@@ -17,7 +17,7 @@ from consensus.model.pipeline_run import PipelineRun, PipelineRunStatus
 from consensus.model.pipeline_stack import PipelineStack, StackFormat
 from consensus.model.quantity import Duration
 from consensus.queries.git_stacks import find_stack_pipeline
-from consensus.queries.stack_drift import Drift, find_drift, take_fingerprints
+from consensus.queries.stack_drift import Drift, list_drift
 from consensus.store.state import State
 
 
@@ -126,7 +126,7 @@ def describe_source(state: State, stack: str) -> StackSource | None:
     runs, deployed = runs_of(state, pipeline.name), pipeline.running_commit
     drift = None
     if deployed is not None and not any(run.status is PipelineRunStatus.RUNNING for run in runs):
-        drift = find_drift(deployed.objects, take_fingerprints(state, stack))
+        drift = list_drift(state, stack, deployed.objects)
     # A rollback reads a commit, but does not look at the branch.
     by_run = pipeline.deployed
     seen_at_s = max(pipeline.seen_at_s, 0.0 if by_run is None or by_run.is_rollback else by_run.at_s)

@@ -334,6 +334,7 @@ def delete(draft: Draft, command: DeleteApp) -> AnyOutcome:
     if app is None:
         return not_found("app", command.name)
     end_with_app(draft, app)
+    database.record_image(draft, app)
     database.forget_app(draft, app.name)
     draft.delete_app(app)
     if app.name in draft.state.app_volumes:

@@ -14,14 +14,17 @@ from consensus.commands import (
     ReportDatabase,
     UnconfirmWalStream,
 )
-from consensus.log.features import OBSERVED_DATABASES
+from consensus.log.features import OBSERVED_DATABASES, RECORDED_DATA_IMAGES
+from consensus.model.added_database import IMAGE_LABEL, find_added_volume
 from consensus.model.alert import AlertKind
+from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.database import Database, WalStream
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict, not_found
 from consensus.queries.copy_records import find_live_copy
 from consensus.queries.databases import (
     find_data_group,
+    find_present_data,
     find_server_task,
     find_stream,
     list_volume_databases,
@@ -29,6 +32,7 @@ from consensus.queries.databases import (
     may_confirm,
 )
 from consensus.queries.restores import is_swapping
+from consensus.queries.stack_deploys import is_down
 from consensus.queries.volume_groups import count_pool_hosts, make_database_policy
 
 
@@ -71,6 +75,17 @@ def forget(draft: Draft, command: ForgetDatabase) -> AnyOutcome:
         return conflict(f"app {command.app!r} is a database again")
     forget_app(draft, command.app)
     return Done()
+
+
+def record_image(draft: Draft, app: App) -> None:
+    """Label the volume of an added database with the image of its server, which is about to be deleted."""
+    state, key = draft.state, find_added_volume(app.spec)
+    if state.feature_level < RECORDED_DATA_IMAGES or key is None or (volume := state.volumes.get(key)) is None:
+        return
+    known = state.databases.get(app.name)
+    # A server that has never opened the data may have the wrong image for it.
+    if (known is not None and find_present_data(state, known) is not None) or not is_down(state, app):
+        draft.put(replace(volume, labels={**volume.labels, IMAGE_LABEL: app.spec.image}))
 
 
 def forget_app(draft: Draft, name: str) -> None:

@@ -447,6 +447,8 @@ ANNOUNCED_SERVERS = 7
 """A node ends a WAL stream's confirmation before it starts another server, so placing one need not."""
 SYNC_INTERVALS = 7
 VERIFIED_POOLS = 7
+RECORDED_DATA_IMAGES = 8
+"""When an added database's server is deleted, its volume records the image that the data needs."""
 PREMISES = 8
 """An entry names the rows from which its command was derived, and is refused if one has changed."""
 COMMANDS_SINCE: Mapping[type[Struct], int] = {

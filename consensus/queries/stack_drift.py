@@ -13,6 +13,7 @@ from typing import Any, Literal
 import msgspec
 from msgspec import Struct
 
+from consensus.model.added_database import find_added_volume
 from consensus.model.app_spec import HOOK_LABEL, STACK_LABEL, AppSpec
 from consensus.model.cluster_image import image_id
 from consensus.model.job import JobSpec
@@ -84,6 +85,16 @@ def _drop_pins(fields: dict[str, Any]) -> dict[str, Any]:
 
 def _hash(value: object) -> str:
     return hashlib.blake2b(msgspec.json.encode(value, order="sorted"), digest_size=6).hexdigest()
+
+
+def list_drift(state: State, stack: str, deployed: Fingerprints) -> list[Drift]:
+    """Return how the stack differs from a deploy. No deploy reverts an added database's image, so that is no drift."""
+    present = take_fingerprints(state, stack)
+    for kind, spec in list_members(state, stack):
+        key = f"{kind}/{short(spec.name)}"
+        if isinstance(spec, AppSpec) and find_added_volume(spec) is not None and key in deployed and key in present:
+            present[key]["image"] = deployed[key]["image"]
+    return find_drift(deployed, present)
 
 
 def find_drift(deployed: Fingerprints, present: Fingerprints) -> list[Drift]:

@@ -13,7 +13,9 @@ from pathlib import Path
 
 import trio
 
+from consensus.model.added_database import find_added_volume
 from consensus.model.app_spec import AppSpec
+from consensus.model.namespace import short
 from consensus.queries.databases import describe_other_major
 from runtime.engine.base import ImageRef
 from runtime.engine.errors import InvalidSpec
@@ -49,7 +51,18 @@ async def check_major(spec: AppSpec, image: ImageRef, volumes: VolumeProvider) -
                 found[mount.name, directory] = version
     versions = {found[own]} if own in found else set(found.values())
     if versions and int(major) not in versions:
-        raise InvalidSpec(describe_other_major(spec, int(major), max(versions)))
+        describe = describe_other_major if find_added_volume(spec) is None else _describe_added
+        raise InvalidSpec(describe(spec, int(major), max(versions)))
+
+
+def _describe_added(spec: AppSpec, of_image: int, of_data: int) -> str:
+    """Return the error for an added database, whose image is a setting of its stack."""
+    name = short(spec.name)
+    return (
+        f"{spec.image} is PostgreSQL {of_image}, and the data of {name} is of version {of_data}: choose an image of"
+        f" that version, as with `hivemind database add postgres --name {name} -n {spec.namespace}"
+        f" --image postgres:{of_data}`"
+    )
 
 
 def _find_data(root: Path, names: list[str], depth: int) -> Iterator[tuple[str, int]]:

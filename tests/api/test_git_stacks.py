@@ -16,7 +16,7 @@ from consensus.model.pipeline import PipelineSpec
 from consensus.model.pipeline_run import Commit
 from consensus.model.pipeline_stack import PipelineStack
 from consensus.outcomes import Refusal
-from consensus.queries.stack_drift import Drift, find_drift, take_fingerprints
+from consensus.queries.stack_drift import Drift, find_drift, list_drift, take_fingerprints
 from tests.api.conftest import Client
 from tests.api.git_stacks import SERVICES, URL, execute, get_pipeline, list_runs, push
 
@@ -215,3 +215,15 @@ async def test_viewers_do_not_see_the_token_in_the_url_of_a_webhook(admin: Any, 
     viewer = Client(world, await world.login("vera"))
     shown = [(await each.get("/cicd/pipelines/web"))["webhook_url"] for each in (admin, viewer)]
     assert shown == [url, "https://chat.example.com/…"]
+
+
+async def test_the_new_image_of_an_added_database_is_no_drift(admin: Any, world: Any) -> None:
+    await follow(admin)
+    added = {"services": {"postgres": {"database": {"engine": "postgres"}}}}
+    assert (await admin.send("PATCH", "/stacks/shop/settings", added))[0] == 200
+    state = world.fsm.state
+    deployed = take_fingerprints(state, "shop")
+    (app,) = state.apps.values()
+    upgraded = replace(app, spec=replace(app.spec, image="postgres:99", stop_grace_period="2m"))
+    state = replace(state, apps=state.apps.set(app.name, upgraded))
+    assert [each.fields for each in list_drift(state, "shop", deployed)] == [["stop_grace_period"]]

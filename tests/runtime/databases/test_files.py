@@ -8,6 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from api.deploy_engine.database_specs import make_spec
 from consensus.model.mounts import VolumeMount
 from runtime.databases import positions, replay, settings
 from runtime.databases.conversion import choose_layout
@@ -208,6 +209,18 @@ async def test_an_image_starts_only_on_data_of_its_version(tmp_path, directories
     except InvalidSpec as error:
         problem = str(error)
     assert advice in problem if advice else not problem
+
+
+async def test_an_added_database_with_the_wrong_image_names_the_command_that_sets_it(tmp_path):
+    (tmp_path / "global").mkdir()
+    (tmp_path / "PG_VERSION").write_text("18\n")
+
+    async def existing(name):
+        return SimpleNamespace(path=str(tmp_path))
+
+    added = replace(make_spec("db", "postgres", "postgres:17"), namespace="shop")
+    with pytest.raises(InvalidSpec, match="database add postgres --name db -n shop --image postgres:18`"):
+        await check_major(added, SimpleNamespace(env={"PG_MAJOR": "17"}), SimpleNamespace(existing=existing))
 
 
 @pytest.mark.parametrize(

@@ -153,6 +153,20 @@ def test_a_failed_addition_keeps_the_password_of_its_data(shop):
     assert "password was deleted" in shop.database("add", "mariadb", fails=True)
 
 
+@pytest.mark.parametrize("removal", ["stack", pytest.param("app", marks=pytest.mark.soak)])
+def test_the_image_that_has_opened_the_data_outlasts_its_server(shop, removal):
+    shop.deploy(1)
+    shop.database("add", "mariadb")
+    # Like `database upgrade`, this changes the app and not the settings.
+    shop.run("app", "update", "mariadb", "-n", shop.name, "--image", "mariadb:12")
+    shop.run(*(("stack", "rm", shop.name) if removal == "stack" else ("app", "delete", f"{shop.name}/mariadb")))
+    shop.deploy(2)
+    assert shop.app("mariadb")["image"] == "mariadb:12"
+    shop.database("add", "mariadb", "--image", "mariadb:12.1")
+    shop.deploy(3)
+    assert shop.app("mariadb")["image"] == "mariadb:12.1"
+
+
 @pytest.mark.parametrize("has_failed", [False, True])
 def test_a_stack_that_needs_a_database_gets_it_before_its_first_good_deploy(shop, has_failed):
     if has_failed:
