@@ -8,7 +8,16 @@ from __future__ import annotations
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from consensus.apply import cluster_image, database, restore, rollout, stack_deploy, stack_state, volume_data
+from consensus.apply import (
+    cluster_image,
+    database,
+    restore,
+    rollout,
+    stack_deploy,
+    stack_rendering,
+    stack_state,
+    volume_data,
+)
 from consensus.apply.draft import Draft
 from consensus.apply.task import forget
 from consensus.commands import BeginSwap, FinishSwap, PushImage
@@ -104,6 +113,7 @@ def finish(draft: Draft, command: FinishSwap) -> AnyOutcome:
         _record_copies(draft, row.stack)
     restore.start_services(draft, swapped)
     if row.contents is not None:
+        stack_rendering.restore_rendering(draft, row.stack, row.contents.objects.rendering)
         stack_state.record_restore(draft, swapped, row.contents.objects.deploy)
     return Done()
 

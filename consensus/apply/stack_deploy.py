@@ -12,6 +12,7 @@ from consensus.apply import (
     deploy_point,
     deployment,
     released_conflicts,
+    stack_rendering,
     stack_state,
     superseded_migrations,
 )
@@ -21,7 +22,7 @@ from consensus.apply.stack_migrations import attach_migrations, skip_one_shots, 
 from consensus.apply.stack_objects import capture, capture_working, list_rows
 from consensus.apply.stack_rollouts import find_running_deployment, find_step_blockers
 from consensus.commands import AdvanceStackDeploy, BeginStackDeploy
-from consensus.log.features import OPERATIONS, STACK_INTENT, STACK_STATES
+from consensus.log.features import OPERATIONS, STACK_INTENT, STACK_STATES, STORED_SOURCES
 from consensus.model.adoption import Adoption, AdoptionStage
 from consensus.model.app import App
 from consensus.model.namespace import short
@@ -48,6 +49,7 @@ from consensus.queries.stack_deploys import (
     find_newest_deploy,
     find_open_deploy,
     find_row,
+    find_settings_version,
     is_down,
     list_deploys,
 )
@@ -100,6 +102,9 @@ def begin(draft: Draft, command: BeginStackDeploy) -> AnyOutcome:
         objects=capture(draft.state, row.stack, command.pending),
         down=tuple(sorted(down)),
     )
+    settings = find_settings_version(draft.before, row.stack)
+    if draft.state.feature_level >= STORED_SOURCES and settings != row.objects.settings_version:
+        row = replace(row, previous_settings=settings)
     if row.adoption is not None:
         row = replace(row, adoption=adopted_volumes.name_copies(draft, row, row.adoption))
     if previous is not None and is_continuation(draft.state, previous, row):
@@ -291,6 +296,9 @@ def track(draft: Draft) -> None:
     if not (draft.state.stack_deploys or draft.state.stack_states):
         return
     written = dict(draft.written)
+    for key in (key for table, key in written if table == "deployments"):
+        if (changed := draft.state.deployments.get(key) or draft.before.deployments.get(key)) is not None:
+            stack_rendering.settle_updates(draft, changed.namespace)
     for table, key in (each for each in written if each[0] in ("apps", "jobs", "pipelines")):
         stack = find_namespace(draft.before, table, key) or find_namespace(draft.state, table, key) or ""
         if key not in getattr(draft.state, table) and not _exists(draft.state, stack):

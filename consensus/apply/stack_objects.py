@@ -19,6 +19,7 @@ from consensus.model.workload import WorkloadSpec
 from consensus.queries import data_uses
 from consensus.queries.endings import get_coming_revision, is_stopped, list_awaited
 from consensus.queries.stack_deploys import find_open_deploy, find_row, find_settings_version, list_deploys
+from consensus.queries.stack_rendering import find_rendering
 from consensus.queries.stack_state import has_succeeded
 from consensus.store.state import State
 from consensus.store.tables import list_labelled
@@ -63,7 +64,9 @@ def capture_working(state: State, stack: str) -> ReplacedObjects:
             earlier[name] = row.baseline.apps.get(name)
     earlier = {name: spec and _stop(spec) if is_stopped(state, apps[name]) else spec for name, spec in earlier.items()}
     completed = {*done}.difference(earlier) | earlier.keys() & {*row.baseline.completed}
-    return replace(present, apps=_overlay(present.apps, earlier), completed=sorted(completed))
+    # The source has the rejected migration, too. What else that deploy has changed then counts as manual.
+    rendering = row.baseline.rendering
+    return replace(present, apps=_overlay(present.apps, earlier), completed=sorted(completed), rendering=rendering)
 
 
 def capture_stable(state: State, stack: str) -> ReplacedObjects:
@@ -129,6 +132,7 @@ def capture(state: State, stack: str, pending: ReplacedObjects) -> ReplacedObjec
         settings_version=find_settings_version(state, stack),
         completed=pending.completed,
         stopped=map_stopped(state, stack),
+        rendering=pending.rendering or find_rendering(state, stack),
     )
 
 

@@ -266,6 +266,7 @@ from consensus.commands.stack import (
     CloseDeployPoint,
     RequestDeployPoint,
     SetStackCheckpoint,
+    SetStackRendering,
 )
 from consensus.commands.task import (
     CreateTasks,
@@ -583,6 +584,7 @@ AnyCommand = (
     | ReportPoll
     | WatchStackFiles
     | SetStackCheckpoint
+    | SetStackRendering
     | AdvanceRestore
     | BeginFetch
     | BeginRestore

@@ -5,6 +5,7 @@ from __future__ import annotations
 from consensus.commands.base import Command
 from consensus.model.stack_checkpoint import ReplacedObjects, StackCheckpoint
 from consensus.model.stack_deploy import DeployFailure, ObjectChange, StackDeploy, StackDeployStatus
+from consensus.model.stack_rendering import Rendering
 
 
 class SetStackCheckpoint(Command, frozen=True):
@@ -12,6 +13,13 @@ class SetStackCheckpoint(Command, frozen=True):
 
     stack: str
     checkpoint: StackCheckpoint | None
+
+
+class SetStackRendering(Command, frozen=True):
+    """Records what the operations before it in the batch were rendered from. None returns to a deploy without one."""
+
+    stack: str
+    rendering: Rendering | None
 
 
 class BeginStackDeploy(Command, frozen=True, kw_only=True):

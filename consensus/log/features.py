@@ -33,6 +33,7 @@ from consensus.commands import (
     EndRestoreTest,
     RequestDeployPoint,
     RequestRestoreTests,
+    SetStackRendering,
     StartNode,
 )
 from consensus.commands.access import MarkAuditExport
@@ -449,6 +450,8 @@ SYNC_INTERVALS = 7
 VERIFIED_POOLS = 7
 RECORDED_DATA_IMAGES = 8
 """When an added database's server is deleted, its volume records the image that the data needs."""
+STORED_SOURCES = 8
+"""Each deploy stores the stack's source and its rendered specs, and the settings no longer record hidden values."""
 PREMISES = 8
 """An entry names the rows from which its command was derived, and is refused if one has changed."""
 COMMANDS_SINCE: Mapping[type[Struct], int] = {
@@ -586,6 +589,7 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     ReportPoll: OBSERVED_SYNC,
     WatchStackFiles: OBSERVED_SYNC,
     SetStackCheckpoint: WHOLE_DEPLOYS,
+    SetStackRendering: STORED_SOURCES,
     AdvanceRestore: RESTORES,
     BeginFetch: RESTORES,
     BeginRestore: RESTORES,
@@ -692,6 +696,8 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (Restore, "has_stopped"): OPERATIONS,
     (DeploySource, "settings"): STACK_SETTINGS,
     (ReplacedObjects, "settings_version"): STACK_SETTINGS,
+    **{(kind, "rendering"): STORED_SOURCES for kind in (ReplacedObjects, StackContents)},
+    (StackDeploy, "previous_settings"): STORED_SOURCES,
     (DataMount, "skipped"): STACK_STATES,
     (ReplacedObjects, "stopped"): STACK_STATES,
     (StackDeploy, "migrations"): STACK_STATES,

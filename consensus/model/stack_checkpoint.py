@@ -9,6 +9,7 @@ from msgspec import Struct, field
 from consensus.model.app_spec import AppSpec
 from consensus.model.job import JobSpec
 from consensus.model.network_policy import NetworkPolicy
+from consensus.model.stack_rendering import Rendering
 
 
 class ReplacedObjects(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -22,6 +23,7 @@ class ReplacedObjects(Struct, frozen=True, kw_only=True, omit_defaults=True):
         stopped: the apps that a user had stopped, with the replica counts that a start would have given them.
         files_version: the version of the secret with the stack's compose files; 0 if there was none.
         settings_version: likewise, of the secret with its settings.
+        rendering: of the whole stack at that time; None if it had none.
     """
 
     apps: dict[str, AppSpec | None] = field(default_factory=dict)
@@ -32,6 +34,7 @@ class ReplacedObjects(Struct, frozen=True, kw_only=True, omit_defaults=True):
     settings_version: int = 0
     completed: list[str] = field(default_factory=list)
     stopped: dict[str, int] = field(default_factory=dict)
+    rendering: Rendering | None = None
 
     def has_broken(self, failed: Iterable[str]) -> bool:
         """Return whether the deploy has changed one of the `failed` apps and jobs, which was not down before."""

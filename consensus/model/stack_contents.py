@@ -26,6 +26,7 @@ from consensus.model.network_policy import NetworkPolicy
 from consensus.model.ownership import AuthorRights
 from consensus.model.service import Service
 from consensus.model.stack_deploy import SavedDeploy
+from consensus.model.stack_rendering import Rendering
 from consensus.model.volume import Volume
 from consensus.model.volume_group import VolumePolicy
 
@@ -78,6 +79,7 @@ class StackContents(Struct, frozen=True, kw_only=True, omit_defaults=True):
         deploy: the stack's current deploy; None in recovery points of version 0.6.0.
         completed: the one-shots that a restore does not run, because the data may be newer than they are.
         interrupted: the migrations that had begun to change the data, and had not succeeded.
+        rendering: the stack's source and rendered specs; None in recovery points of versions before 0.8.0.
     """
 
     namespace: Name
@@ -106,6 +108,7 @@ class StackContents(Struct, frozen=True, kw_only=True, omit_defaults=True):
     deploy: SavedDeploy | None = None
     completed: tuple[Name, ...] = ()
     interrupted: tuple[Name, ...] = ()
+    rendering: Rendering | None = None
 
     @property
     def warnings(self) -> list[str]:

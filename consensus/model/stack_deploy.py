@@ -180,6 +180,7 @@ class StackDeploy(Struct, frozen=True, kw_only=True, omit_defaults=True):
         point: None if the deploy changes no code, or the stack has no pooled data.
         adoption: of the compose project that the deploy takes over. A failed one is kept until the next deploy.
         migrations: by bare name. Their results do not count as changes for `version`.
+        previous_settings: the version of the settings that this deploy has changed; None if it has changed none.
     """
 
     stack: str
@@ -211,6 +212,7 @@ class StackDeploy(Struct, frozen=True, kw_only=True, omit_defaults=True):
     point: DeployPoint | None = None
     adoption: Adoption | None = None
     migrations: dict[str, Migration] = field(default_factory=dict)
+    previous_settings: int | None = None
 
     @property
     def id(self) -> str:

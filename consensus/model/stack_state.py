@@ -6,6 +6,7 @@ from msgspec import Struct, field
 
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import DeploySource, SavedDeploy
+from consensus.model.stack_rendering import RenderedUpdate, Rendering
 
 
 class CurrentDeploy(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -40,6 +41,10 @@ class StackState(Struct, frozen=True, kw_only=True, omit_defaults=True):
         started: during such a deploy, the revision of each service that was already past its migrations. Its replicas
             do not wait for newer ones.
         completed: the revision of each one-shot that has succeeded, even if its container is gone or runs again.
+        rendering: the newest source that no rollback or restore has replaced, and the rendered spec that each service
+            has received. None until the stack is deployed at feature level 8.
+        updates: the rendered specs of the running rollouts.
+        rendered_settings: the version of the settings when `rendering` was stored.
     """
 
     stack: str
@@ -47,3 +52,6 @@ class StackState(Struct, frozen=True, kw_only=True, omit_defaults=True):
     baseline: ReplacedObjects | None = None
     started: dict[str, int] = field(default_factory=dict)
     completed: dict[str, int] = field(default_factory=dict)
+    rendering: Rendering | None = None
+    updates: dict[str, RenderedUpdate] = field(default_factory=dict)
+    rendered_settings: int = 0

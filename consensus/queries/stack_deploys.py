@@ -58,6 +58,12 @@ def list_retained_specs(state: State, stack: str) -> Iterator[AppSpec | JobSpec]
     for objects in list_retained_objects(state, stack):
         yield from filter(None, objects.apps.values())
         yield from filter(None, objects.jobs.values())
+        if objects.rendering is not None:
+            # A manual change may have replaced the image of the source.
+            source, deployed = objects.rendering.source, objects.apps | objects.jobs
+            for name, spec in (source.apps | source.jobs).items():
+                if (other := deployed.get(name)) is not None and other.pinned_image != spec.pinned_image:
+                    yield spec
 
 
 def find_row(state: State, table: str, stack: str, name: str) -> Any:

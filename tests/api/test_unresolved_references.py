@@ -115,7 +115,8 @@ def test_every_command_with_a_spec_or_a_hook_is_known() -> None:
     }
     checked = {"Batch", "DeployApp", "CreateDeployment", "CreateJob", "UpdateJob", "CreatePipeline", "UpdatePipeline"}
     # The specs of a checkpoint or a deploy's row run only by the commands of a later step.
-    assert found == {*checked, "SetStackCheckpoint", "BeginStackDeploy", "BeginRestore", "FinishSwap"}
+    records = {"SetStackCheckpoint", "SetStackRendering", "BeginStackDeploy", "BeginRestore", "FinishSwap"}
+    assert found == checked | records
 
 
 DIRECT: dict[str, Request] = {

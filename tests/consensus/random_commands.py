@@ -490,6 +490,7 @@ _SELDOM: list[_Maker] = [
     lambda rng, _: c.AdvancePreview(f"site-pr-{rng.randint(1, 2)}"),
     lambda rng, _: c.ReportPoll(rng.choice(_PIPELINES), rng.choice(["", "the credentials were rejected"])),
     lambda rng, _: c.SetStackCheckpoint("default", None),
+    lambda rng, _: c.SetStackRendering("default", None),
     *[_step_restore] * 3,
     _begin_deploy,
     _advance_deploy,

@@ -348,6 +348,7 @@ CHECKS: Mapping[type[commands.Command], Callable[[State, Author, Any], None]] = 
     commands.CreateService: _write_service,
     commands.UpdateService: _write_service,
     commands.SetStackCheckpoint: _allow_record,
+    commands.SetStackRendering: _allow_record,
     commands.BeginRestore: _allow_record,
     commands.FinishSwap: _allow_record,
     commands.BeginStackDeploy: _allow_record,

@@ -1,0 +1,69 @@
+"""The manual changes of a stack: how its running specs differ from the rendered ones."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TypeVar
+
+from msgspec.structs import replace
+
+from consensus.apply.naming import as_written
+from consensus.apply.stack_rollouts import find_coming_spec
+from consensus.model.anonymous_volume import upgraded
+from consensus.model.app_spec import AppSpec
+from consensus.model.mounts import DataMount
+from consensus.model.spec_merge import list_differences, name_field
+from consensus.model.stack_rendering import Rendering
+from consensus.model.workload import WorkloadSpec
+from consensus.queries import data_uses
+from consensus.queries.stack_deploys import find_row
+from consensus.queries.stack_rendering import find_rendering
+from consensus.store.state import State
+
+W = TypeVar("W", bound=WorkloadSpec)
+DELETED = "deleted"
+"""Stands in for the fields of a service that a user has deleted."""
+
+
+def follow_newest(spec: W) -> W:
+    """Return `spec` without the versions of secrets and config files that the cluster or a rollback has chosen."""
+
+    def release(_: str, mount: DataMount) -> DataMount:
+        return replace(mount, pinned=0, skipped=0, version=mount.version if mount.is_fixed else None)
+
+    return data_uses.map_data_mounts(spec, release)
+
+
+def normalize(spec: W) -> W:
+    """Return `spec` without what the cluster adds to it: image digests and versions of secrets and config files."""
+    spec = replace(follow_newest(spec), image_digest="", image_architectures=[])
+    spec = spec.with_sides(lambda side: replace(side, image_digest="", image_architectures=[]))
+    return upgraded(spec) if isinstance(spec, AppSpec) else spec  # type: ignore[return-value]
+
+
+def list_changed_fields(old: W, new: W) -> list[str]:
+    """Return the names of the fields in which two specs differ after `normalize`."""
+    return sorted(set(map(name_field, list_differences(normalize(old), normalize(new)))))
+
+
+def map_manual_changes(state: State, stack: str, rendering: Rendering | None = None) -> dict[str, list[str]]:
+    """Return the manually changed fields by service. `rendering` defaults to the stored one.
+
+    Stopping a service does not count, and neither does a replica count that the files and settings leave open.
+    """
+    rendering = rendering or find_rendering(state, stack)
+    return {} if rendering is None else {name: fields for name, fields in _compare(state, stack, rendering) if fields}
+
+
+def _compare(state: State, stack: str, rendering: Rendering) -> Iterator[tuple[str, list[str]]]:
+    for name, spec in sorted(rendering.apps.items()):
+        if (app := find_row(state, "apps", stack, name)) is None:
+            yield name, [DELETED]
+            continue
+        live = as_written(state, find_coming_spec(state, app), pins=True)
+        if name in rendering.unsized or not live.replicas or live.is_global or live.autoscale is not None:
+            live = replace(live, replicas=spec.replicas)
+        yield name, list_changed_fields(spec, live)
+    for name, job_spec in sorted(rendering.jobs.items()):
+        job = find_row(state, "jobs", stack, name)
+        yield name, [DELETED] if job is None else list_changed_fields(job_spec, as_written(state, job.unpaused_spec))

@@ -1,0 +1,75 @@
+"""Records a stack's source, and the rendered spec that each of its services has.
+
+An app's entry moves only when the app is created or its rollout completes. Otherwise a failed update would look like a
+manual change that has undone it.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from consensus.apply import stack_state
+from consensus.apply.draft import Draft
+from consensus.apply.manual_changes import follow_newest, list_changed_fields
+from consensus.apply.naming import as_written
+from consensus.commands import SetStackRendering
+from consensus.model.deployment import DeploymentStatus
+from consensus.model.stack_rendering import RenderedUpdate, Rendering, Unapplied
+from consensus.outcomes import AnyOutcome, Done
+from consensus.queries.stack_deploys import find_row, find_settings_version
+from consensus.store.state import State
+
+
+def set_rendering(draft: Draft, command: SetStackRendering) -> AnyOutcome:
+    stack = command.stack
+    settle_updates(draft, stack)
+    row = draft.state.stack_states.get(stack)
+    if command.rendering is None:
+        restore_rendering(draft, stack, None)
+        return Done()
+    state, apps, updates = draft.state, dict(command.rendering.apps), {}
+    applied = {} if row is None or row.rendering is None else row.rendering.apps
+    for name, spec in command.rendering.apps.items():
+        app = find_row(state, "apps", stack, name)
+        if app is None or not _is_running(state, app.rollout):
+            continue
+        # A rollout from before this entry may be a manual one, whose failure says nothing about the render.
+        is_own = app.rollout not in draft.before.deployments or (row is not None and name in row.updates)
+        if is_own or spec != applied.get(name, spec):
+            updates[name] = RenderedUpdate(app.rollout, spec)
+            apps[name] = applied.get(name) or follow_newest(as_written(state, app.spec, pins=True))
+    rendering, version = replace(command.rendering, apps=apps), find_settings_version(state, stack)
+    stack_state.update(draft, stack, rendering=rendering, updates=updates, rendered_settings=version)
+    return Done()
+
+
+def restore_rendering(draft: Draft, stack: str, rendering: Rendering | None) -> None:
+    """Install a rendering that no rollout has to bring, such as a recovery point's."""
+    if rendering is not None or stack in draft.state.stack_states:
+        version = 0 if rendering is None else find_settings_version(draft.state, stack)
+        stack_state.update(draft, stack, rendering=rendering, updates={}, rendered_settings=version)
+
+
+def settle_updates(draft: Draft, stack: str) -> None:
+    """Record the results of the rollouts that carried rendered specs, and have completed or failed."""
+    state, row = draft.state, draft.state.stack_states.get(stack)
+    if row is None or row.rendering is None:
+        return
+    updates = {name: each for name, each in row.updates.items() if _is_running(state, each.deployment_id)}
+    apps, unapplied = dict(row.rendering.apps), set(row.rendering.unapplied)
+    for name in row.updates.keys() - updates.keys():
+        update = row.updates[name]
+        deployment = state.deployments.get(update.deployment_id)
+        if deployment is not None and deployment.status is DeploymentStatus.COMPLETED:
+            apps[name] = update.spec
+        else:
+            fields = list_changed_fields(apps[name], update.spec)
+            unapplied.add(Unapplied(kind="update", service=name, name=", ".join(fields)))
+    if updates != row.updates:
+        rendering = replace(row.rendering, apps=apps, unapplied=tuple(sorted(unapplied)))
+        stack_state.update(draft, stack, rendering=rendering, updates=updates)
+
+
+def _is_running(state: State, deployment_id: str) -> bool:
+    deployment = state.deployments.get(deployment_id)
+    return not (deployment is None or deployment.status.finished or deployment.status is DeploymentStatus.ROLLING_BACK)
