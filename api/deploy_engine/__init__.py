@@ -30,6 +30,7 @@ submission.py commits the first changes of a stack's deploy together with its ro
 substitutions.py  keeps the values of secret variables out of specs
 successors.py refuses to delete a serving service whose replacement could not start
 takeovers.py  warnings about apps and jobs that leave their stack or Helm release
+variable_access.py  decides whether a request may have the values of secret variables filled in
 volume_policies.py  the replication and failover settings that a file requests for its volumes
 unresolved.py refuses files with secret references for which their namespace has no value
 wanted.py     the desired objects of a stack or manifests

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import Literal
 
 import msgspec
@@ -11,13 +12,15 @@ from msgspec import Struct
 from api.admission.host_access.admission import authorise_values
 from api.admission.host_access.delegates import authorise_image
 from api.admission.host_access.programs import Author
-from api.admission.secret_references import refuse_any_reference
+from api.deploy_engine.variable_access import select_secret_values
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_list_route
+from api.formats.compose.build_references import fill_build, list_texts
+from api.formats.compose.stack_variables import list_secret_variables
 from api.http.body import explain
 from api.http.byte_body import LongBody
 from api.http.errors import InvalidRequest
-from api.http.parameter import Parameter
+from api.http.parameter import Kind, Parameter
 from api.http.responses import Message, Response, Stream, encode
 from api.resources.listing import Listing
 from api.resources.noun import Noun
@@ -29,12 +32,13 @@ from consensus.model.container_settings import ContainerSettings
 from consensus.model.container_values import host_address, host_name
 from consensus.model.namespace import DEFAULT, Name
 from consensus.model.node import NodeStatus
+from consensus.model.secret_references import PREFIX, mask
 from consensus.rights.access import Access, Need
 from consensus.store.state import State
 from runtime.engine.image_build import BuildCredentials, BuildEvent, BuildOptions, BuildRequest, ImageName
 
 EVENTS = "application/x-ndjson"
-_MAX_CREDENTIALS_BYTES = 2 * 1024**2
+_MAX_LINE_BYTES = 2 * 1024**2
 
 
 class ClusterImageItem(Struct, frozen=True, kw_only=True):
@@ -114,8 +118,12 @@ async def build(call: Call) -> Stream:
 
     With the option `has_credentials`, a line of JSON precedes the archive: `secrets` has a value for each ID, and
     `ssh_keys` a list of private keys, all in base64. For each name in the option `contexts`, another archive follows.
+    With the parameter `options_in_body`, the options are a line of JSON before all of these.
+
+    References to the secret variables of the namespace's stack get their values, in secrets, options and image names.
+    That needs the permission `apps:update`, too.
     """
-    builder = call.deps.builder
+    builder, pieces = call.deps.builder, _Body(call.pieces)
     fields = {
         "namespace": call.query.text("namespace") or DEFAULT,
         "images": call.query.words("image"),
@@ -129,35 +137,78 @@ async def build(call: Call) -> Stream:
         raise InvalidRequest("parameter 'image': expected the name of the image, got none")
     need = Need(Access.OPERATE, "apps:create")
     call.identity.authorise_in(need, request.namespace)
+    if call.query.boolean("options_in_body"):
+        request = msgspec.structs.replace(request, options=_options(await pieces.read_line("options")))
+    if request.options.has_credentials:
+        request = msgspec.structs.replace(request, credentials=await pieces.read_credentials())
+    request, warnings = _resolve_references(call, request)
     author = Author(call.identity, call.identity.without_run.reach(need))
     authorise_values(call.state, author, request.namespace, request.options, prefix="options.")
-    refuse_any_reference(request.options, "options")
     for image in request.images:
         authorise_image(call.state, author, request.namespace, image)
     request = msgspec.structs.replace(request, confined=not author.reach.everywhere)
-    pieces = call.pieces
-    if request.options.has_credentials:
-        pieces = _Body(pieces)
-        request = msgspec.structs.replace(request, credentials=await pieces.read_credentials())
     call.note(f"build of {', '.join(request.images)}")
-    return Stream(LongBody(builder.build(request, pieces), _line, call.services.closing), EVENTS)
+    events = _prepend_warnings(warnings, builder.build(request, pieces))
+    return Stream(LongBody(events, _line, call.services.closing), EVENTS)
+
+
+def _resolve_references(call: Call, request: BuildRequest) -> tuple[BuildRequest, list[str]]:
+    """Return the request with the values of secret variables, and warnings. Raises ApiError."""
+    texts, namespace = list_texts(request), request.namespace
+    # Other builds must not depend on the stack's settings being readable.
+    has_references = PREFIX.encode() in encode(texts)
+    variables = list_secret_variables(call, namespace) if has_references else []
+    values = select_secret_values(call, namespace, texts, variables)
+    request, warnings = fill_build(request, values)
+    if problem := next(_list_problems(request.options), None):
+        raise InvalidRequest(f"parameter 'options': {mask(problem, values)}")
+    return request, warnings
+
+
+@asynccontextmanager
+async def _prepend_warnings(
+    warnings: list[str], running: AbstractAsyncContextManager[AsyncIterator[BuildEvent]]
+) -> AsyncIterator[AsyncIterator[BuildEvent]]:
+    async with running as events:
+        yield _Warned(warnings, events) if warnings else events
+
+
+class _Warned(AsyncIterator[BuildEvent]):
+    """The events of a build, with warnings as the first lines of its log. The first event names the node."""
+
+    def __init__(self, warnings: list[str], events: AsyncIterator[BuildEvent]) -> None:
+        self._waiting = [BuildEvent(log=f"warning: {text}") for text in warnings]
+        self._events = events
+        self._has_begun = False
+
+    async def __anext__(self) -> BuildEvent:
+        if self._has_begun and self._waiting:
+            return self._waiting.pop(0)
+        self._has_begun = True
+        return await anext(self._events)
 
 
 class _Body(AsyncIterator[bytes]):
-    """The pieces after the line with the credentials. These are not parameters, because URLs end up in logs."""
+    """The pieces after the lines with options and credentials. URLs have a limited length, and end up in logs."""
 
     def __init__(self, pieces: AsyncIterator[bytes]) -> None:
         self._pieces = pieces
         self._unread = b""
+        self._next_line = "first"
 
-    async def read_credentials(self) -> BuildCredentials:
+    async def read_line(self, content: str) -> bytes:
         line, end = bytearray(), b""
         while not end:
-            piece = await anext(self._pieces, None)
+            piece = await anext(self, None)
             start, end, self._unread = (piece or b"").partition(b"\n")
             line += start
-            if piece is None or len(line) > _MAX_CREDENTIALS_BYTES:
-                raise InvalidRequest("body: expected the credentials in its first line, with at most 2 MiB")
+            if piece is None or len(line) > _MAX_LINE_BYTES:
+                raise InvalidRequest(f"body: expected the {content} in its {self._next_line} line, with at most 2 MiB")
+        self._next_line = "second"
+        return bytes(line)
+
+    async def read_credentials(self) -> BuildCredentials:
+        line = await self.read_line("credentials")
         try:
             return msgspec.json.decode(line, type=BuildCredentials)
         except (msgspec.MsgspecError, UnicodeDecodeError) as error:
@@ -168,16 +219,19 @@ class _Body(AsyncIterator[bytes]):
         return piece or await anext(self._pieces)
 
 
-def _options(text: str) -> BuildOptions:
+def _options(text: str | bytes) -> BuildOptions:
     try:
-        options = msgspec.json.decode(text, type=BuildOptions)
-    except msgspec.MsgspecError as error:
+        return msgspec.json.decode(text, type=BuildOptions)
+    except (msgspec.MsgspecError, UnicodeDecodeError) as error:
         raise InvalidRequest(f"parameter 'options': {explain(str(error), BuildOptions)}") from None
+
+
+def _list_problems(options: BuildOptions) -> Iterator[str]:
     for name, problem in ContainerSettings(ulimits=options.ulimits).problems():
-        raise InvalidRequest(f"parameter 'options': {name}: {problem}")
+        yield f"{name}: {problem}"
     if "," in options.platform + "".join(options.platforms):
-        raise InvalidRequest(
-            f"parameter 'options': platform: expected one platform, got {options.platform[:200]!r};"
+        yield (
+            f"platform: expected one platform, got {options.platform[:200]!r};"
             " build for several with `docker buildx`, and push the image to the cluster"
         )
     for i, entry in enumerate(options.extra_hosts):
@@ -187,8 +241,7 @@ def _options(text: str) -> BuildOptions:
             host_name(name)
             host_address(address.removeprefix("[").removesuffix("]"))
         except ValueError as error:
-            raise InvalidRequest(f"parameter 'options': extra_hosts[{i}]: {error}") from None
-    return options
+            yield f"extra_hosts[{i}]: {error}"
 
 
 def _line(event: BuildEvent) -> bytes:
@@ -215,6 +268,11 @@ ROUTES = (
             Parameter("image", description="the names of the image, separated by commas"),
             Parameter("namespace", description="the namespace that may use the image"),
             Parameter("options", description="how to build it: a JSON object with the fields of BuildOptions"),
+            Parameter(
+                "options_in_body",
+                Kind.BOOLEAN,
+                description="whether the options are the first line of the body, because they are too long for a URL",
+            ),
         ),
         upload=True,
         media_type=EVENTS,

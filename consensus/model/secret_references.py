@@ -35,3 +35,39 @@ def expand(text: str, variables: Mapping[str, str]) -> str:
         return text
     allowance = get_allowance(GROWTH)
     return REFERENCE.sub(lambda found: allowance.spend_text(variables.get(found[1], found[0])), text)
+
+
+def list_variables(text: str) -> list[str]:
+    """Return the names of the variables that `text` refers to, each once."""
+    return [name.removeprefix(PREFIX) for name in dict.fromkeys(REFERENCE.findall(text))]
+
+
+def fill(text: str, values: Mapping[str, str]) -> str:
+    """Expand references as `expand` does, with `values` by the names of the variables. Raises TooLarge."""
+    return expand(text, {PREFIX + name: values[name] for name in list_variables(text) if name in values})
+
+
+def mask(message: str, values: Mapping[str, str]) -> str:
+    """Return `message` with references in place of `values`, in any case, because parsers quote what they reject."""
+    names = sorted((name for name in values if values[name]), key=lambda name: -len(values[name]))
+    if not names:
+        return message
+    forms = (f"({re.escape(values[name])}|{re.escape(repr(values[name])[1:-1])})" for name in names)
+    # A reference stays whole, although its name may contain a value.
+    pattern = re.compile("|".join([*forms, rf"\$\({PREFIX}\w+\)"]), re.IGNORECASE)
+    return pattern.sub(
+        lambda found: f"$({PREFIX}{names[found.lastindex - 1]})" if found.lastindex else found[0], message
+    )
+
+
+def describe_shown(variable: str) -> str:
+    """Return the warning for a field that gets the value of a secret variable."""
+    return f"shows the secret variable {variable} to all who may see the stack"
+
+
+def describe_build_argument(variable: str) -> str:
+    """Return the warning for a build argument that gets the value of a secret variable."""
+    return (
+        f"the value of the secret variable {variable} stays in the image's history; a build secret (`build.secrets` in"
+        " a compose file) avoids that"
+    )

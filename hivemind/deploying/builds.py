@@ -16,6 +16,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.formats.compose.loader.built_images import is_remote, name_image
+from api.formats.compose.loader.references import has_reference
 from consensus.model.cluster_image import CONTEXT_LABEL, tagged
 from hivemind.deploying.build_context import Context, read_context
 from hivemind.deploying.build_keys import check_keys, list_ignored, parse_options, read_credentials
@@ -164,7 +165,8 @@ def _read_build(
         source=" ".join(parts),
         bases=sorted(bases),
         options=options,
-        always=service.get("pull_policy") == "build",
+        # Only the cluster knows whether the value of a reference has changed. The builder's cache keeps this short.
+        always=service.get("pull_policy") == "build" or has_reference(json.dumps([image, tags, options])),
         named=contexts,
         read_credentials=partial(read_credentials, place, given, project, report),
     )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -25,9 +25,17 @@ def is_application_folder(folder: Path) -> bool:
 
 
 def generate(
-    folder: Path, read: Callable[[Path], bytes], inputs: StackInputs, variables: Mapping[str, str]
+    folder: Path,
+    read: Callable[[Path], bytes],
+    inputs: StackInputs,
+    variables: Mapping[str, str],
+    git_secrets: Collection[str] = (),
 ) -> Generated:
-    """`variables` are those that the services get besides the stack's and those of ``.env``. Raises InvalidInput."""
+    """Return the compose file of an application. Raises InvalidInput.
+
+    `variables` are those that the services get besides the stack's and those of ``.env``. `git_secrets` are the names
+    of those that a git stack takes from secrets, which builds get like those of ``.env``.
+    """
     from api.formats.compose.loader.errors import ComposeError
     from api.formats.compose.loader.loading import read_project_variables
     from api.formats.detection.folder import DetectionError, Folder
@@ -36,9 +44,9 @@ def generate(
     try:
         of_file = read_project_variables(folder, None, read, {**variables, **inputs.variables})
         passed_on = variables.keys() - inputs.variables.keys()
-        return generate_project(
-            Folder(folder, read), inputs.base_images, inputs.variables, {**of_file, **variables}, passed_on
-        )
+        own = {name: text for name, text in inputs.variables.items() if name not in git_secrets}
+        others = {**of_file, **variables, **inputs.variables}
+        return generate_project(Folder(folder, read), inputs.base_images, own, others, passed_on)
     except (ComposeError, DetectionError) as error:
         raise InvalidInput(str(error)) from None
     except OSError as error:

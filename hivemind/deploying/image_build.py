@@ -5,9 +5,11 @@ from __future__ import annotations
 import json
 from collections import deque
 from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import AsyncExitStack
+from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from typing import TYPE_CHECKING, Any
+from urllib.parse import quote_plus
 
+from hivemind.client.errors import ApiError
 from hivemind.deploying.errors import DeployError
 from hivemind.deploying.events import OutputLine, Report
 from hivemind.exception_groups import first_error
@@ -15,6 +17,11 @@ from hivemind.exception_groups import first_error
 if TYPE_CHECKING:
     from hivemind.client import Client
     from hivemind.deploying.build_context import Context
+
+_SAFE_IN_URL = 16_000
+"""Longer options go into the body, because a node may refuse a request head of 32 KiB."""
+_MOST_IN_URL = 64_000
+"""For older nodes, which take options only in the URL. The HTTP library sends up to 64 KiB."""
 
 
 async def run_build(
@@ -34,21 +41,50 @@ async def run_build(
     options = {**options, "contexts": list(named), "has_credentials": bool(credentials)}
     wanted = {name: value for name, value in options.items() if value}
     wanted["dockerfile"] = context.dockerfile
-    last: dict[str, Any] = {}
+    names, size = ",".join(images), len(quote_plus(json.dumps(wanted)))
+    first = _encode_line(credentials) if credentials else b""
+
+    async def send(*, options_in_body: bool) -> dict[str, Any]:
+        """Return the last event."""
+        last: dict[str, Any] = {}
+        try:
+            async with AsyncExitStack() as stack:
+                contexts = (context, *named.values())
+                archives = [await stack.enter_async_context(each.open_archive()) for each in contexts]
+                running: AbstractAsyncContextManager[AsyncIterator[bytes]]
+                if options_in_body:
+                    body = _Body(_encode_line(wanted) + first, archives)
+                    running = client.exchange(
+                        "/images/build", body, image=names, namespace=client.namespace, options_in_body="true"
+                    )
+                else:
+                    running = client.build_image(names, _Body(first, archives), options=wanted)
+                async for last in _read_events(await stack.enter_async_context(running)):
+                    if "log" in last:
+                        report(OutputLine(last["log"]))
+        except BaseException as error:
+            # Ctrl-C arrives in a group, too.
+            raise first_error(error) from None
+        return last
+
     try:
-        async with AsyncExitStack() as stack:
-            archives = [await stack.enter_async_context(each.open_archive()) for each in (context, *named.values())]
-            body = _Body(json.dumps(credentials).encode() + b"\n" if credentials else b"", archives)
-            answer = await stack.enter_async_context(client.build_image(",".join(images), body, options=wanted))
-            async for last in _read_events(answer):
-                if "log" in last:
-                    report(OutputLine(last["log"]))
-    except BaseException as error:
-        # Ctrl-C arrives in a group, too.
-        raise first_error(error) from None
+        last = await send(options_in_body=size > _SAFE_IN_URL)
+    except ApiError as error:
+        if "unknown parameter 'options_in_body'" not in error.message:
+            raise
+        if size > _MOST_IN_URL:
+            raise DeployError(
+                f"{images[0]} was not built: its build arguments and labels have more than {_MOST_IN_URL // 1000} kB,"
+                " which this node cannot receive; upgrade the cluster, or shorten them"
+            ) from None
+        last = await send(options_in_body=False)
     if "digest" not in last:
         raise DeployError(f"{images[0]} was not built: {last.get('error', 'the response ended early')}")
     return str(last["digest"])
+
+
+def _encode_line(document: Mapping[str, Any]) -> bytes:
+    return json.dumps(document).encode() + b"\n"
 
 
 class _Body(AsyncIterator[bytes]):

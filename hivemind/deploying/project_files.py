@@ -52,6 +52,7 @@ def read_project(
     keyring: Keyring | None = None,
     check: Callable[[Project, Path], Project] = lambda project, folder: project,
     variables: Mapping[str, str] = {},
+    secret_values: Mapping[str, str] = {},
     application: Application = Application(),  # noqa: B008
 ) -> tuple[Project, dict[str, Any]]:
     """Return the project with the contents of its local files, and its files as they are written.
@@ -60,7 +61,7 @@ def read_project(
     `check` gets the project and its folder
     before the files that it mounts are read, and returns the project. `keyring` is by default that of `environment`.
     `target` is a service whose profiles are chosen, too. `variables` are those of `environment` that stand in for a
-    missing ``.env`` like the stack's. Raises InvalidInput.
+    missing ``.env`` like the stack's. `secret_values` are as for `load`. Raises InvalidInput.
     """
     from api.formats.compose.loader.build_secrets import drop_build_secrets, make_secret_readers
     from api.formats.compose.loader.errors import ComposeError
@@ -91,7 +92,7 @@ def read_project(
                 environment = variables = read_project_variables(here, env_files, remembered)
             inputs = inputs if connection is None else fetch_stack_variables(connection, name)
             chosen = [here / FILE_NAMES[0]]
-            generated = generate(here, remembered, inputs, variables)
+            generated = generate(here, remembered, inputs, variables, secret_values)
             if connection is not None and application.confirmation:
                 _refuse_replacement(connection, name, inputs, application.confirmation)
             contents[chosen[0]] = generated.compose.encode()
@@ -100,8 +101,8 @@ def read_project(
             for warning in generated.warnings:
                 report(DeployWarning(warning))
         elif connection is not None:
-            stack = name or find_name(chosen, read=remembered, environment=environment, env_files=env_files or None)
-            inputs = fetch_stack_variables(connection, stack)
+            name = name or find_name(chosen, read=remembered, environment=environment, env_files=env_files or None)
+            inputs = fetch_stack_variables(connection, name)
         dot_env = chosen[0].absolute().parent / ".env"
         passed_on = [each for each in variables if each not in inputs.variables and re.fullmatch(r"[\w.-]+", each)]
         if passed_on and not os.path.lexists(dot_env):
@@ -116,6 +117,7 @@ def read_project(
             profiles=profiles,
             target=target,
             stack_variables=inputs.variables,
+            secret_values=secret_values,
         )
         folder, volumes = Path(os.path.abspath(chosen[0])).parent, []
         project = check(add_decrypted(project, folder, contents, keyring), folder)

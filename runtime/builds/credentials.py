@@ -12,10 +12,10 @@ _RESERVED_DOMAIN = ".hivemind-build.invalid"
 
 
 class LogMask:
-    """Hides each line of the secrets, if a step prints it. Very short ones stay, as in the logs of pipelines."""
+    """Hides each line of the secrets and of `others`. Very short ones stay, as in the logs of pipelines."""
 
-    def __init__(self, credentials: BuildCredentials) -> None:
-        texts = (value.decode(errors="replace") for value in credentials.secrets.values())
+    def __init__(self, credentials: BuildCredentials, others: Sequence[str] = ()) -> None:
+        texts = (*(value.decode(errors="replace") for value in credentials.secrets.values()), *others)
         lines = {line.strip() for text in texts for line in text.splitlines()}
         # The longest first, since one may be part of another.
         self._hidden = sorted((line for line in lines if len(line) >= _SHORTEST_HIDDEN), key=len, reverse=True)

@@ -90,7 +90,7 @@ class NodeBuilder:
             return
         if self.is_busy:
             await emit(BuildEvent(log=f"waiting for another build on node {self._node_id}"))
-        mask = LogMask(request.credentials)
+        mask = LogMask(request.credentials, request.masked)
 
         async def emit_masked(event: BuildEvent) -> None:
             await emit(replace(event, log=mask.apply(event.log)))

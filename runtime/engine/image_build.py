@@ -71,6 +71,7 @@ class BuildRequest(Struct, frozen=True, kw_only=True):
         bases: the images that its Dockerfile names.
         base_platforms: those of the bases that are not for the build's platform; "" is the node's own.
         confined: whether its author has rights only in some namespaces, and so none to what the node itself reaches.
+        masked: the values of the secret variables in its arguments, which the log must not show.
     """
 
     namespace: str
@@ -80,6 +81,7 @@ class BuildRequest(Struct, frozen=True, kw_only=True):
     base_platforms: dict[str, str] = field(default_factory=dict)
     confined: bool = False
     credentials: BuildCredentials = BuildCredentials()
+    masked: list[str] = field(default_factory=list)
 
     @property
     def needs_session(self) -> bool:

@@ -148,8 +148,9 @@ async def install(call: Call, body: TemplateInstallBody) -> InstallationAnswer:
     settings = replace(
         settings, variables={key: each for key, each in settings.variables.items() if key not in body.values}
     )
+    secret_values = {**values.secret, **dict(settings.secret_variables)}
     project = await trio.to_thread.run_sync(
-        _read, state, stack, files, list_present(state, stack), settings.file_variables
+        _read, state, stack, files, list_present(state, stack), settings.file_variables, secret_values
     )
     # Neither what the user has corrected nor what the user has added is a problem of the template.
     problems = await trio.to_thread.run_sync(list_problems, upstream, values, layout.hints)
@@ -366,10 +367,15 @@ def _render(state: State, template: Template, values: Values) -> tuple[Layout, W
 
 
 def _read(
-    state: State, stack: str, files: ComposeFiles, present: Mapping[str, set[str]], variables: Mapping[str, str] = {}
+    state: State,
+    stack: str,
+    files: ComposeFiles,
+    present: Mapping[str, set[str]],
+    variables: Mapping[str, str] = {},
+    secret_values: Mapping[str, str] = {},
 ) -> _Project:
     read = read_project(stack, files, present, is_whole=True, stack_variables=variables)
-    return _Project(read, translate_stack(state, read.compose, stack))
+    return _Project(read, translate_stack(state, read.compose, stack, secret_values=secret_values))
 
 
 def _describe_logins(call: Call, wanted: Wanted, known: Values, *, is_made: bool) -> Iterator[TemplateLogin]:

@@ -6,6 +6,7 @@ loader/              loads compose projects as ``docker compose config`` does
 adoption.py          finds the compose project that a stack adopts; adoption_plan.py: which data goes where
 aliases.py           the network aliases of a project's services
 backup_settings.py   `backup` in `x-hivemind`
+build_references.py  fills secret variables into a request for a build
 databases.py         `database` of services, and the services that could have it
 decrypted_files.py   keeps decrypted values out of a stack's exported files
 deploy_steps.py      the later steps of an atomic deploy, which the leader executes
@@ -27,6 +28,7 @@ rereading.py         applies changed stack variables to a project that is alread
 rollbacks.py         rolls a stack back, with its stored files
 routes.py            the routes of services: those in `x-hivemind`, or else what labels of Traefik ask for
 schedules.py         services with a schedule, which become jobs
+secret_fields.py     fills secret variables into the fields that cannot hide them
 service.py           turns a service of a compose file into an app
 settings_change.py   changes a stack's settings by a deploy of what runs
 settings_export.py   adds the settings to the exported files

@@ -13,7 +13,6 @@ import trio
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
-from api.admission.secret_references import refuse_any_reference
 from api.deploy_engine.decrypted import DecryptedValues
 from api.deploy_engine.deploying import deploy
 from api.deploy_engine.execution import DeployedObject
@@ -21,6 +20,7 @@ from api.deploy_engine.settings_store import load_settings
 from api.deploy_engine.stages import Stage
 from api.deploy_engine.submission import Submission, Timeout, find_own_deploy, replanning
 from api.deploy_engine.substitutions import Variables
+from api.deploy_engine.variable_access import select_secret_values
 from api.deploy_engine.wanted import MountPaths, Owner, Wanted
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
@@ -34,13 +34,15 @@ from api.formats.compose.node_paths import warn_of_node_paths
 from api.formats.compose.project import translate_project
 from api.formats.compose.reading import read_project
 from api.formats.compose.rereading import apply_difference, reread
+from api.formats.compose.routes import EXTENSION
 from api.formats.compose.schedules import check_level
+from api.formats.compose.secret_fields import fill_secret_fields
 from api.formats.compose.shared_volumes import note_namesakes
 from api.formats.compose.stored_files import plan_storage
 from api.formats.compose.strangers import spare_strangers
 from api.formats.compose.traefik_service import runs_traefik
 from api.formats.compose.volume_names import apply_volume_names
-from api.http.errors import ApiError, Conflict, InvalidRequest, PermissionDenied, translate
+from api.http.errors import ApiError, Conflict, InvalidRequest, PermissionDenied, UnresolvedReference, translate
 from api.resources.names import get_read_need
 from api.views.stack import (
     FOLDER_LABEL,
@@ -56,6 +58,7 @@ from consensus.queries.adoptions import explain_adopting
 from consensus.queries.data_uses import list_data_mounts
 from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.queries.stack_property import name_entry
+from consensus.queries.unresolved_references import advise_for_files, describe
 from consensus.rights.access import SEE_ENV
 from consensus.store.state import State
 from consensus.store.tables import list_keys, list_labelled
@@ -167,13 +170,13 @@ async def _deploy_once(
     settings = settings or load_settings(call, name)
     secret_variables = list(dict.fromkeys([*settings.secret_variables, *secret_variables]))
     body, of_variables = await _apply_stack_variables(call.state, name, body, settings.file_variables)
+    values = select_secret_values(call, name, body.compose, secret_variables)
     # In a thread, because hundreds of services take longer than the event loop may be held.
-    objects = await trio.to_thread.run_sync(translate_stack, call.state, body.compose, name)
+    objects = await trio.to_thread.run_sync(
+        partial(translate_stack, call.state, body.compose, name, secret_values=values)
+    )
     if not (objects.workloads or objects.refusals):
         raise InvalidRequest("compose.services: expected at least one service")
-    # The build itself would be refused, which a dry run must predict.
-    for service, given in body.compose.get("services", {}).items():
-        refuse_any_reference(given.get("build"), f"services.{service}.build")
     namesakes = note_namesakes(call.state, name, objects, call.identity.reach(get_read_need("volumes")).holds)
     objects = replace(objects, notes=(*objects.notes, *check_isolation(call.state, objects.workloads), *namesakes))
     restarts = frozenset(service.lower() for service in body.restart)
@@ -181,8 +184,9 @@ async def _deploy_once(
         raise InvalidRequest(f"restart: expected services of the project, got {unknown[0][:80]!r}")
     objects = replace(objects, starts=True, restarts=restarts, pulls=body.pull, settings=settings)
     objects, strangers = spare_strangers(call.state, name, objects, is_asked=body.prune is None)
+    extension = fill_secret_fields({EXTENSION: body.compose.get(EXTENSION)}, values).document
     backups = plan_backup_settings(
-        call.state, name, body.compose, [key.lower() for key in body.compose.get("volumes") or ()]
+        call.state, name, extension, [key.lower() for key in body.compose.get("volumes") or ()]
     )
     prune = body.prune is not False
     if body.adopt:
@@ -279,16 +283,29 @@ def _traefik(state: State, stack: str) -> str:
     return ""
 
 
-def translate_stack(state: State, compose: Mapping[str, Any], stack: str) -> Wanted:
-    """Return the objects of a project. This blocks. Raises InvalidRequest."""
+def translate_stack(
+    state: State, compose: Mapping[str, Any], stack: str, *, secret_values: Mapping[str, str] = {}
+) -> Wanted:
+    """Return the objects of a project. This blocks. Raises InvalidRequest.
+
+    `secret_values`, by variable name, replace the references in the fields in which nodes expand none.
+    """
+    proxy = _traefik(state, stack)
+    filled = fill_secret_fields(compose, secret_values, labels_make_routes=not proxy)
+    wanted = filled.hide_values(_translate_filled(state, filled.document, stack, proxy))
+    # A refusal would only say that a reference is no number, port or name. Builds come later, but would fail.
+    if filled.missing and (wanted.refusals or any(".build." in each.place for each in filled.missing)):
+        raise UnresolvedReference(f"{describe(filled.missing)}. {advise_for_files(state, stack, filled.missing)}")
+    return wanted
+
+
+def _translate_filled(state: State, compose: Mapping[str, Any], stack: str, proxy: str) -> Wanted:
     try:
         project = msgspec.convert(compose, ComposeProject, strict=False)
     except msgspec.ValidationError as error:
         raise InvalidRequest(f"compose: {error}") from None
     project, notes = apply_volume_names(state, project, stack)
-    wanted = translate_project(
-        project, stack, proxy=_traefik(state, stack), has_route_rules=state.feature_level >= ROUTE_RULES
-    )
+    wanted = translate_project(project, stack, proxy=proxy, has_route_rules=state.feature_level >= ROUTE_RULES)
     notes += check_level(state, wanted.jobs)
     inactive = {(kind, service.lower()) for kind in ("app", "job") for service in project.inactive}
     return replace(

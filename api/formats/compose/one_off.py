@@ -19,6 +19,7 @@ from api.deploy_engine.second_writers import check_writers
 from api.deploy_engine.settings_store import load_settings
 from api.deploy_engine.stages import Plan
 from api.deploy_engine.substitutions import Variables
+from api.deploy_engine.variable_access import select_secret_values
 from api.deploy_engine.wanted import Owner, Wanted
 from api.dispatch.call import Call
 from api.formats.compose.decrypted_files import separate_decrypted
@@ -88,7 +89,10 @@ class OneOffAnswer(Struct, frozen=True, kw_only=True):
 
 async def prepare_one_off(call: Call, stack: str, body: OneOffBody, secret_variables: Variables) -> OneOffAnswer:
     """Raises ApiError, and then has changed nothing."""
-    whole = await trio.to_thread.run_sync(translate_stack, call.state, body.compose, stack)
+    values = select_secret_values(call, stack, body.compose, secret_variables)
+    whole = await trio.to_thread.run_sync(
+        lambda: translate_stack(call.state, body.compose, stack, secret_values=values)
+    )
     if whole.refusals:
         raise InvalidRequest("; ".join(map(str, whole.refusals)))
     whole, _ = spare_strangers(call.state, stack, replace(whole, settings=load_settings(call, stack)), is_asked=True)

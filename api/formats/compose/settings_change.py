@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
+from functools import partial
 from itertools import islice
 from typing import TypeVar
 
@@ -33,6 +34,7 @@ from api.deploy_engine.settings_store import (
     rely_on_settings,
 )
 from api.deploy_engine.submission import Submission, replanning
+from api.deploy_engine.variable_access import select_secret_values
 from api.deploy_engine.wanted import HOOK, OWNER, Owner, Wanted
 from api.dispatch.call import Call
 from api.formats.compose.decrypted_files import separate_decrypted
@@ -240,8 +242,9 @@ async def _reinterpolate(
     decrypted, _ = await separate_decrypted(call, stack, found.new, None, [])
     others, sides = list_other_secret_variables(call, stack), []
     for document, each in ((found.old, applied), (found.new, settings)):
-        wanted = await trio.to_thread.run_sync(translate_stack, state, document, stack)
         variables = [*decrypted.items(), *each.secret_variables, *others]
+        values = select_secret_values(call, stack, document, variables)
+        wanted = await trio.to_thread.run_sync(partial(translate_stack, state, document, stack, secret_values=values))
         sides.append(await conceal_variables(call, stack, wanted, variables))
     before, after = sides
     if refusals := [str(note) for note in after.refusals if note not in before.refusals]:

@@ -3,6 +3,7 @@
 loading.py        files, `include`, `extends`, profiles and variables as one project
 documents.py      YAML; interpolation.py: variable interpolation; env_file.py: .env files
 canonical.py      long forms and types, with scalars.py, ports.py and volumes.py
+references.py     the references that stand for secret variables
 merging.py        merges override files
 local_files.py    files of the project's folder, which nodes do not have
 mount_layout.py   which of these files are in volumes

@@ -2,6 +2,9 @@
 
 The result has the shape of ``docker compose config --format json``. Keys that begin with ``x-`` are dropped, except
 `x-hivemind` of services, of volumes and at the top, and unknown ones are errors.
+
+A text with a reference to a secret variable is converted later, by `convert_deferred`. Until then, a number, size or
+flag stays a text, and a port, mount or device has its short form in the field `short`.
 """
 
 from __future__ import annotations
@@ -16,6 +19,7 @@ from api.formats.compose.loader.built_images import is_folder, is_remote
 from api.formats.compose.loader.documents import Override, Reset
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.ports import expand_ports
+from api.formats.compose.loader.references import has_reference
 from api.formats.compose.loader.scalars import (
     parse_command,
     parse_flag,
@@ -32,9 +36,12 @@ from api.formats.compose.loader.scalars import (
     parse_texts,
 )
 from api.formats.compose.loader.volumes import expand_volume, resolve_path
+from consensus.model.secret_references import REFERENCE
 
 Convert = Callable[[Any, str, Path], Any]
 """Takes a value, its place for messages, and the folder of its file."""
+_SHORT = "short"
+_NO_FOLDER = Path("/")
 
 
 def canonicalise(document: Mapping[str, Any], folder: Path) -> dict[str, Any]:
@@ -42,8 +49,43 @@ def canonicalise(document: Mapping[str, Any], folder: Path) -> dict[str, Any]:
     return _convert_fields(document, "", folder, _PROJECT)
 
 
+def convert_deferred(section: str, name: str | int, key: str | int, value: Any) -> Any:
+    """Return the field `key` of an item of a canonical document, once its references are filled in.
+
+    Raises ComposeError.
+    """
+    place = f"{section}.{name}.{key}"
+    if section != "services":
+        return _FLAG(value, place, _NO_FOLDER) if key in ("external", "internal") else value
+    # Mounted files have only texts, and further fields of the loader.
+    if key in ("secrets", "configs") or str(key).startswith("x-"):
+        return value
+    if key in ("ports", "volumes", "devices") and isinstance(value, list):
+        value = [item.get(_SHORT, item) if isinstance(item, dict) else item for item in value]
+        for i, item in enumerate(value if key == "volumes" else ()):
+            if _is_local_mount(item):
+                raise ComposeError(
+                    f"{place}[{i}]: a secret variable cannot name a path of the project, whose files are read without"
+                    " its value: set it without --secret"
+                )
+    return _SERVICE({key: value}, f"{section}.{name}", _NO_FOLDER).get(key)
+
+
+def _is_local_mount(mount: Any) -> bool:
+    if isinstance(mount, dict):
+        return mount.get("type") == "bind" and not str(mount.get("source")).startswith(("/", "$("))
+    return isinstance(mount, str) and mount.startswith((".", "~"))
+
+
 def _make_scalar_converter(convert: Callable[[Any, str], Any]) -> Convert:
     return lambda value, place, folder: convert(value, place)
+
+
+def _make_typed_converter(convert: Callable[[Any, str], Any]) -> Convert:
+    """Return a number, size or flag. It keeps a text with a reference, and a value that is converted already."""
+    return lambda value, place, folder: (
+        value if isinstance(value, int | float) or has_reference(value) else convert(value, place)
+    )
 
 
 def _convert_fields(value: Any, place: str, folder: Path, known: Mapping[str, Convert]) -> dict[str, Any]:
@@ -143,7 +185,9 @@ def _convert_ports(value: Any, place: str, folder: Path) -> list[dict[str, Any]]
     ports: list[dict[str, Any]] = []
     for i, item in enumerate(parse_items(value, place)):
         where = f"{place}[{i}]"
-        if isinstance(item, str):
+        if has_reference(item):
+            ports.append({_SHORT: item})
+        elif isinstance(item, str):
             ports += expand_ports(item, where)
         else:
             ports.append({"mode": "ingress", "protocol": "tcp", **_PORT(item, where, folder)})
@@ -154,9 +198,10 @@ def _convert_mounts(value: Any, place: str, folder: Path) -> list[dict[str, Any]
     mounts = []
     for i, item in enumerate(parse_items(value, place)):
         where = f"{place}[{i}]"
-        mount = expand_volume(item, where, folder) if isinstance(item, str) else _VOLUME(item, where, folder)
+        mount = _expand_mount(item, where, folder) if isinstance(item, str) else _VOLUME(item, where, folder)
         if mount.get("type") == "bind" and not isinstance(item, str):
-            mount["source"] = resolve_path(parse_text(mount.get("source"), f"{where}.source"), folder)
+            source = parse_text(mount.get("source"), f"{where}.source")
+            mount["source"] = source if REFERENCE.match(source) else resolve_path(source, folder)
         if "target" not in mount:
             raise ComposeError(f"{where}.target: required, but missing")
         mounts.append(mount)
@@ -164,10 +209,21 @@ def _convert_mounts(value: Any, place: str, folder: Path) -> list[dict[str, Any]
     return list({mount["target"]: mount for mount in mounts}.values())
 
 
+def _expand_mount(short: str, place: str, folder: Path) -> dict[str, Any]:
+    """Only the value of a reference tells whether a source is a path or a volume, and what a mode is."""
+    source, *rest = short.split(":")
+    if not (REFERENCE.match(source) or any(map(has_reference, rest[1:]))):
+        return expand_volume(short, place, folder)
+    is_read_only = "ro" in "".join(rest[1:]).split(",")
+    return {"type": _SHORT, _SHORT: short, "target": rest[0] if rest else source, "read_only": is_read_only}
+
+
 def _convert_devices(value: Any, place: str, folder: Path) -> list[dict[str, Any]]:
     devices = []
     for i, item in enumerate(parse_items(value, place)):
-        if isinstance(item, str):
+        if has_reference(item):
+            devices.append({_SHORT: item, "target": item.split(":")[:2][-1]})
+        elif isinstance(item, str):
             source, _, rest = item.partition(":")
             target, _, permissions = rest.partition(":")
             devices.append({"source": source, "target": target or source, "permissions": permissions or "rwm"})
@@ -201,7 +257,7 @@ def _check_test(value: Any, place: str, folder: Path) -> list[str]:
 
 
 def _convert_ulimit(value: Any, place: str, folder: Path) -> Any:
-    return parse_integer(value, place) if isinstance(value, str) else _LIMITS(value, place, folder)
+    return (_INTEGER if isinstance(value, str | int) else _LIMITS)(value, place, folder)
 
 
 def _convert_env_files(value: Any, place: str, folder: Path) -> list[dict[str, Any]]:
@@ -236,9 +292,8 @@ def _make_external_converter(**known: Convert) -> Convert:
     return converted
 
 
-_TEXT, _OPTIONAL, _FLAG, _INTEGER, _NUMBER, _SIZE = map(
-    _make_scalar_converter, (parse_text, parse_optional_text, parse_flag, parse_integer, parse_number, parse_size)
-)
+_TEXT, _OPTIONAL = map(_make_scalar_converter, (parse_text, parse_optional_text))
+_FLAG, _INTEGER, _NUMBER, _SIZE = map(_make_typed_converter, (parse_flag, parse_integer, parse_number, parse_size))
 _TEXTS, _ONE_OR_MORE, _PAIRS, _LABELS, _COMMAND = map(
     _make_scalar_converter, (parse_texts, parse_one_or_more, parse_pairs, parse_labels, parse_command)
 )

@@ -17,10 +17,12 @@ from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.interpolation import interpolate
 from api.formats.compose.loader.merging import drop_marks, merge
 from api.formats.compose.loader.ports import count_ports
+from api.formats.compose.loader.references import fill_local_fields, has_reference
 from api.formats.compose.loader.volumes import resolve_path
 from api.formats.compose.unselected import list_written_paths
 from api.formats.text_files import decode_file
 from consensus.model.expansion import Allowance, TooLarge
+from consensus.model.secret_references import describe_shown, fill, list_variables
 
 FILE_NAMES = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
 _OVERRIDES = (
@@ -113,6 +115,7 @@ def load(
     profiles: Collection[str] = (),
     target: str = "",
     stack_variables: Mapping[str, str] = {},
+    secret_values: Mapping[str, str] = {},
 ) -> Project:
     """Return the project of `files`, of which later ones override earlier ones.
 
@@ -123,13 +126,15 @@ def load(
         target: the service that a command names. Its own profiles are chosen, too.
         stack_variables: take precedence over all others. They are also part of ``.env`` where a service names that
             as its `env_file`, even if the file is missing.
+        secret_values: the values of the variables that are references, as far as the caller has them. Only the fields
+            that the loader or a build interprets get them.
 
     Raises:
         ComposeError: a file cannot be read or is invalid, or the project exceeds the limits of
             `consensus.model.expansion`. The message names the file and the place in it.
     """
     try:
-        loader = _Loader(read, files[0].absolute().parent / ".env", stack_variables)
+        loader = _Loader(read, files[0].absolute().parent / ".env", stack_variables, secret_values)
         project = _load(files, loader, environment, env_files, name, profiles, target)
         # Services may share long texts, such as variables that they only name.
         Allowance(GROWTH).spend_tree(project.document)
@@ -160,17 +165,18 @@ def _load(
     document = loader.files(files, _Scope(folder=folder, variables=variables))
     project_name = name or variables.get("COMPOSE_PROJECT_NAME") or document.get("name") or derive_name(folder)
     _check_name(project_name)
-    chosen = set(profiles) or set(filter(None, variables.get("COMPOSE_PROFILES", "").split(",")))
+    chosen = set(profiles) or set(filter(None, loader.read_profiles(variables).split(",")))
     chosen.update(document.get("services", {}).get(target, {}).get("profiles", ()))
     services = _select_active(document.get("services", {}), chosen)
     for service_name, service in services.items():
         service = loader.apply_env_files(service, f"services.{service_name}", variables)
-        services[service_name] = loader.apply_label_files(service, f"services.{service_name}.label_file")
+        service = loader.apply_label_files(service, f"services.{service_name}.label_file")
+        services[service_name] = loader.fill_build(service_name, service)
     unset = [f"the variable {each} is not set: it is empty" for each in sorted(loader.unset)]
     return Project(
         name=project_name,
         document={**document, "name": project_name, "services": services},
-        warnings=(*unset, *loader.warnings),
+        warnings=(*unset, *dict.fromkeys(loader.warnings)),
         variables=variables,
         stack_variables=settings,
         beside=frozenset(loader.beside),
@@ -338,7 +344,10 @@ def _count_ports(document: Mapping[str, Any]) -> int:
 class _Loader:
     """Methods raise ComposeError and TooLarge."""
 
-    def __init__(self, read: Read, dot_env: Path, stack_variables: Mapping[str, str]) -> None:
+    def __init__(
+        self, read: Read, dot_env: Path, stack_variables: Mapping[str, str], secret_values: Mapping[str, str]
+    ) -> None:
+        self._secret_values = secret_values
         self._read, self._dot_env, self.stack_variables = read, os.path.normpath(dot_env), stack_variables
         self._extended_files: dict[Path, tuple[Mapping[str, str], dict[str, Any]]] = {}
         self.allowance = Allowance(GROWTH)
@@ -351,6 +360,27 @@ class _Loader:
     def read(self, file: Path) -> bytes:
         self.allowance.spend(values=_VALUES_PER_FILE // 25)
         return self._read(file)
+
+    def read_profiles(self, variables: Mapping[str, str]) -> str:
+        profiles = fill(variables.get("COMPOSE_PROFILES", ""), self._secret_values)
+        if has_reference(profiles):
+            raise ComposeError(
+                "COMPOSE_PROFILES is secret, but it is needed to read the project: set it without --secret"
+            )
+        return profiles
+
+    def fill_build(self, name: str, service: dict[str, Any]) -> dict[str, Any]:
+        """Return a built service with the known secret values in its image and in the arguments that it only names."""
+        if not (self._secret_values and service.get("build")):
+            return service
+        if arguments := service["build"].get("args"):
+            part = {"services": {name: {"build": {"args": arguments}}}}
+            filled = fill_local_fields(part, self._secret_values, self.warnings)["services"][name]["build"]
+            service = {**service, "build": service["build"] | filled}
+        if known := [each for each in list_variables(service.get("image", "")) if each in self._secret_values]:
+            self.warnings += [f"services.{name}.image: {describe_shown(each)}" for each in known]
+            service = {**service, "image": fill(service["image"], self._secret_values)}
+        return service
 
     def files(self, files: Sequence[Path], scope: _Scope, *, depth: int = 0) -> dict[str, Any]:
         """Return the files as one document, with everything that they include and extend."""
@@ -382,6 +412,7 @@ class _Loader:
                 if "version" in document:
                     del document["version"]  # obsolete, and without effect for years
                 given = self._interpolate_values(document, "", scope.variables)
+                given = fill_local_fields(given, self._secret_values, self.warnings)
                 self.allowance.spend(values=_VALUES_PER_FILE + _VALUES_PER_PORT * _count_ports(given))
                 yield canonicalise(given, scope.folder)
                 self.beside |= {

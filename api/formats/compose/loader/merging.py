@@ -14,7 +14,7 @@ from api.formats.compose.loader.documents import Override, Reset
 _REPLACED = frozenset({"command", "entrypoint", "test"})
 """Lists that are one value."""
 _IDENTITY: Mapping[str, Callable[[Any], object]] = {
-    "ports": lambda port: tuple(port.get(name) for name in ("host_ip", "target", "published", "protocol")),
+    "ports": lambda port: tuple(port.get(name) for name in ("host_ip", "target", "published", "protocol", "short")),
     "volumes": lambda mount: mount.get("target"),
     "devices": lambda device: device.get("target") if isinstance(device, dict) else repr(device),
     "secrets": lambda file: file.get("target") or file.get("source"),

@@ -1,0 +1,26 @@
+"""Decides whether a request may have the values of secret variables filled in."""
+
+from __future__ import annotations
+
+import msgspec
+
+from api.deploy_engine.secret_rows import find_secret
+from api.deploy_engine.substitutions import Variables, name_references
+from api.dispatch.call import Call
+from api.specs.stored_inputs import rely_on
+from consensus.model.secret_references import PREFIX, VARIABLES_SECRET, list_variables
+from consensus.rights.access import SEE_ENV
+
+
+def select_secret_values(call: Call, namespace: str, document: object, variables: Variables) -> dict[str, str]:
+    """Return the values of those `variables` that `document` refers to, by name, to fill its fields. Raises ApiError.
+
+    The caller must be able to give them to the namespace's containers, and keeps at most the rights of their authors.
+    """
+    known = name_references(variables)
+    names = list_variables(msgspec.json.encode(document).decode()) if known else []
+    values = {name: known[PREFIX + name] for name in names if PREFIX + name in known}
+    if values:
+        call.identity.authorise_in(SEE_ENV, namespace)
+        rely_on(call, find_secret(call.state, namespace, VARIABLES_SECRET), namespace)
+    return values

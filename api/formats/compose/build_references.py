@@ -1,0 +1,70 @@
+"""Fills the values of secret variables into a request for a build. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+import msgspec
+from msgspec.structs import replace
+
+from api.formats.compose.loader.references import FieldPath, format_path, map_references
+from api.http.errors import InvalidRequest, UnresolvedReference
+from consensus.model.expansion import limit_document
+from consensus.model.secret_references import (
+    GROWTH,
+    describe_build_argument,
+    describe_shown,
+    fill,
+    list_variables,
+)
+from consensus.queries.unresolved_references import Unresolved, describe
+from runtime.engine.image_build import BuildOptions, BuildRequest
+
+
+def list_texts(request: BuildRequest) -> list[object]:
+    """Return the parts of a request that may contain references."""
+    secrets = [value.decode(errors="replace") for value in request.credentials.secrets.values()]
+    return [request.images, request.options, secrets]
+
+
+@limit_document(GROWTH)
+def fill_build(request: BuildRequest, values: Mapping[str, str]) -> tuple[BuildRequest, list[str]]:
+    """Return the request with `values`, by variable name, and a warning for each that the image will show.
+
+    Raises:
+        UnresolvedReference: a variable has no value, so the build would get the reference as text.
+        InvalidRequest: a value does not fit its field.
+    """
+    warnings: list[str] = []
+    masked: list[str] = []
+    missing: list[Unresolved] = []
+
+    def resolve(place: str, text: str) -> str:
+        missing.extend(Unresolved(place, name, True) for name in list_variables(text) if name not in values)
+        return fill(text, values)
+
+    def change(path: FieldPath, text: str) -> str:
+        place, names = format_path(path), [name for name in list_variables(text) if name in values]
+        is_argument = path[:2] == ("options", "args")
+        explain = describe_build_argument if is_argument else describe_shown
+        label = f"build argument {path[-1]}" if is_argument else place
+        warnings.extend(f"{label}: {explain(name)}" for name in names)
+        masked.extend(values[name] for name in names if is_argument)
+        return resolve(place, text)
+
+    filled = map_references({"image": request.images, "options": msgspec.to_builtins(request.options)}, change)
+    secrets = {
+        name: resolve(f"build secret {name}", value.decode(errors="surrogateescape")).encode(errors="surrogateescape")
+        for name, value in request.credentials.secrets.items()
+    }
+    if missing:
+        raise UnresolvedReference(
+            f"{describe(missing)}. Set each with `hivemind env set --secret NAME=VALUE -n {request.namespace}`,"
+            " or write the value itself there"
+        )
+    try:
+        options = msgspec.convert(filled["options"], BuildOptions)
+    except msgspec.ValidationError as error:
+        raise InvalidRequest(f"parameter 'options': {error}") from None
+    credentials = replace(request.credentials, secrets=secrets)
+    return replace(request, images=filled["image"], options=options, credentials=credentials, masked=masked), warnings

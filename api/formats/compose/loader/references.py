@@ -1,0 +1,120 @@
+"""Handles the references that stand for secret variables while a project is loaded.
+
+The loader carries a reference through most fields as text, and the cluster fills in the value where nodes cannot expand
+it (see `api.formats.compose.secret_fields`). Fields that name files or services must have their values immediately.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from api.formats.compose.loader.documents import Override
+from api.formats.compose.loader.errors import ComposeError
+from api.formats.compose.loader.scalars import parse_command
+from consensus.model.secret_references import REFERENCE, describe_build_argument, describe_shown, fill, list_variables
+
+FieldPath = tuple[str | int, ...]
+"""The keys and indexes that lead to a value of a document."""
+_FILLED_BY_BUILDERS = ("args", "labels", "tags", "extra_hosts", "cache_from")
+
+
+def has_reference(value: object) -> bool:
+    return isinstance(value, str) and REFERENCE.search(value) is not None
+
+
+def format_path(path: FieldPath) -> str:
+    """Return a path as messages show it: ``services.web.ports[0]``."""
+    return "".join(f"[{part}]" if isinstance(part, int) else f".{part}" for part in path).removeprefix(".")
+
+
+def map_references(value: Any, change: Callable[[FieldPath, str], str], path: FieldPath = ()) -> Any:
+    """Return a document with the result of `change` for each text with a reference.
+
+    For a key, the path is that of its mapping.
+    """
+    match value:
+        case str() if has_reference(value):
+            return change(path, value)
+        case dict():
+            return {
+                map_references(key, change, path): map_references(item, change, (*path, key))
+                for key, item in value.items()
+            }
+        case list():
+            return [map_references(item, change, (*path, i)) for i, item in enumerate(value)]
+        case Override():
+            return Override(map_references(value.value, change, path))
+    return value
+
+
+def fill_local_fields(document: Any, values: Mapping[str, str], warnings: list[str]) -> Any:
+    """Return an interpolated file with `values` in the fields that the loader or a build interprets.
+
+    Only a deploy from git has values. Raises ComposeError for a reference in a field that cannot wait for its value.
+    """
+
+    def change(path: FieldPath, text: str) -> str:
+        filled, place = fill(text, values), format_path(path)
+        if _needs_value(path, text):
+            if missing := list_variables(filled):
+                raise ComposeError(
+                    f"{place}: the variable {missing[0]} is secret, but this field is needed to read the project: set"
+                    " it without --secret"
+                )
+        elif not _prefers_value(path, text, filled):
+            return text
+        describe = describe_build_argument if path[2:4] == ("build", "args") else describe_shown
+        warnings.extend(f"{place}: {describe(name)}" for name in list_variables(text) if name in values)
+        return filled
+
+    return map_references(document, change)
+
+
+def _needs_value(path: FieldPath, text: str) -> bool:
+    match path:
+        case ("include", *_) | ("secrets" | "configs", _, "file" | "environment"):
+            return True
+        case ("services", _, "env_file" | "label_file" | "extends" | "profiles" | "volumes_from", *_):
+            return True
+        case ("services", _, "depends_on", int()):
+            return True
+        case ("services", _, "links", _):
+            return has_reference(text.partition(":")[0])
+        case ("services", _, "network_mode" | "ipc" | "pid"):
+            return text.startswith("service:")
+        case ("services", _, "environment" | "labels" | "sysctls", int()) | ("services", _, "build", "args", int()):
+            return "=" not in text
+        case ("services", _, "build" | "deploy", "labels", int()):
+            return "=" not in text
+        case ("services", _, "build", *rest):
+            return not rest or rest[0] not in _FILLED_BY_BUILDERS
+        case ("services", _, "volumes", int()) | ("services", _, "volumes", _, "source"):
+            # The target of a local path may wait, but the mode decides whether the path becomes a volume.
+            source, _, others = text.partition(":")
+            return source.startswith((".", "~")) and (has_reference(source) or has_reference(others.partition(":")[2]))
+        case ("services", _, "volumes", _, "type"):
+            return True
+    return False
+
+
+def _prefers_value(path: FieldPath, text: str, filled: str) -> bool:
+    """Return whether the value lets the loader do more than the cluster can do later."""
+    match path:
+        case ("services", _, "build", *_):
+            # An unchanged build can then be skipped.
+            return True
+        case ("services", _, "volumes", int()) | ("services", _, "volumes", _, "source"):
+            return filled.startswith((".", "~")) and not text.startswith((".", "~"))
+        case ("services", _, "command" | "entrypoint") | ("services", _, "post_start" | "pre_stop", _, "command"):
+            return _splits_differently(text, filled)
+    return False
+
+
+def _splits_differently(text: str, filled: str) -> bool:
+    """Return whether a value in a command line adds words, which a reference never does."""
+    try:
+        return len(parse_command(text, "") or ()) != len(parse_command(filled, "") or ())
+    except ComposeError:
+        # The message would quote the value. As a reference, it stays one word.
+        return False

@@ -1,0 +1,140 @@
+"""Fills secret variables into the fields of a compose project in which nodes expand no references. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, TypeVar
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from api.deploy_engine.notes import Note
+from api.deploy_engine.wanted import Wanted
+from api.formats.compose.loader.canonical import convert_deferred
+from api.formats.compose.loader.errors import ComposeError
+from api.formats.compose.loader.references import FieldPath, format_path, map_references
+from api.formats.compose.other_keys import IGNORED
+from consensus.model.app_spec import AppSpec
+from consensus.model.expansion import limit_document
+from consensus.model.job import JobSpec
+from consensus.model.secret_references import GROWTH, describe_shown, fill, list_variables, mask
+from consensus.queries.unresolved_references import Unresolved
+
+_UNSELECTED = "x-hivemind-unselected"
+_SERVICES = ("services", _UNSELECTED)
+W = TypeVar("W", AppSpec, JobSpec)
+
+
+class FilledProject(Struct, frozen=True, kw_only=True):
+    """A project whose only references are those that nodes expand, and those without a value.
+
+    Attributes:
+        notes: a warning for each field that shows a value, and a refusal for each value that its field rejects.
+        missing: the references that needed a value, and have none.
+        used: the values that were filled in, by variable.
+        labels: the original text of each Traefik label that was filled, by its name and its filled text.
+    """
+
+    document: Mapping[str, Any]
+    notes: list[Note]
+    missing: list[Unresolved]
+    used: dict[str, str]
+    labels: dict[tuple[str, str], str]
+
+    def hide_values(self, wanted: Wanted) -> Wanted:
+        """Return the objects of `document` with references in their labels and notes, which need no values."""
+
+        def restore(specs: Mapping[str, W]) -> dict[str, W]:
+            return {
+                name: replace(
+                    spec, labels={key: self.labels.get((key, text), text) for key, text in spec.labels.items()}
+                )
+                for name, spec in specs.items()
+            }
+
+        if not self.used:
+            return wanted
+        notes = (*self.notes, *(replace(note, message=mask(note.message, self.used)) for note in wanted.notes))
+        return replace(wanted, apps=restore(wanted.apps), jobs=restore(wanted.jobs), notes=notes)
+
+
+@limit_document(GROWTH)
+def fill_secret_fields(
+    compose: Mapping[str, Any], secret_values: Mapping[str, str], *, labels_make_routes: bool = True
+) -> FilledProject:
+    """Return the project with `secret_values`, by variable name, in the fields that cannot hide them. Raises TooLarge.
+
+    `labels_make_routes` is false if an app runs Traefik, so that no route shows what Traefik's labels contain.
+    """
+    notes: list[Note] = []
+    missing: list[Unresolved] = []
+    used: dict[str, str] = {}
+    labels: dict[tuple[str, str], str] = {}
+    changed: set[FieldPath] = set()
+
+    def change(path: FieldPath, text: str) -> str:
+        if _can_keep_reference(path):
+            return text
+        if path[2:3] == ("build",):
+            # The node that builds fills these.
+            unknown = (name for name in list_variables(text) if name not in secret_values)
+            missing.extend(Unresolved(format_path(path), name, is_expandable=True) for name in unknown)
+            return text
+        filled, label = fill(text, secret_values), _find_label(path)
+        is_of_traefik = label.lower().startswith("traefik.")
+        # Logins become a secret.
+        is_shown = not is_of_traefik or (labels_make_routes and not label.lower().endswith(".basicauth.users"))
+        place = format_path(path[:-1] if path[-1:] == ("short",) else path)
+        for name in list_variables(text):
+            if name not in secret_values:
+                missing.append(Unresolved(place, name, is_expandable=True))
+                continue
+            used[name] = secret_values[name]
+            changed.add(path[:3])
+            if is_shown and path[:1] != (_UNSELECTED,):
+                notes.append(Note(place, describe_shown(name)))
+        if is_of_traefik:
+            labels[label, filled] = text
+        return filled
+
+    document = map_references(dict(compose), change)
+    for path in sorted((path for path in changed if len(path) == 3), key=format_path):
+        section, name, key = path
+        item = document[section].get(name) if isinstance(document[section], dict) else None
+        if not (isinstance(item, dict) and key in item):
+            continue
+        try:
+            item[key] = convert_deferred("services" if section in _SERVICES else str(section), name, key, item[key])
+        except ComposeError as error:
+            place, _, message = str(error).partition(": ")
+            notes.append(Note(place, mask(message, used), refused=True))
+            del item[key]
+    return FilledProject(document=document, notes=list(dict.fromkeys(notes)), missing=missing, used=used, labels=labels)
+
+
+def _find_label(path: FieldPath) -> str:
+    """Return the name of the service's label at `path`; "" for other fields."""
+    match path:
+        case (section, _, "labels", str(label)) | (section, _, "deploy", "labels", str(label)) if section in _SERVICES:
+            return label
+    return ""
+
+
+def _can_keep_reference(path: FieldPath) -> bool:
+    """Return whether the field becomes one in which references are expanded, or has no effect."""
+    if label := _find_label(path):
+        return not label.lower().startswith(("traefik.", "hivemind."))
+    match path:
+        case ("secrets" | "configs", _, "content") | ("name",):
+            return True
+        case (section, _, *field) if section in _SERVICES:
+            match field:
+                case ["command" | "entrypoint" | "environment", _] | ["post_start" | "pre_stop", _, "command", _]:
+                    return True
+                case ["healthcheck", "test", index]:
+                    return index != 0
+                case ["logging", "options", option]:
+                    return option not in ("max-size", "max-file")
+                case [str(key), *_]:
+                    return key in IGNORED
+    return False

@@ -1,0 +1,77 @@
+"""Builds get the values of secret variables from the node, and options of any size."""
+
+from __future__ import annotations
+
+import base64
+import json
+from typing import Any
+from urllib.parse import urlencode
+
+import pytest
+from msgspec.structs import replace
+
+from api.app import create_app
+from runtime.builds.credentials import LogMask
+from tests.api.conftest import Client, World
+from tests.api.test_owners import must
+from tests.api.test_registry import FakeBuilder, _send
+
+VALUE, REFERENCE = "MARKED-token", "$(HIVEMIND_SECRET_TOKEN)"
+
+
+@pytest.fixture
+async def world() -> Any:
+    made: Any = World()
+    await made.found()
+    made.builder = FakeBuilder()
+    made.deps = replace(made.deps, builder=made.builder)
+    made.app = create_app(made.deps)
+    admin = Client(made, await made.login())
+    await must(admin, "PATCH", "/stacks/shop/settings", {"variables": {"TOKEN": {"value": VALUE, "secret": True}}})
+    return made
+
+
+async def build(client: Client, *, namespace: str = "shop", image: str = "web", **options: Any) -> tuple[int, str]:
+    body = b"tar"
+    if secret := options.pop("secret", None):
+        options["has_credentials"] = True
+        body = json.dumps({"secrets": {"npm": base64.b64encode(secret).decode()}}).encode() + b"\n" + body
+    query = urlencode({"namespace": namespace, "image": image, "options": json.dumps(options)})
+    status, _, answer = await _send(client, "POST", f"/api/images/build?{query}", body)
+    return status, answer.decode()
+
+
+async def test_a_build_secret_gets_the_value_without_a_warning(world: Any, admin: Client) -> None:
+    status, answer = await build(admin, secret=b"\xff" + REFERENCE.encode())
+    assert (status, world.builder.request.credentials.secrets) == (200, {"npm": b"\xff" + VALUE.encode()})
+    assert VALUE not in answer
+    assert "warning" not in answer
+
+
+async def test_arguments_and_names_get_the_value_with_a_warning(world: Any, admin: Client) -> None:
+    status, answer = await build(admin, image=f"web:{REFERENCE}", args={"NPM": REFERENCE})
+    request = world.builder.request
+    assert (status, request.images, request.options.args) == (200, [f"web:{VALUE}"], {"NPM": VALUE})
+    assert "build argument NPM: the value of the secret variable TOKEN stays in the image's history" in answer
+    assert VALUE not in answer
+    assert LogMask(request.credentials, request.masked).apply(f"RUN echo {VALUE}") == "RUN echo ***"
+
+
+async def test_a_refusal_does_not_quote_the_value(admin: Client) -> None:
+    status, answer = await build(admin, extra_hosts=[f"host:{REFERENCE}"])
+    assert (status, "extra_hosts[0]" in answer, VALUE in answer) == (400, True, False)
+
+
+async def test_another_namespace_has_no_value(world: Any, admin: Client) -> None:
+    status, answer = await build(admin, namespace="other", secret=REFERENCE.encode())
+    assert (status, world.builder.request) == (400, None)
+    assert f"{REFERENCE} in build secret npm" in answer
+
+
+async def test_options_may_precede_the_credentials_in_the_body(world: Any, admin: Client) -> None:
+    options = {"args": {"LARGE": "x" * 100_000}, "has_credentials": True}
+    body = f'{json.dumps(options)}\n{{"secrets": {{"a": "YQ=="}}}}\ntar'.encode()
+    status, _, answer = await _send(admin, "POST", "/api/images/build?image=web&options_in_body=true", body)
+    assert (status, b"digest" in answer) == (200, True)
+    assert world.builder.request.options.args == options["args"]
+    assert world.builder.request.credentials.secrets == {"a": b"a"}
