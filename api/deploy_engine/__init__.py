@@ -10,6 +10,7 @@ digests.py    chooses the image digests of a deploy
 endpoints.py  adapts service names to clusters that cannot give them stable addresses
 free_ports.py assigns the node ports that a file leaves unspecified
 fields.py     the field-level diff of a plan, for display
+generated_secrets.py  lets every deploy write and mount the secrets that hold the values of settings
 moves.py      the domains and ports that move from one app to another
 notes.py      notes on where Hivemind deviates from a file
 older_mounts.py  the mounts in a cluster with nodes of an older version
@@ -24,6 +25,8 @@ route_guards.py  finds the route that serves a path, and compares guards
 settings_merge.py  merges a stack's settings into its specs; settings_store.py: reads and writes them
 added_databases.py the password, volume and image of added databases; database_specs.py: their specs and URLs
 settings_patch.py  the request that changes the settings
+pipeline_variables.py  stores the variables that a client writes into a stack's pipeline
+variable_secrets.py  reads the secrets that variables name; variable_import.py: reads git variables of version 0.7.0
 stack_jobs.py stops and starts a stack's scheduled jobs with the stack
 stages.py     the changes that a deploy defers until its new services are healthy
 submission.py commits the first changes of a stack's deploy together with its row

@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from msgspec import Struct
 
 from api.deploy_engine.changes import Planned
+from api.deploy_engine.generated_secrets import permit_generated_secrets
 from api.dispatch.batch import Operation, rehearse, run_atomically
 from api.dispatch.call import Call
 from api.views.differences import FieldChange
@@ -58,7 +59,7 @@ def list_steps(planned: Sequence[Planned]) -> list[tuple[str, Operation]]:
 async def rehearse_plan(
     call: Call, planned: Sequence[Planned], more: Mapping[str, Operation] = {}, *, applied: bool = True
 ) -> None:
-    if steps := [*list_steps(planned), *more.items()]:
+    if steps := [*list_steps(permit_generated_secrets(call, planned)), *more.items()]:
         await rehearse(call, [operation for _, operation in steps], [title for title, _ in steps], applied=applied)
 
 
@@ -66,7 +67,7 @@ async def execute(
     call: Call, planned: Sequence[Planned], more: Mapping[str, Operation], records: Sequence[AnyCommand] = ()
 ) -> Deployed:
     """Commit the changes and `records` together. The result has the warnings about volumes. Raises ApiError."""
-    steps = [*list_steps(planned), *more.items()]
+    steps = [*list_steps(permit_generated_secrets(call, planned)), *more.items()]
     operations, titles = (
         [operation for _, operation in steps],
         [*(title for title, _ in steps), *(["deploy"] * len(records))],

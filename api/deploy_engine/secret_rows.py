@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from api.dispatch.batch import Operation, RecordWrite
+from api.dispatch.batch import RecordWrite
 from consensus.model.secret import Secret
 from consensus.queries.namespaces import map_namespaces
 from consensus.store.names import find_or_make_key
@@ -15,7 +15,7 @@ def find_secret(state: State, namespace: str, name: str) -> Secret | None:
     return state.secrets.get(find_or_make_key(map_namespaces(state, "secrets"), namespace, name))
 
 
-def plan_write(before: Secret | None, namespace: str, name: str, content: dict[str, Any]) -> Operation:
+def plan_write(before: Secret | None, namespace: str, name: str, content: dict[str, Any]) -> RecordWrite:
     """Return the operation that creates the secret, or changes it if there is one."""
     if before is None:
         return RecordWrite("POST", "/security/secrets/create", {**content, "name": name, "namespace": namespace})

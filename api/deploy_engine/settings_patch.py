@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import Annotated
 
 import msgspec
@@ -148,9 +148,10 @@ def patch_settings(settings: StackSettings, body: StackSettingsChange) -> StackS
     }
     for name, change in body.services.items():
         services[name] = _patch_service(services.get(name, ServiceSettings()), change)
-    return replace(
-        settings, variables=_patch_variables(settings.variables, body.variables), services=services
-    ).compact()
+    variables = _patch_variables(settings.variables, body.variables, settings.shared_variables)
+    changed = {f"secret_variables.{name}" for name in body.variables}
+    unreadable = {field: error for field, error in settings.unreadable.items() if field not in changed}
+    return replace(settings, variables=variables, services=services, unreadable=unreadable).compact()
 
 
 def _list_new_routes(change: ServiceChange) -> list[HttpRoute]:
@@ -179,14 +180,17 @@ def _convert_database(change: DatabaseChange) -> AddedDatabase:
     return AddedDatabase(engine=change.engine, variable=change.variable, services=change.services)
 
 
-def _patch_variables(variables: Mapping[str, Variable], changes: VariableChanges) -> dict[str, Variable]:
+def _patch_variables(
+    variables: Mapping[str, Variable], changes: VariableChanges, shared: Collection[str] = ()
+) -> dict[str, Variable]:
+    """`shared`: the names in the stack's `variables_secret`."""
     result = dict(variables)
     for name, given in changes.items():
         if given is None:
             result.pop(name, None)
             continue
         change = VariableChange(value=given) if isinstance(given, str) else given
-        was_secret = name in variables and variables[name].is_secret
+        was_secret = variables[name].is_secret if name in variables else name in shared
         result[name] = Variable(change.value, was_secret if change.secret is None else change.secret)
     return result
 

@@ -1,24 +1,28 @@
-"""Reads and writes the settings of a stack.
+"""Reads and writes the settings of a stack, which are the one store of its variables.
 
-The plain stack variables of a git stack are also the field `stack_config.variables` of its pipeline. That field wins,
-and changes of settings write it, so the released routes and the settings share one value for each name.
+The fields `variables`, `secret_variables` and `variables_secret` of a git stack's pipeline are a view: every write of
+the settings updates them, and writing them changes the settings (`pipeline_variables`). Settings in the format of
+0.7.0, which is still written below feature level 8, are completed from these fields when they are read.
 """
 
 from __future__ import annotations
 
 import base64
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager
 
 import msgspec
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from api.deploy_engine.database_specs import make_spec
 from api.deploy_engine.secret_rows import find_secret, plan_write
-from api.dispatch.batch import Operation
+from api.deploy_engine.variable_import import import_git_variables
+from api.deploy_engine.variable_secrets import find_named_secrets, resolve_variables
+from api.dispatch.batch import Operation, RecordWrite
 from api.dispatch.call import Call
 from api.http.errors import Conflict, InvalidRequest, Unavailable
 from api.specs.stored_inputs import rely_on
-from consensus.log.features import STACK_SETTINGS
+from consensus.log.features import ONE_VARIABLE_STORE, STACK_SETTINGS
 from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.ownership import AuthorRights
 from consensus.model.pipeline_stack import PipelineStack
@@ -26,6 +30,8 @@ from consensus.model.secret import SecretUnavailable
 from consensus.model.stack_settings import (
     SETTINGS_SECRET,
     AddedDatabase,
+    GitImport,
+    GitVariables,
     ServiceSettings,
     StackSettings,
     Variable,
@@ -34,6 +40,7 @@ from consensus.model.stack_settings import (
 )
 from consensus.model.versions import MAX_BYTES
 from consensus.queries.git_stacks import find_stack_pipeline
+from consensus.queries.unresolved_references import OpenSecret
 from consensus.store.state import State
 
 DESCRIPTION = "The stack's settings"
@@ -44,40 +51,156 @@ def find_git_config(state: State, stack: str) -> PipelineStack | None:
     return None if pipeline is None else pipeline.spec.stack_config
 
 
-def load_deployed(call: Call, stack: str, version: int = 0) -> StackSettings:
-    """Return the settings as the newest deploy has stored them, or an earlier version. Raises ApiError."""
-    row = find_secret(call.state, stack, SETTINGS_SECRET)
-    if row is None:
-        config = find_git_config(call.state, stack)
-        given = {} if config is None else config.variables
-        return StackSettings(
-            variables={name: Variable(text) for name, text in given.items()}, first_git_variables=given
-        )
+def get_git_variables(config: PipelineStack) -> GitVariables:
+    return GitVariables(**{name: getattr(config, name) for name in GitVariables.__struct_fields__})
+
+
+def find_settings_home(state: State, stack: str) -> str:
+    """Return the namespace with the stack's settings and the secrets that they name. A preview has none of its own."""
+    preview = state.previews.get(stack)
+    return preview.stack if preview is not None and preview.has_namespace else stack
+
+
+class SettingsStore:
+    """The stored versions of one stack's settings, without the values of the secrets that they name.
+
+    Raises:
+        SecretUnavailable: this node cannot decrypt them.
+        Conflict: the secret has something else.
+    """
+
+    def __init__(self, state: State, open_secret: OpenSecret, stack: str) -> None:
+        self._state, self._open_secret, self._stack = state, open_secret, stack
+        self.row = find_secret(state, stack, SETTINGS_SECRET)
+        self._version = 0 if self.row is None else self.row.version
+        self._stored = self._open(self._version) if self._version else StackSettings()
+        self._import = self._stored.git_import
+        if not self._stored.has_all_variables and (config := find_git_config(state, stack)) is not None:
+            self._import = GitImport(fields=get_git_variables(config), version=self._version)
+            if self.row is None:
+                self._stored = StackSettings(first_git_variables=config.variables)
+
+    def _open(self, version: int) -> StackSettings:
+        assert self.row is not None
+        return self._decode(self._open_secret(self._state, self.row.name, version))
+
+    def _decode(self, data: bytes) -> StackSettings:
+        try:
+            return decode_settings(data)
+        except msgspec.DecodeError:
+            raise Conflict(
+                f"secret {self._stack}/{SETTINGS_SECRET} does not contain the stack's settings; delete it, and set them"
+                " again"
+            ) from None
+
+    def _complete(self, stored: StackSettings, *, is_newest: bool) -> StackSettings:
+        if not stored.has_all_variables and self._import is not None:
+            stored = import_git_variables(stored, self._import.fields, is_newest=is_newest)
+        return replace(stored, has_all_variables=False, git_import=None)
+
+    def read_newest(self) -> StackSettings:
+        return self._complete(self._stored, is_newest=True)
+
+    def read(self, version: int) -> StackSettings:
+        """Return the settings of a deploy that names `version`, which is 0 if none were stored yet."""
+        first = self._stored.first_git_variables
+        stored = self._open(version) if version else StackSettings(first_git_variables=first)
+        if not version:
+            stored = replace(stored, variables={name: Variable(text) for name, text in first.items()})
+        # From level 8 on, deploys get the pipeline's variables without storing them.
+        is_last = self._import is not None and self._import.version == version
+        return self._complete(stored, is_newest=is_last and self._state.feature_level >= ONE_VARIABLE_STORE)
+
+    def read_saved(self, data: bytes | None) -> StackSettings:
+        """Return the settings of a recovery point; `data` is None if it has none."""
+        return self._complete(StackSettings() if data is None else self._decode(data), is_newest=False)
+
+    def encode(self, settings: StackSettings) -> bytes:
+        """Return the next version, in the format of the cluster's feature level."""
+        settings = replace(settings, first_git_variables=self._stored.first_git_variables)
+        if self._state.feature_level >= ONE_VARIABLE_STORE:
+            return encode_settings(replace(settings, has_all_variables=True, git_import=self._import))
+        variables = {name: each for name, each in settings.variables.items() if not each.secret}
+        return encode_settings(replace(settings, variables=variables, variables_secret=None))
+
+    def encode_change(self, settings: StackSettings) -> bytes | None:
+        """Return what `encode` does; None if the store has these settings. Raises InvalidRequest."""
+        data = self.encode(settings)
+        if self._state.feature_level >= ONE_VARIABLE_STORE:
+            present = self.encode(self.read_newest())
+        else:
+            present = encode_settings(StackSettings() if self.row is None else self._stored)
+        if data == present:
+            return None
+        if len(data) > MAX_BYTES:
+            raise InvalidRequest(
+                f"the settings of a stack may have {MAX_BYTES // 1024} KiB in all; mount large values as secrets"
+                " instead"
+            )
+        return data
+
+    @property
+    def relies_on_pipeline(self) -> bool:
+        """Whether the newest version lacks variables that only the pipeline has."""
+        return not self._stored.has_all_variables and self.read_newest().git_variables != self._stored.git_variables
+
+
+@contextmanager
+def translate_unavailable() -> Iterator[None]:
     try:
-        return decode_settings(call.deps.secret_values.open(call.state, row.name, version or row.version))
+        yield
     except SecretUnavailable as error:
         raise Unavailable(str(error)) from None
-    except msgspec.DecodeError:
-        raise Conflict(
-            f"secret {stack}/{SETTINGS_SECRET} does not contain the stack's settings; delete it, and set them again"
-        ) from None
+
+
+def open_store(call: Call, stack: str) -> SettingsStore:
+    """Raises ApiError."""
+    with translate_unavailable():
+        return SettingsStore(call.state, call.deps.secret_values.open, stack)
+
+
+def load_deployed(call: Call, stack: str, version: int = 0) -> StackSettings:
+    """Return a version of the stack's own settings, by default the newest. Raises ApiError."""
+    store = open_store(call, stack)
+    with translate_unavailable():
+        settings = store.read(version) if version and store.row is not None else store.read_newest()
+        return resolve_variables(call.state, call.deps.secret_values.open, stack, settings)
+
+
+def load_first(call: Call, stack: str) -> StackSettings:
+    """Return the settings of a deploy from before the first stored version. Raises ApiError."""
+    with translate_unavailable():
+        return resolve_variables(call.state, call.deps.secret_values.open, stack, open_store(call, stack).read(0))
 
 
 def load_settings(call: Call, stack: str) -> StackSettings:
     """Return the settings that the next deploy gets. Raises ApiError."""
-    if call.state.feature_level < STACK_SETTINGS:
-        return StackSettings()
-    if (preview := call.state.previews.get(stack)) is not None and preview.has_namespace:
-        return _select_for_preview(load_deployed(call, preview.stack))
-    settings = load_deployed(call, stack)
-    if (config := find_git_config(call.state, stack)) is None:
-        return settings
-    secret = {
-        name: each
-        for name, each in settings.variables.items()
-        if each.is_secret and name not in config.secret_variables
-    }
-    return replace(settings, variables=secret | {name: Variable(text) for name, text in config.variables.items()})
+    with translate_unavailable():
+        return read_settings(call.state, call.deps.secret_values.open, stack)
+
+
+def read_settings(state: State, open_secret: OpenSecret, stack: str) -> StackSettings:
+    """Return what `load_settings` does, outside of a request. Raises SecretUnavailable and Conflict."""
+    home, config = find_settings_home(state, stack), find_git_config(state, stack)
+    has_store = state.feature_level >= STACK_SETTINGS
+    settings = SettingsStore(state, open_secret, home).read_newest() if has_store else StackSettings()
+    if home != stack:
+        settings = _select_for_preview(settings)
+    if config is not None and (home != stack or not has_store):
+        # The cluster derives the pipeline of a preview, with its variables, from production's `previews`.
+        settings = apply_git_variables(settings, GitVariables(), get_git_variables(config))
+    return resolve_variables(state, open_secret, home, settings)
+
+
+def apply_git_variables(settings: StackSettings, old: GitVariables, new: GitVariables) -> StackSettings:
+    """Return `settings` after a change of the pipeline's fields. Variables that these do not show stay."""
+    removed = {*old.variables, *old.secret_variables}
+    variables = {name: each for name, each in settings.variables.items() if name not in removed}
+    variables |= {name: Variable(text) for name, text in new.variables.items()}
+    variables |= {name: Variable("", is_secret=True, secret=secret) for name, secret in new.secret_variables.items()}
+    is_changed = new.variables_secret != old.variables_secret
+    shared = new.variables_secret if is_changed else settings.variables_secret
+    return replace(settings, variables=variables, variables_secret=shared)
 
 
 def _select_for_preview(production: StackSettings) -> StackSettings:
@@ -105,49 +228,69 @@ def _select_spec(spec: AppSpec, database: AddedDatabase | None) -> AppSpec:
 
 
 def rely_on_settings(call: Call, stack: str, settings: StackSettings, version: int = 0) -> None:
-    """Limit the request to the permissions of the settings' author. Git variables have their pipeline's limits."""
-    preview = call.state.previews.get(stack)
-    home = preview.stack if preview is not None and preview.has_namespace else stack
-    has_own_variables = settings.secret_variables if find_git_config(call.state, stack) else settings.variables
-    if settings.services or has_own_variables:
-        rely_on(call, find_secret(call.state, home, SETTINGS_SECRET), stack, version)
+    """Limit the request to the permissions of the settings' author. Git variables have their pipeline's limits.
+
+    Raises Conflict if the variables of `variables_secret` are unknown, because they would become empty.
+    """
+    state, home = call.state, find_settings_home(call.state, stack)
+    if error := settings.unreadable.get("variables_secret"):
+        raise Conflict(f"variables_secret: {error}; store the stack's variables there, or an empty text for none")
+    is_git = find_git_config(state, stack) is not None
+    if has_own_input(settings) or (not is_git and settings.git_variables != GitVariables()):
+        rely_on(call, find_secret(state, home, SETTINGS_SECRET), stack, version)
+    for row in () if is_git else find_named_secrets(state, home, settings):
+        rely_on(call, row, stack)
+
+
+def has_own_input(settings: StackSettings) -> bool:
+    """Return whether the settings have more than a pipeline shows."""
+    return bool(settings.services) or any(each.is_secret and not each.secret for each in settings.variables.values())
 
 
 def plan_settings(
     call: Call, stack: str, settings: StackSettings, rights: AuthorRights | None = None
 ) -> dict[str, Operation]:
-    """Return the operation that stores `settings`, by its title; none if they are stored. Raises ApiError.
+    """Return the operations that store `settings`, by their titles; none if they are stored. Raises ApiError.
 
     `rights`: see `RecordWrite`.
     """
-    row, data = find_secret(call.state, stack, SETTINGS_SECRET), encode_settings(settings)
-    if data == encode_settings(StackSettings() if row is None else load_deployed(call, stack)):
-        return {}
-    if len(data) > MAX_BYTES:
-        raise InvalidRequest(
-            f"the settings of a stack may have {MAX_BYTES // 1024} KiB in all; mount large values as secrets instead"
-        )
+    store, operations = open_store(call, stack), {}
+    if call.identity.run is not None:
+        # A run never writes variables, although they may have changed since it has read them.
+        newest = store.read_newest()
+        settings = replace(settings, variables=newest.variables, variables_secret=newest.variables_secret)
+    if (data := store.encode_change(settings)) is not None:
+        call.depend_on_name("secrets", stack, SETTINGS_SECRET)
+        operations["settings"] = replace(plan_version(store, stack, data), author_rights=rights)
+    return operations | plan_view(call.state, stack, settings)
+
+
+def plan_version(store: SettingsStore, stack: str, data: bytes) -> RecordWrite:
     content = {"value": base64.b64encode(data).decode(), "encoding": "base64"}
-    new = {"description": DESCRIPTION, "labels": {STACK_LABEL: stack}} if row is None else {}
-    write = plan_write(row, stack, SETTINGS_SECRET, content | new)
-    return {"settings": replace(write, author_rights=rights)}
+    new = {"description": DESCRIPTION, "labels": {STACK_LABEL: stack}} if store.row is None else {}
+    return plan_write(store.row, stack, SETTINGS_SECRET, content | new)
 
 
-def plan_git_variables(
-    state: State, stack: str, settings: StackSettings, names: Collection[str]
-) -> dict[str, Operation]:
-    """Return the operation that gives the variables `names` of a git stack's pipeline their values in `settings`."""
+def show_variables(
+    state: State, stack: str, config: PipelineStack, settings: StackSettings, coming: Collection[str] = ()
+) -> PipelineStack:
+    """Return `config` with the variables of `settings`. It can name only secrets that exist, or that are `coming`."""
+
+    def exists(name: str | None) -> bool:
+        return name is not None and (name in coming or find_secret(state, stack, name) is not None)
+
+    view = settings.git_variables
+    named = {name: secret for name, secret in view.secret_variables.items() if exists(secret)}
+    shared = view.variables_secret if exists(view.variables_secret) else None
+    return replace(config, **asdict(replace(view, secret_variables=named, variables_secret=shared)))
+
+
+def plan_view(state: State, stack: str, settings: StackSettings, coming: Collection[str] = ()) -> dict[str, Operation]:
+    """Return the operation that shows the variables of `settings` in the stack's pipeline, by its title."""
     pipeline = find_stack_pipeline(state, stack)
-    if pipeline is None or (config := pipeline.spec.stack_config) is None:
+    if pipeline is None or (config := pipeline.spec.stack_config) is None or pipeline.preview_of is not None:
         return {}
-    plain = {name: text for name, text in config.variables.items() if name not in names}
-    changed = replace(
-        config,
-        variables=plain | {name: text for name, text in settings.plain_variables.items() if name in names},
-        secret_variables={name: secret for name, secret in config.secret_variables.items() if name not in names},
-    )
-    if changed == config:
+    if (shown := show_variables(state, stack, config, settings, coming)) == config:
         return {}
-    body = {**msgspec.to_builtins(pipeline.spec), "stack_config": msgspec.to_builtins(changed)}
-    path = f"/cicd/pipelines/{stack}?namespace={stack}"
-    return {f"pipeline {stack}": Operation("PUT", path, body | {"name": stack, "namespace": stack})}
+    body = {**msgspec.to_builtins(replace(pipeline.spec, stack_config=shown)), "name": stack, "namespace": stack}
+    return {f"pipeline {stack}": RecordWrite("PUT", f"/cicd/pipelines/{stack}?namespace={stack}", body)}

@@ -24,7 +24,7 @@ from consensus.model.container_settings import ContainerSettings
 from consensus.model.expansion import limit_document, spend
 from consensus.model.job import JobSpec
 from consensus.model.mounts import DataMount
-from consensus.model.secret_references import EXPANDED_FIELDS, GROWTH, PREFIX, REFERENCE, SHORTEST, expand
+from consensus.model.secret_references import EXPANDED_FIELDS, GROWTH, PREFIX, REFERENCE, expand, list_references
 from consensus.model.workload import WorkloadSpec
 
 _SHORTEST_NOTED = 8
@@ -37,12 +37,7 @@ Variables = Sequence[tuple[str, str]]
 
 def name_references(variables: Variables) -> dict[str, str]:
     """Return the values that are worth hiding, by the names of their references. The first of a name gets that name."""
-    values: dict[str, str] = {}
-    for name, value in variables:
-        if len(value) >= SHORTEST and "\0" not in value:
-            first = PREFIX + re.sub(r"\W", "_", name, flags=re.ASCII)
-            values[first if first not in values else f"{first}_{len(values)}"] = value
-    return values
+    return {reference: value for reference, _, value in list_references(variables)}
 
 
 @limit_document(GROWTH)

@@ -18,6 +18,7 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 import msgspec
 import trio
 from msgspec import UNSET, Struct, UnsetType
+from msgspec.structs import replace
 
 from api.dispatch.call import Call, Propose
 from api.dispatch.dispatcher import (
@@ -36,7 +37,7 @@ from api.http.responses import JSON, Response, encode
 from api.resources.names import Names
 from consensus.apply import apply_command
 from consensus.apply.draft import Draft
-from consensus.commands import AnyCommand
+from consensus.commands import AnyCommand, Batch
 from consensus.log.entry import CommandId
 from consensus.model.expansion import MAX_ANSWER_BYTES
 from consensus.model.namespace import Reach
@@ -66,10 +67,13 @@ class Operation(Struct, frozen=True, forbid_unknown_fields=True):
 class RecordWrite(Operation, frozen=True):
     """An operation with which a deploy stores its own files, variables or revision. No client can send one.
 
-    `author_rights`: those of the earlier version that it stores again; by default those of the request.
+    Attributes:
+        author_rights: those of the earlier version that it stores again; by default those of the request.
+        permission: replaces that of the route, for a value that the client can neither choose nor read.
     """
 
     author_rights: AuthorRights | None = None
+    permission: str = ""
 
 
 class Result(Struct, frozen=True, kw_only=True):
@@ -147,11 +151,13 @@ async def run_atomically(
             target = f"{batch.target}, with {target}" if target else batch.target
         outcome = await batch.submit_batch(parts, target=target)
         if isinstance(outcome, Refusal):
-            raise _explain_refusal(outcome, titles, first)
+            raise _explain_refusal(outcome, titles, first, prepared)
         if not isinstance(outcome, Batched):
             raise TypeError(f"expected Batched as the outcome of a batch, got {type(outcome).__name__}")
-        for one, its_outcome in zip(prepared, outcome.outcomes[len(first) :][: len(prepared)], strict=True):
-            one.resume(its_outcome)
+        outcomes = iter(outcome.outcomes[len(first) :])
+        for one in prepared:
+            own = [next(outcomes) for _ in one.list_commands()]
+            one.resume(Batched(outcomes=own) if isinstance(one.command, Batch) else own[0])
     return [one.result for one in prepared]
 
 
@@ -171,16 +177,20 @@ async def rehearse(
         prepared = await _prepare_all(batch, operations, titles, first, nursery)
         nursery.cancel_scope.cancel()
     if applied and (refusal := await batch.predict_refusal(_list_parts(first, prepared))):
-        raise _explain_refusal(refusal, titles, first)
+        raise _explain_refusal(refusal, titles, first, prepared)
 
 
 def _list_parts(first: Sequence[AnyCommand], prepared: Sequence[_Prepared]) -> list[tuple[Reach | None, AnyCommand]]:
-    return [*((None, command) for command in first), *((one.reach, one.require_command()) for one in prepared)]
+    own = ((one.reach, command) for one in prepared for command in one.list_commands())
+    return [*((None, command) for command in first), *own]
 
 
-def _explain_refusal(refusal: Refusal, titles: Sequence[str], first: Sequence[AnyCommand]) -> ApiError:
+def _explain_refusal(
+    refusal: Refusal, titles: Sequence[str], first: Sequence[AnyCommand], prepared: Sequence[_Prepared]
+) -> ApiError:
     error, number = translate_refusal(refusal), (refusal.operation or 0) - len(first)
-    return error if number < 0 else _make_batch_error(error, titles[number])
+    by_command = [*(one.title for one in prepared for _ in one.list_commands()), *titles[len(prepared) :]]
+    return error if number < 0 else _make_batch_error(error, by_command[number])
 
 
 async def _prepare_all(
@@ -225,7 +235,7 @@ class _Prepared:
     def __init__(self, batch: Call, operation: Operation, number: int, after: State, title: str) -> None:
         self.command: AnyCommand | None = None
         self.stopped = trio.Event()
-        self._title = title
+        self.title = title
         self._outcome: AnyOutcome | None = None
         self._resumed = trio.Event()
         self._result: Result | None = None
@@ -271,10 +281,15 @@ class _Prepared:
     def require_command(self) -> AnyCommand:
         """Return the command that the handler proposed. Raises ApiError if the handler ended without proposing one."""
         if self._error is not None:
-            raise _make_batch_error(self._error, self._title)
+            raise _make_batch_error(self._error, self.title)
         if self.command is None:
-            raise _make_batch_error(InvalidRequest("the operation changes nothing"), self._title)
+            raise _make_batch_error(InvalidRequest("the operation changes nothing"), self.title)
         return self.command
+
+    def list_commands(self) -> Sequence[AnyCommand]:
+        """Return the command, or its parts if it is a batch itself, because batches do not nest."""
+        command = self.require_command()
+        return command.commands if isinstance(command, Batch) else [command]
 
     def resume(self, outcome: AnyOutcome) -> None:
         self._outcome = outcome
@@ -292,6 +307,8 @@ def _prepare(
     if match is None:
         raise NotFound(f"there is no {operation.method[:10]} {parts.path[:200]}; paths are relative to /api")
     route, path = match
+    if isinstance(operation, RecordWrite) and operation.permission:
+        route = replace(route, permission=operation.permission)
     if not route.batchable or route.media_type != JSON:
         raise InvalidRequest(f"{route.name} cannot be part of a batch")
     query = Query(parse_qsl(parts.query, keep_blank_values=True))
@@ -327,6 +344,7 @@ def _prepare(
         state_before=after,
     )
     call.depth, call.warnings, call.is_recovery = batch.depth + 1, batch.warnings, batch.is_recovery
+    call.usable_secrets = batch.usable_secrets
     if isinstance(operation, RecordWrite):
         call.writes_record, call.record_rights = True, operation.author_rights
     return call, names

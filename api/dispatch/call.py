@@ -144,6 +144,7 @@ class Call:
         depth: in how many batches this operation is.
         is_recovery: whether the request only brings back what the cluster has run, after a failure. Its specs may
             then keep their unresolved secret references.
+        usable_secrets: the namespaces and names of those that its specs may mount without permission on secrets.
         writes_record, record_rights: whether the operation is a `RecordWrite`, and its `author_rights`.
     """
 
@@ -194,6 +195,7 @@ class Call:
         self.own_term: OwnTerm | None = None
         self._fingerprint = ""
         self.is_recovery = False
+        self.usable_secrets: frozenset[tuple[str, str]] = frozenset()
         self.writes_record = False
         self.record_rights: AuthorRights | None = None
         self.warnings: list[str] = []
@@ -320,6 +322,14 @@ class Call:
         if isinstance(outcome, Refusal):
             raise translate_refusal(outcome)
         return outcome
+
+    async def propose_together(self, *commands: AnyCommand) -> None:
+        """Propose commands that are applied all, or not at all. Raises as `propose` does."""
+        for command in commands:
+            self._admit(command)
+        outcome = await self.submit_batch([(self.origin_reach, command) for command in commands], target=self.target)
+        if isinstance(outcome, Refusal):
+            raise translate_refusal(outcome)
 
     async def confirm(self) -> None:
         """Confirm the state before a `replicated` route has any effect other than `propose`. Raises Unavailable."""

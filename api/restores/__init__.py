@@ -8,6 +8,7 @@ host_paths.py  the host paths that a restore replaces, and the excluded files th
 forecast.py    warns that the restored stack could not start
 selection.py   guards the choice of the newest recovery point
 swap.py        turns saved contents into operations, and commits them; values.py: those for secrets and config files
+settings.py    saves and restores the settings, with the variables of a git stack
 data_rollback.py  the restore that undoes a deploy with its migration
 cloning.py     the restore of a stack into an isolated namespace
 calls.py       the requests on whose behalf the leader restores

@@ -12,6 +12,7 @@ from nacl.exceptions import CryptoError
 from api.deps import CertificateUploads, SecretValues
 from api.restores.deploys import add_deploy, find_stable_objects
 from api.restores.objects import collect_objects, map_rows
+from api.restores.settings import save_git_variables
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.certificate import CertificateUnavailable
 from consensus.model.secret import Secret, SecretUnavailable
@@ -78,7 +79,7 @@ def collect_contents(
         secrets.pop(SETTINGS_SECRET, None)
     issued = {name: row.issued for name, row in rows("certificates").items() if row.source == "uploaded" and row.issued}
     options = {name: row.mount_options_sealed for name, row in rows("volumes").items() if row.mount_options_sealed}
-    return replace(
+    contents = replace(
         contents,
         secrets=save_all("secret", secrets, partial(save_data, "secrets")),
         configs=save_all("config file", rows("config_files"), partial(save_data, "config_files")),
@@ -86,6 +87,7 @@ def collect_contents(
         mount_options=save_all("the password of volume", options, lambda _, each: keys.unseal(each).decode()),
         omitted=tuple(omitted),
     )
+    return save_git_variables(state, keys.secret_values.open, contents, records.get(SETTINGS_SECRET))
 
 
 def read_value(keys: Keys, state: State, row: Versioned, number: int) -> bytes:

@@ -12,8 +12,8 @@ from api.formats.compose.rollbacks import add_deletions, rely_on_mounted_data
 from api.formats.compose.settings_rollback import restore_settings
 from api.http.errors import Conflict, NotFound
 from api.restores.host_paths import keep_excluded
+from api.restores.settings import put_settings
 from api.restores.submission import make_restore, read_local_contents, read_point
-from api.restores.values import put_settings
 from consensus.encoding.timestamp import format_utc
 from consensus.model.restore import Restore, RestoreSource, VolumeRestore, make_restore_id
 from consensus.model.stack_contents import StackContents

@@ -24,7 +24,8 @@ from api.http.errors import Conflict, translate_refusal
 from api.restores.contents import collect_contents
 from api.restores.host_paths import authorise_host_paths
 from api.restores.objects import list_omitted, list_services, map_rows
-from api.restores.values import ValuePlan, put_settings
+from api.restores.settings import plan_saved_settings
+from api.restores.values import ValuePlan
 from consensus.apply import apply_command
 from consensus.apply.draft import Draft
 from consensus.commands import AnyCommand, BeginSwap, DeleteApp, DeleteJob, FinishSwap
@@ -35,10 +36,9 @@ from consensus.model.network_policy import NetworkPolicy
 from consensus.model.restore import Restore
 from consensus.model.service import Service, ServiceChange
 from consensus.model.stack_contents import StackContents, seal_contents, unseal_contents
-from consensus.model.stack_settings import SETTINGS_SECRET, StackSettings
 from consensus.outcomes import Refusal
 from consensus.queries.restores import is_finished, list_removed
-from consensus.queries.stack_deploys import find_row, find_settings_version
+from consensus.queries.stack_deploys import find_row
 from consensus.rights.access import Access, Need
 from consensus.store.state import State
 
@@ -85,10 +85,7 @@ async def _plan(call: Call, row: Restore, first: Sequence[AnyCommand]) -> SwapPl
         contents = unseal_contents(row.contents, call.deps.unseal)
     except CryptoError as error:
         raise Conflict("the secrets of the restore were encrypted with a key that this node lacks") from error
-    has_saved = SETTINGS_SECRET in contents.secrets or f"secret {SETTINGS_SECRET}" in contents.omitted
-    if not has_saved and find_settings_version(call.state, row.stack):
-        # Otherwise the stack would have settings that its restored services lack.
-        contents = put_settings(contents, StackSettings(), call.author.rights)
+    contents, view = plan_saved_settings(call, row.stack, contents)
     certificates, warnings = {}, []
     for name, pem in contents.certificates.items():
         # A certificate that exists may have been renewed since.
@@ -99,7 +96,8 @@ async def _plan(call: Call, row: Restore, first: Sequence[AnyCommand]) -> SwapPl
             except CertificateRefused as error:
                 warnings.append(f"certificate {name} is not restored: {error}")
     planner = _Planner(call, row, replace(contents, certificates=certificates), warnings)
-    return await trio.to_thread.run_sync(planner.plan, first)
+    plan = await trio.to_thread.run_sync(planner.plan, first)
+    return replace(plan, changes=[*plan.changes, *view])
 
 
 class _Planner:

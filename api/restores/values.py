@@ -9,16 +9,13 @@ from typing import Any, TypeVar
 from msgspec.structs import replace
 
 from api.deploy_engine.changes import Planned
-from api.deploy_engine.settings_store import DESCRIPTION
 from api.dispatch.batch import RecordWrite
 from api.restores.contents import Keys, read_value
 from consensus.log.features import STACK_STATES
-from consensus.model.app_spec import STACK_LABEL
 from consensus.model.mounts import DataMount
 from consensus.model.ownership import AuthorRights, find_least
 from consensus.model.secret import SecretUnavailable
 from consensus.model.stack_contents import SavedData, SavedVersion, StackContents
-from consensus.model.stack_settings import SETTINGS_SECRET, StackSettings, encode_settings
 from consensus.model.versions import Versioned
 from consensus.model.workload import WorkloadSpec
 from consensus.queries import data_uses
@@ -30,13 +27,6 @@ _ROUTES = {
     "secrets": ("secret", "/security/secrets", "/security/secrets/create", "value"),
     "config_files": ("config-file", "/config-files", "/config-files", "content"),
 }
-
-
-def put_settings(contents: StackContents, settings: StackSettings, rights: AuthorRights) -> StackContents:
-    """Return `contents` with these settings of the stack in place of the saved ones."""
-    version = SavedVersion(1, encode_settings(settings), rights)
-    saved = SavedData(versions=(version,), description=DESCRIPTION, labels={STACK_LABEL: contents.namespace})
-    return replace(contents, secrets={**contents.secrets, SETTINGS_SECRET: saved})
 
 
 class ValuePlan:

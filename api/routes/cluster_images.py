@@ -16,7 +16,7 @@ from api.deploy_engine.variable_access import select_secret_values
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_list_route
 from api.formats.compose.build_references import fill_build, list_texts
-from api.formats.compose.stack_variables import list_secret_variables
+from api.formats.compose.stored_variables import list_secret_variables
 from api.http.body import explain
 from api.http.byte_body import LongBody
 from api.http.errors import InvalidRequest

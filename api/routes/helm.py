@@ -14,7 +14,7 @@ from api.deploy_engine.execution import DeployedObject
 from api.deploy_engine.wanted import OWNER
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_list_route
-from api.formats.compose.stack_variables import list_secret_variables
+from api.formats.compose.stored_variables import list_secret_variables
 from api.formats.helm import hiding, masking
 from api.formats.helm.changes import Change, Options
 from api.formats.helm.charts.model import RenderedChart, overlay_values

@@ -9,7 +9,7 @@ import trio
 from msgspec import Struct, field
 
 from api.dispatch.call import Call
-from api.formats.compose.stack_variables import list_secret_variables
+from api.formats.compose.stored_variables import list_secret_variables
 from api.formats.helm import hiding, masking
 from api.formats.helm.charts.model import ChartRepository, ChartSearch, ChartVersion
 from api.formats.helm.charts.service import HelmCharts

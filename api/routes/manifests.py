@@ -16,7 +16,7 @@ from api.deploy_engine.submission import Submission, Timeout, find_own_deploy, r
 from api.deploy_engine.wanted import Owner, Wanted
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
-from api.formats.compose.stack_variables import list_secret_variables
+from api.formats.compose.stored_variables import list_secret_variables
 from api.formats.kubernetes.earlier import drop_contributions, list_earlier_apps
 from api.formats.kubernetes.manifests import flatten_lists, is_named, read_metadata, translate_manifests
 from api.formats.kubernetes.stored_contents import translate_with_stored

@@ -9,16 +9,18 @@ from urllib.parse import urlsplit
 
 import trio
 from msgspec import Meta, Struct
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from api.auth.identity import RunScope
 from api.auth.run_identity import advise_adoption, find_owner_identity
-from api.deploy_engine.settings_store import load_settings, rely_on_settings
+from api.deploy_engine.pipeline_variables import has_one_store, keep_variables, propose_with_variables
+from api.deploy_engine.settings_store import get_git_variables
 from api.dispatch.call import Call, refuse_problems
 from api.dispatch.noun_routes import make_detail_route, make_list_route
 from api.formats import pull_request_hooks, push_hooks
 from api.http.errors import (
     AuthenticationFailed,
+    Conflict,
     InternalError,
     InvalidRequest,
     NotFound,
@@ -226,24 +228,21 @@ async def create(call: Call) -> Response:
     spec = _spec(call, body, body.namespace)
     if spec.stack_config is not None and short(body.name) != body.namespace:
         raise InvalidRequest(f"namespace: expected {short(body.name)!r}: with stack_config, it is the stack's name")
-    spec = _add_stack_variables(call, body.namespace, spec)
+    if spec.stack_config is not None:
+        spec = replace(spec, stack_config=keep_variables(call, body.namespace, spec.stack_config))
     row = Pipeline(
         name=body.name, namespace=body.namespace, spec=spec, author_rights=_rights(call), owner=_owner(call, spec)
     )
-    await call.propose(CreatePipeline(row))
+    await _save(call, row.namespace, CreatePipeline(row), spec)
     warnings = [reason] if (reason := obstacle(call.state, body.namespace)) else []
     return Response(PipelineAnswer(body.name, body.name, "Pipeline created successfully", warnings), status=201)
 
 
-def _add_stack_variables(call: Call, stack: str, spec: PipelineSpec) -> PipelineSpec:
-    """A stack that begins to follow a repository keeps its variables, which its pipeline holds from now on."""
-    config = spec.stack_config
-    if config is None or not call.identity.reach(SEE_ENV).holds(stack):
-        return spec
-    settings, given = load_settings(call, stack), {*config.variables, *config.secret_variables}
-    if kept := {name: text for name, text in settings.plain_variables.items() if name not in given}:
-        rely_on_settings(call, stack, settings)
-    return replace(spec, stack_config=replace(config, variables=kept | config.variables))
+async def _save(call: Call, namespace: str, command: CreatePipeline | UpdatePipeline, spec: PipelineSpec) -> None:
+    if spec.stack_config is None:
+        await call.propose(command)
+    else:
+        await propose_with_variables(call, namespace, command, spec.stack_config)
 
 
 async def update(call: Call) -> Response:
@@ -252,11 +251,26 @@ async def update(call: Call) -> Response:
     body = await call.decode_body(PipelineBody, answer=PipelineDetail)
     if short(body.name) != short(known.name):
         raise InvalidRequest(f"name: expected {short(known.name)!r}, as in the path, got {body.name!r}")
-    spec = _spec(call, body, known.namespace)
-    _authorise_edit(call, known)
-    await call.propose(UpdatePipeline(known.name, spec, author_rights=_rights(call), owner=_owner(call, spec)))
+    if call.writes_record and has_one_store(call):
+        await call.propose(_plan_view(call, known, body))
+    else:
+        spec = _spec(call, body, known.namespace)
+        _authorise_edit(call, known)
+        command = UpdatePipeline(known.name, spec, author_rights=_rights(call), owner=_owner(call, spec))
+        await _save(call, known.namespace, command, spec)
     warnings = [stop] if (stop := explain_stop(call.state, "pipeline", known.name, call.now_s)) else []
     return Response(Message(id=short(known.name), message="Pipeline updated successfully", warnings=warnings))
+
+
+def _plan_view(call: Call, known: Pipeline, body: PipelineBody) -> UpdatePipeline:
+    """Return the command that shows the variables which the same batch stores in the stack's settings."""
+    if known.spec.stack_config is None or body.stack_config is None:
+        raise Conflict(f"pipeline {short(known.name)!r} no longer deploys a stack")
+    call.depend_on("pipelines", known.name)
+    config = replace(known.spec.stack_config, **asdict(get_git_variables(body.stack_config)))
+    spec = replace(known.spec, stack_config=config)
+    refuse_problems(spec.problems())
+    return UpdatePipeline(known.name, spec, author_rights=_rights(call), only_variables=True)
 
 
 def _authorise_edit(call: Call, pipeline: Pipeline) -> None:
@@ -280,7 +294,11 @@ def _authorise_edit(call: Call, pipeline: Pipeline) -> None:
 async def delete(call: Call) -> Response:
     """Delete a pipeline with its runs. The app that it deployed stays."""
     name = call.path["id"]
-    await call.propose(DeletePipeline(name))
+    known = call.state.pipelines.get(name)
+    if known is None or known.spec.stack_config is None or call.writes_record:
+        await call.propose(DeletePipeline(name))
+    else:
+        await propose_with_variables(call, known.namespace, DeletePipeline(name), None)
     return Response(Message(id=short(name), message="Pipeline deleted successfully"))
 
 

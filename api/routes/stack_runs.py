@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from api.dispatch.call import Call
 from api.formats.compose.one_off import OneOffAnswer, OneOffBody, prepare_one_off
-from api.formats.compose.stack_variables import list_secret_variables
+from api.formats.compose.stored_variables import list_secret_variables
 from api.http.responses import Response
 from api.resources.route import Route
 from api.routes.stacks import parse_stack_name

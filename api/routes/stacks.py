@@ -13,13 +13,14 @@ from msgspec.structs import asdict, replace
 from api.containers.app_logs import LogSource
 from api.deploy_engine.changes import Planned
 from api.deploy_engine.execution import DeployedObject
+from api.deploy_engine.pipeline_variables import plan_forgetting_secrets
 from api.deploy_engine.removal import Removal
 from api.deploy_engine.settings_store import load_settings
 from api.deploy_engine.stack_jobs import plan_job_starts, plan_job_stops
 from api.deploy_engine.submission import replanning
 from api.deploy_engine.substitutions import name_references
 from api.deps import Deps
-from api.dispatch.batch import Operation, run_atomically
+from api.dispatch.batch import Operation, RecordWrite, run_atomically
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import list_page
 from api.formats.compose.deploying import StackAnswer, StackBody, authorise_source, deploy_project, list_present
@@ -28,8 +29,8 @@ from api.formats.compose.reading import read_project
 from api.formats.compose.rollbacks import undo_last_deploy
 from api.formats.compose.settings_change import describe_running
 from api.formats.compose.settings_export import add_settings
-from api.formats.compose.stack_variables import list_secret_variables
 from api.formats.compose.stored_files import load_files, plan_storage
+from api.formats.compose.stored_variables import list_secret_variables
 from api.formats.helm.releases import find_release_secret
 from api.formats.helm.secrets import plan_deletion
 from api.http.errors import Conflict, InvalidRequest, NotFound
@@ -226,7 +227,9 @@ async def delete_stack(call: Call) -> Response:
     removal = Removal(call, name, volumes=call.query.boolean("volumes"), secrets=call.query.boolean("secrets"))
     more, _ = await plan_storage(call, name, None)
     if detachment:
-        more = {**more, **_plan_other_deletions(call, name)}
+        # As a record, the deletion does not store the pipeline's variables in settings that may be deleted, too.
+        detachment = {title: RecordWrite(each.method, each.path) for title, each in detachment.items()}
+        more = {**more, **_plan_other_deletions(call, name), **plan_forgetting_secrets(call, name)}
     planned = {**detachment, **removal.operations}
     deleted = {each.path for each in planned.values()}
     planned |= {title: each for title, each in more.items() if each.path not in deleted}

@@ -15,8 +15,9 @@ def authorise_data_access(call: Call, spec: WorkloadSpec) -> None:
     that the user may not read."""
     if call.identity.access >= Access.VIEW:
         return
-    for table in data_uses.FIELDS:
-        if any(data_uses.list_data_mounts(spec, table)) or (
-            table == "secrets" and any(data_uses.list_route_logins(spec))
-        ):
-            call.identity.authorise_in(get_read_need(table), spec.namespace)
+    usable = {name for namespace, name in call.usable_secrets if namespace == spec.namespace}
+    secrets = {mount.name.removeprefix(f"{spec.namespace}/") for mount in data_uses.list_data_mounts(spec, "secrets")}
+    if secrets - usable or any(data_uses.list_route_logins(spec)):
+        call.identity.authorise_in(get_read_need("secrets"), spec.namespace)
+    if any(data_uses.list_data_mounts(spec, "config_files")):
+        call.identity.authorise_in(get_read_need("config_files"), spec.namespace)

@@ -65,9 +65,10 @@ def update(draft: Draft, command: UpdatePipeline) -> AnyOutcome:
         return invalid(f"stack_config: required, because pipeline {short(known.name)!r} deploys a stack")
     if known.spec.stack_config is None and command.spec.stack_config is not None:
         return invalid(f"stack_config: expected none, because pipeline {short(known.name)!r} was not made for a stack")
-    row = replace(
-        known, spec=command.spec, author_rights=command.author_rights, owner=command.owner, updated_at_s=draft.time_s
-    )
+    row = replace(known, spec=command.spec, author_rights=command.author_rights, owner=command.owner)
+    if not command.only_variables:
+        # Only the owner may deploy the commits from before this time again.
+        row = replace(row, updated_at_s=draft.time_s)
     if draft.state.feature_level >= OWNERS:
         row = _keep_owner(draft, known, row)
     if row.spec.trigger_config != known.spec.trigger_config:

@@ -14,12 +14,16 @@ class CreatePipeline(CreateRow[Pipeline], frozen=True):
 
 
 class UpdatePipeline(Command, frozen=True, omit_defaults=True):
-    """Replaces the whole spec. Steps that run already are not affected."""
+    """Replaces the whole spec. Steps that run already are not affected.
+
+    `only_variables`: whether it only shows a change of the stack's variables, which does not count as an edit.
+    """
 
     name: str
     spec: PipelineSpec
     author_rights: AuthorRights = "nodes"
     owner: Person | None = None
+    only_variables: bool = False
 
 
 class DeletePipeline(Command, frozen=True):

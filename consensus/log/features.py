@@ -454,6 +454,8 @@ STORED_SOURCES = 8
 """Each deploy stores the stack's source and its rendered specs, and the settings no longer record hidden values."""
 PREMISES = 8
 """An entry names the rows from which its command was derived, and is refused if one has changed."""
+ONE_VARIABLE_STORE = 8
+"""The settings of a git stack have all its variables, and the fields of its pipeline only show them."""
 COMMANDS_SINCE: Mapping[type[Struct], int] = {
     CreateBackupSchedule: 2,
     UpdateBackupSchedule: 2,
@@ -808,6 +810,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (Pipeline, "deployed"): GIT_STACKS,
     **{(Pipeline, name): OBSERVED_SYNC for name in ("seen_at_s", "poll_error", "read_paths")},
     (UpdatePipeline, "owner"): 4,
+    (UpdatePipeline, "only_variables"): ONE_VARIABLE_STORE,
     (PushToPipeline, "before"): ORDERED_PUSHES,
     (ApiKey, "parent_id"): 4,
     (ApiKey, "tenants"): 4,

@@ -6,7 +6,7 @@ A reference such as ``$(HIVEMIND_SECRET_PASSWORD)`` names a variable that the co
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
 from consensus.model.expansion import get_allowance
 
@@ -24,6 +24,20 @@ EXPANDED_FIELDS = frozenset({
     "pre_stop", "http", "path", "headers", "update_strategy", "hooks", "pre", "post", "rollback",
 })  # fmt: skip
 """The fields in which nodes expand references, with the fields that lead to them."""
+
+
+def list_references(variables: Iterable[tuple[str, str]]) -> Iterator[tuple[str, str, str]]:
+    """Yield the name of the reference, the name and the value of each variable that is worth hiding.
+
+    The first variable of a name gets the reference of that name.
+    """
+    taken: set[str] = set()
+    for name, value in variables:
+        if len(value) >= SHORTEST and "\0" not in value:
+            first = PREFIX + re.sub(r"\W", "_", name, flags=re.ASCII)
+            reference = first if first not in taken else f"{first}_{len(taken)}"
+            taken.add(reference)
+            yield reference, name, value
 
 
 def expand(text: str, variables: Mapping[str, str]) -> str:

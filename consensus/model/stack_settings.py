@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from consensus.model.app_spec import AppSpec
 from consensus.model.http_route import HttpRoute
 from consensus.model.mounts import DataMount
-from consensus.model.secret_references import PREFIX, SHORTEST
+from consensus.model.secret_references import PREFIX, list_references
 
 SETTINGS_SECRET = "hivemind.settings"
 Amount = int | float | str
@@ -23,8 +23,26 @@ Engine = Literal["postgres", "mariadb", "redis"]
 
 
 class Variable(Struct, frozen=True, omit_defaults=True):
+    """A value, a secret value, or the name of a `secret` of the stack. That secret's `value` is not stored here."""
+
     value: str
     is_secret: bool = False
+    secret: str = ""
+
+
+class GitVariables(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The stack variables as the three fields of `PipelineStack` show them."""
+
+    variables: dict[str, str] = {}
+    secret_variables: dict[str, str] = {}
+    variables_secret: str | None = None
+
+
+class GitImport(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The `fields` that a pipeline had while `version` was the newest of the settings in the format of 0.7.0."""
+
+    fields: GitVariables
+    version: int
 
 
 class AddedDatabase(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -85,12 +103,22 @@ class StackSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     Attributes:
         variables: fill ``${NAME}`` in the files, and stand in for ``.env``.
+        variables_secret: the name of a secret with further variables, which `variables` override.
+        shared_variables: those of `variables_secret`. They are not stored.
+        unreadable: the errors in reading the named secrets, by the path of their field. They are not stored.
+        has_all_variables: false in the format of 0.7.0, which left some variables of a git stack in its pipeline.
+        git_import: completes the stored versions in that format.
         hidden: by service.
         first_git_variables: those of a git stack when it got its first settings. Earlier deploys name no version.
         retained_images: those of removed databases, whose data may need them again.
     """
 
     variables: dict[str, Variable] = {}
+    variables_secret: str | None = None
+    shared_variables: dict[str, str] = {}
+    unreadable: dict[str, str] = {}
+    has_all_variables: bool = False
+    git_import: GitImport | None = None
     services: dict[str, ServiceSettings] = {}
     hidden: dict[str, FileValues] = {}
     first_git_variables: dict[str, str] = {}
@@ -105,21 +133,41 @@ class StackSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return {name: each.value for name, each in self.variables.items() if not each.is_secret}
 
     @property
+    def all_variables(self) -> dict[str, Variable]:
+        """The stack variables of all kinds."""
+        return {name: Variable(text, is_secret=True) for name, text in self.shared_variables.items()} | self.variables
+
+    @property
     def secret_variables(self) -> list[tuple[str, str]]:
-        return [(name, each.value) for name, each in self.variables.items() if each.is_secret]
+        """The names and values that no response may show, including those that another variable overrides."""
+        own = [(name, each.value) for name, each in self.variables.items() if each.is_secret]
+        # The first value for a name gets its reference.
+        shared = sorted(self.shared_variables.items(), key=lambda each: each[0] in self.variables)
+        return [*own, *shared]
 
     @property
     def file_variables(self) -> dict[str, str]:
         """The variables as the files get them: secret ones as references, unless they are too short to be hidden."""
-        return {
+        references = {(name, value): key for key, name, value in list_references(self.secret_variables)}
+
+        def write(name: str, each: Variable) -> str:
+            if f"secret_variables.{name}" in self.unreadable:
+                # A deploy that uses the variable is refused, and does not get an empty value.
+                return f"$({PREFIX}{name})"
             # A port must be a number, and the spec shows it anyway.
-            name: f"$({PREFIX}{name})"
-            if each.is_secret and len(each.value) >= SHORTEST and name != "PORT"
-            else each.value
-            for name, each in self.variables.items()
-            # The key for encrypted files is never a variable of these files.
-            if name != "SOPS_AGE_KEY"
-        }
+            key = references.get((name, each.value)) if each.is_secret and name != "PORT" else None
+            return each.value if key is None else f"$({key})"
+
+        # The key for encrypted files is never a variable of these files.
+        return {name: write(name, each) for name, each in self.all_variables.items() if name != "SOPS_AGE_KEY"}
+
+    @property
+    def git_variables(self) -> GitVariables:
+        return GitVariables(
+            variables=self.plain_variables,
+            secret_variables={name: each.secret for name, each in self.variables.items() if each.secret},
+            variables_secret=self.variables_secret,
+        )
 
     def get_service(self, name: str) -> ServiceSettings:
         return self.services.get(name, _NO_SETTINGS)
@@ -148,7 +196,10 @@ _NO_SETTINGS = ServiceSettings()
 
 
 def encode_settings(settings: StackSettings) -> bytes:
-    return msgspec.json.encode(settings.compact(), order="deterministic")
+    """Return the stored form, which has the names of other secrets, but not their values."""
+    variables = {name: replace(each, value="") if each.secret else each for name, each in settings.variables.items()}
+    stored = replace(settings.compact(), variables=variables, shared_variables={}, unreadable={})
+    return msgspec.json.encode(stored, order="deterministic")
 
 
 def decode_settings(data: bytes) -> StackSettings:

@@ -39,7 +39,7 @@ class PipelineParts:
     ) -> None:
         fsm, run_logs = core.fsm, RunLogs(core.config.data_dir / "pipeline-logs")
         core.nodes.serve(READ_LOG, lambda request: run_logs.read(request.run_id, request.offset))
-        self.stacks = StackDeploys(fsm, secrets.value)
+        self.stacks = StackDeploys(fsm, secrets.open)
         tools = _tools(core, images, run_logs, conditions, secrets, urls)
         notifier = Notifier(
             fsm, Poster(urls), node_id=core.node_id, secret=secrets.value, logs=run_logs, report=tools.report

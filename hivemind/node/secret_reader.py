@@ -11,11 +11,11 @@ from hivemind.credentials.secret_values import SecretValues
 
 
 class SecretReader:
-    """The newest values. Both methods raise LookupError."""
+    """The newest values. Both methods raise LookupError. `open` reads any version, and raises SecretUnavailable."""
 
     def __init__(self, fsm: StateMachine, values: SecretValues) -> None:
         self._fsm = fsm
-        self._values = values
+        self.open = values.open
 
     def named(self, reference: str) -> bytes:
         """The value of `name` in the namespace `default`, or of `namespace/name`."""
@@ -28,6 +28,6 @@ class SecretReader:
         if key not in state.secrets:
             raise LookupError(f"there is no secret {name!r} in namespace {namespace!r}")
         try:
-            return self._values.open(state, key, state.secrets[key].version)
+            return self.open(state, key, state.secrets[key].version)
         except SecretUnavailable as error:
             raise LookupError(str(error)) from error

@@ -16,9 +16,9 @@ import trio
 
 from api.auth import run_tokens
 from api.auth.run_identity import advise_adoption, identify_run
-from api.formats.compose.stack_variables import read_variables
+from api.deploy_engine.settings_store import read_settings
 from api.formats.helm.releases import find_release_secret
-from api.http.errors import AuthenticationFailed, PermissionDenied
+from api.http.errors import AuthenticationFailed, Conflict, PermissionDenied
 from api.resources.names import get_read_need
 from api.views.stack import find_files_secret
 from consensus import clock
@@ -29,10 +29,13 @@ from consensus.model.deployment import DeploymentStatus
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import DEPLOY, PipelineRun
 from consensus.model.pipeline_stack import StackFormat
+from consensus.model.secret import SecretUnavailable
 from consensus.model.stack_deploy import StackDeployStatus
+from consensus.model.stack_settings import StackSettings
 from consensus.queries import owners
 from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.queries.stack_deploys import find_open_deploy, list_deploys
+from consensus.queries.unresolved_references import OpenSecret
 from consensus.replica.state_machine import StateMachine
 from consensus.rights.access import SEE_ENV
 from consensus.store.state import State
@@ -58,7 +61,7 @@ class StackDeploys:
         api_connections: those of the child processes, for the API's server.
     """
 
-    def __init__(self, fsm: StateMachine, open_secret: Callable[[str, str], bytes]) -> None:
+    def __init__(self, fsm: StateMachine, open_secret: OpenSecret) -> None:
         self.key = run_tokens.make_key()
         self._to_api, self.api_connections = trio.open_memory_channel[trio.SocketStream](0)
         self._fsm = fsm
@@ -99,8 +102,9 @@ class StackDeploys:
         for tries in range(1, _MOST_TRIES + 1):
             await self._wait_for_rollouts(run, progress)
             self.check_owner(pipeline, run)
-            variables = read_variables(config, partial(self._open_secret, pipeline.secret_namespace))
-            progress.hide(variables.secret_values)
+            settings = self._read_settings(pipeline.namespace)
+            progress.hide([value for _, value in settings.secret_variables])
+            age_keys = settings.all_variables.get(KEY_VARIABLE)
             (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
             async with listener:
                 request = DeployRequest(
@@ -108,10 +112,10 @@ class StackDeploys:
                     config=config,
                     checkout=str(await trio.Path(checkout).resolve()),
                     scratch=str(await scratch.resolve()),
-                    variables={name: text for name, text in variables.values.items() if name != KEY_VARIABLE},
+                    variables=_select_git_values(settings),
                     commit_variables=dict(commit_variables),
                     run_id=run.id,
-                    age_keys=variables.values.get(KEY_VARIABLE, ""),
+                    age_keys="" if age_keys is None else age_keys.value,
                     last_format=_find_format(self._fsm.state, pipeline.namespace),
                     port=listener.socket.getsockname()[1],
                     token=run_tokens.issue(_make_claims(self._fsm.state, pipeline, run), self.key),
@@ -129,6 +133,18 @@ class StackDeploys:
                 raise progress.failed(reason or f"the deploy process exited with code {code}")
             await progress.line(f"{reason}; trying again")
             await trio.sleep(backoff.next_s())
+
+    def _read_settings(self, stack: str) -> StackSettings:
+        """Return the settings as they are now, which may be newer than the run. Raises StepFailed."""
+        try:
+            settings = read_settings(self._fsm.state, self._open_secret, stack)
+        except SecretUnavailable as error:
+            raise StepFailed(str(error)) from error
+        except Conflict as error:
+            raise StepFailed(error.message) from error
+        if settings.unreadable:
+            raise StepFailed("; ".join(f"{field}: {error}" for field, error in settings.unreadable.items()))
+        return settings
 
     async def _give_way(
         self, run: PipelineRun, progress: Progress, is_superseded: Callable[[], Awaitable[bool]]
@@ -167,6 +183,12 @@ class StackDeploys:
                 except StepFailed as refusal:
                     await progress.line(f"deploy {row.number} of an earlier run was not cancelled: {refusal}")
             index = await self._fsm.watch.wait_past(index)
+
+
+def _select_git_values(settings: StackSettings) -> dict[str, str]:
+    """Return the values of the variables that the pipeline shows."""
+    own = {name for name, each in settings.variables.items() if each.is_secret and not each.secret}
+    return {name: each.value for name, each in settings.all_variables.items() if name not in {*own, KEY_VARIABLE}}
 
 
 def _find_newer_run(state: State, run: PipelineRun) -> PipelineRun | None:

@@ -55,9 +55,10 @@ async def test_a_preview_gets_added_services_but_no_variable_or_domain_of_produc
         "variables": {"PLAIN": "real", "TOKEN": {"value": "real", "secret": True}},
         "routes": [{"domain": "shop.example.com", "allow_from": ["10.0.0.0/8"]}],
     }
-    await shop.must("PATCH", SETTINGS, {"services": {"web": web, "cache": {"spec": cache}}})
+    services = {"web": web, "cache": {"spec": cache}}
+    await shop.must("PATCH", SETTINGS, {"variables": web["variables"], "services": services})
     await shop.send(github())
-    assert (await admin.get("/stacks/shop-pr-7/variables"))["variables"] == {}
+    assert all(name.startswith("HIVEMIND_") for name in (await admin.get("/stacks/shop-pr-7/variables"))["variables"])
     await shop.must("PUT", "/stacks/shop-pr-7", {"compose": PROJECT})
     web, cache = (shop.state.apps[f"shop-pr-7/{name}"].spec for name in ("web", "cache"))
     assert (web.env, web.secrets, cache.env, "shop-pr-7/rows" in shop.state.volumes) == ({}, [], {}, True)

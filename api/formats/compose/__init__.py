@@ -36,7 +36,6 @@ settings_rollback.py  what a rollback does with the settings
 settings_view.py     the settings as the API shows them, each with its source
 shared_network.py    joins services that share one network
 shared_volumes.py    warnings about volumes that projects would share under docker compose
-stack_variables.py   the variables that the files of a stack get from git's settings and from secrets
 stored_files.py      the files that a stack was deployed from
 stored_variables.py  the secret variables that a stack keeps for its files
 strangers.py         detects different projects that accidentally share a stack

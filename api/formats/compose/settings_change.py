@@ -29,7 +29,6 @@ from api.deploy_engine.settings_store import (
     find_git_config,
     load_deployed,
     load_settings,
-    plan_git_variables,
     plan_settings,
     rely_on_settings,
 )
@@ -40,8 +39,8 @@ from api.dispatch.call import Call
 from api.formats.compose.decrypted_files import separate_decrypted
 from api.formats.compose.deploying import StackAnswer, list_present, translate_stack
 from api.formats.compose.rereading import apply_difference, reread
-from api.formats.compose.stack_variables import list_other_secret_variables
 from api.formats.compose.stored_files import load_files
+from api.formats.compose.stored_variables import list_other_secret_variables
 from api.http.errors import Conflict, InvalidRequest, NotFound, translate_refusal
 from api.specs.image_pins import drop_stale_digests
 from api.specs.stored_inputs import rely_on
@@ -121,17 +120,16 @@ async def _change_once(call: Call, stack: str, body: StackSettingsChange) -> Dep
     named = {name: present.variables[name] for name in body.variables if name in present.variables}
     settings = patch_settings(replace(applied, variables=applied.variables | named), body)
     settings = _retain_images(applied, settings, running)
-    more = plan_git_variables(state, stack, settings, body.variables)
     warnings = list(_warn_of_short_secrets(settings, body.variables))
     if not (running.workloads or any(isinstance(each.spec, AppSpec) for each in body.services.values())):
-        operations = {**plan_settings(call, stack, settings), **more}
+        operations = plan_settings(call, stack, settings)
         await (rehearse_plan if body.dry_run else execute)(call, [], operations)
         return Deployed([], [*warnings, f"stack {stack} has no services yet; its first deploy gets the settings"])
 
     if any(each.database for each in body.services.values()) and not _has_own_services(running, settings):
         warnings.append(f"stack {stack} has no other services yet; they get the URL at its first deploy")
     before = after = _select(running, ())
-    if settings.variables != applied.variables or more:
+    if settings.variables != applied.variables:
         before, after, notes = await _reinterpolate(call, stack, applied, settings, body.variables)
         warnings += notes
     wanted, notes = await trio.to_thread.run_sync(_merge, stack, body, running, (applied, settings), (before, after))
@@ -152,7 +150,6 @@ async def _change_once(call: Call, stack: str, body: StackSettingsChange) -> Dep
         prune=any(each.spec is None for each in body.services.values()),
         dry_run=body.dry_run,
         submission=submission,
-        more=more,
     )
     return replace(done, warnings=[*warnings, *notes, *done.warnings])
 

@@ -8,14 +8,13 @@ import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.deploy_engine.execution import rehearse_plan
 from api.deploy_engine.secret_rows import find_secret
 from api.deploy_engine.settings_merge import SettingsMerge
 from api.deploy_engine.settings_store import (
     find_git_config,
     load_deployed,
+    load_first,
     load_settings,
-    plan_git_variables,
     plan_settings,
     rely_on_settings,
 )
@@ -23,7 +22,6 @@ from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.formats.compose.settings_change import describe_running
 from api.formats.compose.stored_files import load_files
-from api.http.errors import PermissionDenied, translate
 from api.views.stack import find_files_secret
 from consensus.log.features import STACK_SETTINGS
 from consensus.model.stack_checkpoint import ReplacedObjects
@@ -67,8 +65,7 @@ async def restore_settings(call: Call, stack: str, objects: ReplacedObjects, *, 
     rely_on_settings(call, stack, applied)
     objects, settings, notes = await trio.to_thread.run_sync(_keep_additions, state, stack, objects, applied, earlier)
     present = load_settings(call, stack)
-    names = _list_changed(present.variables, settings.variables)
-    operations = {**plan_settings(call, stack, settings), **plan_git_variables(state, stack, settings, names)}
+    operations = plan_settings(call, stack, settings)
     changed = ", ".join(_describe_variables(present, settings))
     sized = {name for each in (applied, settings) for name, own in each.services.items() if own.replicas is not None}
     warnings = [f"the rollback changes these variables: {changed}"] * bool(changed)
@@ -97,8 +94,8 @@ async def _recall_first(call: Call, stack: str, applied: StackSettings, objects:
     if find_git_config(call.state, stack) and files_row is not None and objects.files_version in files_row.versions:
         files = await load_files(call, stack, objects.files_version)
         variables = {name: files.environment.get(name, text) if files else text for name, text in variables.items()}
-    recalled = {name: Variable(text) for name, text in variables.items()}
-    return StackSettings(variables=recalled, first_git_variables=applied.first_git_variables)
+    first = load_first(call, stack)
+    return replace(first, variables=first.variables | {name: Variable(text) for name, text in variables.items()})
 
 
 async def _restore_all(
@@ -108,17 +105,12 @@ async def _restore_all(
     if row is None:
         return RestoredSettings(objects)
     version = objects.settings_version
-    operations = plan_settings(call, stack, earlier, find_author_rights(call.state, row, version) if version else None)
     failed = find_newest_deploy(call.state, stack)
-    # After a failed run, the next push gets the variables of the git settings again.
-    names = _list_changed(applied.variables, earlier.variables) if failed and failed.source.settings else []
-    mirror, warnings = plan_git_variables(call.state, stack, earlier, names), []
-    try:
-        await rehearse_plan(call, [], mirror)
-    except* PermissionDenied as errors:
-        # That must not keep the previous version from serving.
-        mirror, warnings = {}, [f"the next push gets the new {', '.join(names)}: {translate(errors).message}"]
-    return RestoredSettings(objects, {**operations, **mirror}, warnings)
+    if not (failed and failed.source.settings):
+        # A failed deploy of files has changed no variable.
+        earlier = replace(earlier, variables=applied.variables, variables_secret=applied.variables_secret)
+    rights = find_author_rights(call.state, row, version) if version else None
+    return RestoredSettings(objects, plan_settings(call, stack, earlier, rights))
 
 
 def _keep_additions(

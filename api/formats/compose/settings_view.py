@@ -21,8 +21,8 @@ from api.formats.compose.loader.env_file import parse_env_variables
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.sources import find_names
 from api.formats.compose.settings_change import describe_running
-from api.formats.compose.stack_variables import list_secret_variables
 from api.formats.compose.stored_files import load_files
+from api.formats.compose.stored_variables import list_secret_variables
 from consensus.model.app_spec import AppSpec
 from consensus.model.catalog_source import TEMPLATE_SECRET
 from consensus.model.expansion import TooLarge
@@ -172,6 +172,8 @@ def _describe_stack_variables(
     for name, text in (given | (files.environment if files else {})).items():
         is_secret = bool(REFERENCE.search(text)) or any(value in text for value in hidden)
         found[name] = StackVariable(name=name, value=None if is_secret else text, secret=is_secret, source=origin)
+    for name in settings.shared_variables:
+        found[name] = StackVariable(name=name, value=None, secret=True, source="secret")
     for name, each in settings.variables.items():
         is_unused = used is not None and name not in used
         found[name] = _describe_setting(name, None, each, overrides=name in given, unused=is_unused)

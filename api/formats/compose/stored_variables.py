@@ -10,6 +10,8 @@ import re
 from collections.abc import Mapping
 
 from api.deploy_engine.secret_rows import find_secret, plan_write
+from api.deploy_engine.settings_store import find_settings_home, load_settings, translate_unavailable
+from api.deploy_engine.variable_secrets import find_named_secrets, resolve_variables
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.formats.compose.loader.env_file import parse_env_variables
@@ -29,6 +31,27 @@ def load_variables(call: Call, stack: str) -> dict[str, str]:
         return parse_env_variables((open_secret(call, stack, VARIABLES_SECRET) or b"").decode("utf-8-sig"))
     except (ComposeError, TooLarge, UnicodeDecodeError):
         raise Conflict(f"expected lines such as NAME=value in secret {stack}/{VARIABLES_SECRET}") from None
+
+
+def list_secret_variables(call: Call, namespace: str) -> list[tuple[str, str]]:
+    """Return the names and values of a stack's secret variables; nothing for other namespaces. Raises ApiError."""
+    return [*load_settings(call, namespace).secret_variables, *list_other_secret_variables(call, namespace)]
+
+
+def list_other_secret_variables(call: Call, namespace: str) -> list[tuple[str, str]]:
+    """Return the secret variables that the stack's settings do not have. Raises ApiError.
+
+    These include the earlier values of the secrets that the settings name: a run may have read them just before a
+    change, and the history of a release has them.
+    """
+    state, settings = call.state, load_settings(call, namespace)
+    home = find_settings_home(state, namespace)
+    found = dict.fromkeys(settings.secret_variables, False)
+    with translate_unavailable():
+        for age in range(1, max((len(row.versions) for row in find_named_secrets(state, home, settings)), default=0)):
+            earlier = resolve_variables(state, call.deps.secret_values.open, home, settings, age)
+            found |= {each: True for each in earlier.secret_variables if each not in found}
+    return [*(each for each, is_earlier in found.items() if is_earlier), *load_variables(call, namespace).items()]
 
 
 def plan_variables(call: Call, stack: str, variables: Mapping[str, str]) -> dict[str, Operation]:

@@ -26,7 +26,7 @@ from api.deploy_engine.submission import CHART, replanning
 from api.deploy_engine.wanted import HOOK, OWNER, Owner, Wanted
 from api.dispatch.batch import Operation, run_atomically
 from api.dispatch.call import Call
-from api.formats.compose.stack_variables import list_secret_variables
+from api.formats.compose.stored_variables import list_secret_variables
 from api.formats.helm.decrypted import add_derived_secrets, translate_step
 from api.formats.helm.hooks import Hook, group_hooks, is_hook
 from api.formats.helm.keeping import belongs_to, inherit_kept, list_objects_to_keep, plan_marks, select_own_part

@@ -8,8 +8,6 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from api.formats.compose.stack_variables import read_variables
-from consensus.model.pipeline_stack import PipelineStack
 from hivemind.node import stack_deploys
 from runtime.backoff import Backoff
 from runtime.pipelines.logs import RunLogs
@@ -17,22 +15,6 @@ from runtime.pipelines.progress import Progress
 from runtime.pipelines.tools import StepFailed
 from tests.api.conftest import Client, World
 from tests.api.test_run_credentials import begin_run
-
-SECRETS = {"list": b"\xef\xbb\xbfA=listed\nB='two words'\n", "one": b"single\r\n", "binary": b"\xff", "bad": b"A='hush"}
-
-
-def test_variables_win_over_those_of_the_list_and_only_secrets_are_hidden():
-    config = PipelineStack(variables={"A": "plain"}, variables_secret="list", secret_variables={"C": "one"})
-    found = read_variables(config, SECRETS.__getitem__)
-    assert found.values == {"A": "plain", "B": "two words", "C": "single"}
-    assert found.secret_values == ["listed", "two words", "single"]
-
-
-@pytest.mark.parametrize("secret", ["missing", "binary", "bad"])
-def test_a_wrong_secret_is_named_without_its_value(secret):
-    with pytest.raises(StepFailed, match=f"variables_secret: .*{secret}") as raised:
-        read_variables(PipelineStack(variables_secret=secret), SECRETS.__getitem__)
-    assert "hush" not in str(raised.value)
 
 
 @pytest.fixture
@@ -51,7 +33,7 @@ async def deploy(tmp_path, monkeypatch):
 
     async def run_script(script):
         monkeypatch.setattr(stack_deploys, "COMMAND", ("/bin/sh", "-c", script))
-        deploys = stack_deploys.StackDeploys(world.fsm, lambda namespace, name: SECRETS[name])
+        deploys = stack_deploys.StackDeploys(world.fsm, world.deps.secret_values.open)
         await deploys.deploy(pipeline, run, tmp_path / "source", {}, progress, is_superseded)
         return (await logs.read(run_id, 0)).lines
 

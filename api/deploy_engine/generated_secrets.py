@@ -1,0 +1,62 @@
+"""Lets every deploy write and mount the secrets that pass a stack's settings on to its containers.
+
+Whoever may deploy the stack needs no permission on secrets for these, because the settings decide their values.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import cache, partial
+from urllib.parse import parse_qs, urlsplit
+
+from msgspec.structs import replace
+
+from api.deploy_engine.changes import Planned
+from api.deploy_engine.database_specs import mount_password
+from api.deploy_engine.settings_store import load_settings
+from api.deploy_engine.substitutions import name_references, name_secret
+from api.dispatch.batch import RecordWrite
+from api.dispatch.call import Call
+from api.resources.names import get_read_need
+from consensus.model.stack_settings import StackSettings
+from consensus.rights.access import SEE_ENV, Access, Need
+
+
+def permit_generated_secrets(call: Call, planned: Sequence[Planned]) -> list[Planned]:
+    """Return the changes, with a deploy's permission for those that copy a stored value. Raises ApiError.
+
+    The request may mount these secrets from now on.
+    """
+    load = cache(partial(load_settings, call))
+    for stack in {each.spec.namespace for each in planned if each.spec is not None}:
+        if call.identity.reach(SEE_ENV).holds(stack) and not call.identity.reach(get_read_need("secrets")).holds(stack):
+            passwords = (mount_password(name).name for name in load(stack).databases)
+            call.usable_secrets |= {(stack, name) for name in (*_map_values(load(stack)), *passwords)}
+
+    def permit(change: Planned) -> Planned:
+        operation = change.operation
+        if change.kind != "secret" or change.verb not in ("create", "update") or operation is None:
+            return change
+        (stack,) = parse_qs(urlsplit(operation.path).query)["namespace"]
+        if call.identity.reach(Need(Access.OPERATE, f"secrets:{change.verb}")).holds(stack):
+            return change
+        value = _map_values(load(stack)).get(change.name)
+        if value is None or (operation.body["value"], operation.body["encoding"]) != (value, "text"):
+            return change
+        write = RecordWrite(operation.method, operation.path, operation.body, permission=SEE_ENV.permission)
+        return replace(change, operation=write)
+
+    return list(map(permit, planned))
+
+
+def _map_values(settings: StackSettings) -> dict[str, str]:
+    """Return the values that the stack's services may get, by the names of their secrets."""
+    # Files get neither overridden values nor the key for encrypted files.
+    given, references = set(settings.file_variables.values()), name_references(settings.secret_variables)
+    values = {name_secret("variable", name): text for name, text in references.items() if f"$({name})" in given}
+    return values | {
+        name_secret("setting", f"{service}.{name}"): variable.value
+        for service, each in settings.services.items()
+        for name, variable in each.variables.items()
+        if variable.is_secret
+    }

@@ -1,0 +1,128 @@
+"""Writes a stack's settings when a client changes the variables in its pipeline, which needs no secret permission."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from api.deploy_engine.settings_store import (
+    DESCRIPTION,
+    SettingsStore,
+    apply_git_variables,
+    find_git_config,
+    get_git_variables,
+    has_own_input,
+    open_store,
+    plan_version,
+    rely_on_settings,
+    show_variables,
+)
+from api.dispatch.batch import Operation
+from api.dispatch.call import Call
+from api.resources.names import get_read_need
+from consensus.commands import AnyCommand, CreateSecret, UpdateSecret
+from consensus.log.features import ONE_VARIABLE_STORE, STACK_SETTINGS
+from consensus.model.app_spec import STACK_LABEL
+from consensus.model.ownership import find_least
+from consensus.model.pipeline_stack import PipelineStack
+from consensus.model.secret import Secret
+from consensus.model.stack_settings import SETTINGS_SECRET, GitVariables, StackSettings
+from consensus.queries.authors import find_author_rights
+from consensus.queries.git_stacks import find_stack_pipeline
+from consensus.rights.access import SEE_ENV
+
+
+def keep_variables(call: Call, stack: str, config: PipelineStack) -> PipelineStack:
+    """Return the `config` of a new pipeline with the variables that its stack already has. Raises ApiError."""
+    if call.state.feature_level < STACK_SETTINGS or not call.reach.holds(stack) or stack in call.state.previews:
+        return config
+    stored = open_store(call, stack).read_newest()
+    shown = show_variables(
+        call.state, stack, config, apply_git_variables(stored, GitVariables(), get_git_variables(config))
+    )
+    # The cluster refuses the names of missing secrets.
+    shown = replace(
+        shown,
+        secret_variables=shown.secret_variables | config.secret_variables,
+        variables_secret=config.variables_secret or shown.variables_secret,
+    )
+    if shown == config or not (call.identity.reach(SEE_ENV).holds(stack) or has_one_store(call)):
+        return config
+    if shown.secrets != config.secrets:
+        # Whoever names the repository could read the secrets there.
+        call.identity.authorise_in(get_read_need("secrets"), stack)
+    rely_on_settings(call, stack, stored)
+    return shown
+
+
+def has_one_store(call: Call) -> bool:
+    return call.state.feature_level >= ONE_VARIABLE_STORE
+
+
+async def propose_with_variables(call: Call, stack: str, command: AnyCommand, config: PipelineStack | None) -> None:
+    """Propose a command for a stack's pipeline together with the settings that have the variables of `config`.
+
+    `config` is None for its deletion, after which the stack keeps its variables. Raises ApiError.
+    """
+    # The cluster refuses commands for other namespaces, and for the pipelines of previews.
+    has_store = has_one_store(call) and call.reach.holds(stack) and stack not in call.state.previews
+    write = _plan_store(call, stack, config) if has_store else None
+    if write is None:
+        await call.propose(command)
+        return
+    call.writes_record = True
+    await call.propose_together(command, write)
+
+
+def _plan_store(call: Call, stack: str, config: PipelineStack | None) -> CreateSecret | UpdateSecret | None:
+    call.depend_on_name("secrets", stack, SETTINGS_SECRET)
+    store, before = open_store(call, stack), find_git_config(call.state, stack)
+    settings = store.read_newest()
+    if config is None:
+        data = store.encode(settings) if store.relies_on_pipeline else None
+    else:
+        # A new pipeline shows all variables, except for those whose secrets were deleted.
+        old = settings.git_variables if before is None else get_git_variables(before)
+        data = store.encode_change(apply_git_variables(settings, old, get_git_variables(config)))
+    return None if data is None else _make_command(call, stack, store, settings, data)
+
+
+def _make_command(
+    call: Call, stack: str, store: SettingsStore, before: StackSettings, data: bytes
+) -> CreateSecret | UpdateSecret:
+    row, by, rights = store.row, call.identity.username, call.author.rights
+    version = 1 if row is None else row.version + 1
+    value = call.deps.secret_values.seal(data, stack, SETTINGS_SECRET, version)
+    # The request approves nothing that others have written.
+    if (pipeline := find_stack_pipeline(call.state, stack)) is not None and not has_own_input(before):
+        rights = find_least(rights, pipeline.author_rights)
+    if row is not None:
+        rights = find_least(rights, find_author_rights(call.state, row)) if has_own_input(before) else rights
+        return UpdateSecret(name=row.name, by=by, version=version, value=value, author_rights=rights)
+    new = Secret(
+        name=SETTINGS_SECRET,
+        namespace=stack,
+        description=DESCRIPTION,
+        labels={STACK_LABEL: stack},
+        created_at_s=call.now_s,
+        created_by=by,
+        updated_at_s=call.now_s,
+        updated_by=by,
+    )
+    return CreateSecret(row=new, value=value, author_rights=rights)
+
+
+def plan_forgetting_secrets(call: Call, stack: str) -> dict[str, Operation]:
+    """Return the operation that removes the variables that name secrets from the settings of a deleted git stack.
+
+    Nothing keeps these secrets from being deleted any more. Raises ApiError.
+    """
+    if not has_one_store(call) or stack in call.state.previews:
+        return {}
+    store = open_store(call, stack)
+    settings = store.read_newest()
+    view = settings.git_variables
+    data = store.encode_change(apply_git_variables(settings, view, GitVariables(variables=view.variables)))
+    if store.row is None or data is None:
+        return {}
+    rights = find_author_rights(call.state, store.row)
+    return {"settings": replace(plan_version(store, stack, data), author_rights=rights, permission="apps:delete")}

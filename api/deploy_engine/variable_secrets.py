@@ -1,0 +1,61 @@
+"""Reads the secrets that a stack's variables name."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from api.deploy_engine.secret_rows import find_secret
+from api.formats.compose.loader.env_file import parse_env_variables
+from api.formats.compose.loader.errors import ComposeError
+from consensus.model.expansion import TooLarge
+from consensus.model.secret import Secret
+from consensus.model.stack_settings import StackSettings
+from consensus.queries.unresolved_references import OpenSecret
+from consensus.store.state import State
+
+
+def find_named_secrets(state: State, namespace: str, settings: StackSettings) -> list[Secret]:
+    """Return the secrets that the variables name, as far as they exist."""
+    names = [*(each.secret for each in settings.variables.values()), settings.variables_secret]
+    return [row for name in dict.fromkeys(names) if name and (row := find_secret(state, namespace, name))]
+
+
+def resolve_variables(
+    state: State, open_secret: OpenSecret, namespace: str, settings: StackSettings, age: int = 0
+) -> StackSettings:
+    """Return `settings` with the values of the secrets that they name. Raises SecretUnavailable.
+
+    `age`: how many versions of each secret to go back, as far as it has them.
+    """
+    unreadable: dict[str, str] = {}
+
+    def read(field: str, name: str) -> str:
+        if (row := find_secret(state, namespace, name)) is None:
+            unreadable[field] = f"there is no secret {name!r} in namespace {namespace!r}"
+            return ""
+        versions = sorted(row.versions, reverse=True)
+        try:
+            text = open_secret(state, row.name, versions[min(age, len(versions) - 1)]).decode("utf-8-sig")
+        except UnicodeDecodeError:
+            text = None
+        if text is None or "\0" in text:
+            unreadable[field] = f"expected text in secret {name!r}"
+            return ""
+        return text
+
+    shared: dict[str, str] = {}
+    if settings.variables_secret is not None:
+        try:
+            shared = parse_env_variables(read("variables_secret", settings.variables_secret))
+        except (ComposeError, TooLarge):
+            # The parser's message may quote the secret.
+            unreadable["variables_secret"] = (
+                f"expected lines such as NAME=value in secret {settings.variables_secret!r}"
+            )
+    # As `$(cat file)` does: `echo` and editors end a value with a line break.
+    named = {
+        name: replace(each, value=read(f"secret_variables.{name}", each.secret).rstrip("\r\n"))
+        for name, each in settings.variables.items()
+        if each.secret
+    }
+    return replace(settings, variables=settings.variables | named, shared_variables=shared, unreadable=unreadable)

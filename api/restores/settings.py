@@ -1,0 +1,81 @@
+"""Saves and restores the settings of a stack, which have all its variables."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from msgspec.structs import replace
+
+from api.deploy_engine.changes import Planned
+from api.deploy_engine.settings_store import DESCRIPTION, SettingsStore, find_git_config, open_store, plan_view
+from api.dispatch.call import Call
+from api.http.errors import Conflict, Unavailable
+from consensus.log.features import ONE_VARIABLE_STORE, STACK_SETTINGS
+from consensus.model.app_spec import STACK_LABEL
+from consensus.model.ownership import AuthorRights
+from consensus.model.stack_contents import SavedData, SavedVersion, StackContents
+from consensus.model.stack_settings import SETTINGS_SECRET, StackSettings, encode_settings
+from consensus.queries.git_stacks import find_stack_pipeline
+from consensus.queries.unresolved_references import OpenSecret
+from consensus.store.state import State
+
+
+def save_git_variables(
+    state: State, open_secret: OpenSecret, contents: StackContents, version: int | None
+) -> StackContents:
+    """Return `contents` with the variables that version 0.7.0 has left in the pipeline, which is not saved.
+
+    `version`: of the settings that they have; None for the newest. Raises SecretUnavailable.
+    """
+    stack, saved = contents.namespace, contents.secrets.get(SETTINGS_SECRET)
+    if state.feature_level < ONE_VARIABLE_STORE or stack in state.previews or _is_omitted(contents):
+        return contents
+    # Damaged settings are saved as they are.
+    with suppress(Conflict):
+        store, pipeline = SettingsStore(state, open_secret, stack), find_stack_pipeline(state, stack)
+        is_stored = version == 0 or (store.row is not None and version in store.row.versions)
+        settings = store.read(version) if version is not None and is_stored else store.read_newest()
+        if saved is not None or settings != StackSettings():
+            return put_settings(contents, settings, "namespaces" if pipeline is None else pipeline.author_rights)
+    return contents
+
+
+def plan_saved_settings(call: Call, stack: str, contents: StackContents) -> tuple[StackContents, list[Planned]]:
+    """Return `contents` with the settings as the stack stores them now, and the change of its pipeline's variables.
+
+    Without saved settings, the present ones are removed: the restored services lack them. Raises ApiError.
+    """
+    saved = contents.secrets.get(SETTINGS_SECRET)
+    if call.state.feature_level < STACK_SETTINGS or _is_omitted(contents):
+        return contents, []
+    try:
+        store = open_store(call, stack)
+    except (Conflict, Unavailable):
+        # A restore is how damaged settings are repaired, so it must not need them.
+        store = SettingsStore(call.state, lambda *_: encode_settings(StackSettings()), stack)
+    if saved is None and store.row is None and find_git_config(call.state, stack) is None:
+        return contents, []
+    settings = store.read_saved(None if saved is None else saved.get_value())
+    view = plan_view(call.state, stack, settings, contents.secrets)
+    if saved is not None or store.row is not None or view:
+        contents = _put_data(contents, store.encode(settings), call.author.rights)
+    return contents, [Planned("pipeline", stack, "update", operation) for operation in view.values()]
+
+
+def put_settings(contents: StackContents, settings: StackSettings, rights: AuthorRights) -> StackContents:
+    """Return `contents` with these settings in place of the saved ones. `rights` are as for `_put_data`."""
+    return _put_data(contents, encode_settings(replace(settings, has_all_variables=True)), rights)
+
+
+def _is_omitted(contents: StackContents) -> bool:
+    return f"secret {SETTINGS_SECRET}" in contents.omitted
+
+
+def _put_data(contents: StackContents, data: bytes, rights: AuthorRights) -> StackContents:
+    """Return `contents` with `data` as the newest settings. `rights` are those of their author, if none are saved."""
+    if (saved := contents.secrets.get(SETTINGS_SECRET)) is None:
+        labels = {STACK_LABEL: contents.namespace}
+        saved = SavedData(versions=(SavedVersion(1, data, rights),), description=DESCRIPTION, labels=labels)
+    else:
+        saved = replace(saved, versions=(*saved.versions[:-1], replace(saved.versions[-1], value=data)))
+    return replace(contents, secrets={**contents.secrets, SETTINGS_SECRET: saved})

@@ -1,0 +1,228 @@
+"""A stack's settings are the one store of its variables, and its pipeline's fields are a view of them."""
+
+from __future__ import annotations
+
+import itertools
+import json
+
+import pytest
+from msgspec.structs import replace
+
+from api.deploy_engine.settings_store import SettingsStore, read_settings
+from api.deploy_engine.substitutions import name_secret
+from consensus import commands as c
+from consensus.log.features import LEVEL
+from consensus.model.stack_settings import SETTINGS_SECRET
+from tests.api.conftest import Client, World
+from tests.api.test_owners import must
+
+PIPELINE, SETTINGS = "/cicd/pipelines/shop?namespace=shop", "/stacks/shop/settings"
+SPEC = {"name": "shop", "namespace": "shop", "repository_url": "https://example.com/shop"}
+SECRETS = {
+    "one": "value-of-one\r\n",
+    "two": "value-of-two",
+    "list": "\ufeffKEY=from-the-list\nOTHER.NAME='two words'\n",
+}
+REFERENCE = "$(HIVEMIND_SECRET_KEY)"
+KINDS = {
+    "none": ({}, None, None),
+    "plain": ({"variables": {"KEY": "plain"}}, None, "plain"),
+    "named": ({"secret_variables": {"KEY": "one"}}, None, "value-of-one"),
+    "shared": ({"variables_secret": "list"}, None, "from-the-list"),
+    "secret": ({}, {"value": "stored-secret", "secret": True}, "stored-secret"),
+}
+"""The pipeline's fields, the change of the settings, and the resulting value of KEY."""
+
+
+async def make_world(level=LEVEL):
+    world = World()
+    await world.found(feature_level=level)
+    admin = Client(world, await world.login())
+    for name, value in SECRETS.items():
+        await must(admin, "POST", "/security/secrets/create", {"name": name, "namespace": "shop", "value": value})
+    return world, admin
+
+
+async def follow(client, fields):
+    await must(client, "PUT", "/stacks/shop/source", {"repository_url": SPEC["repository_url"], "stack_config": fields})
+
+
+async def start(kind, level=LEVEL):
+    world, admin = await make_world(level)
+    fields, change, _ = KINDS[kind]
+    await follow(admin, fields)
+    if change is not None:
+        await must(admin, "PATCH", SETTINGS, {"variables": {"KEY": change}})
+    return world, admin
+
+
+async def upgrade(world):
+    facts = replace(world.fsm.state.nodes["node-1"].facts, feature_level=LEVEL)
+    await world.propose(c.StartNode(node_id="node-1", boot_id="b1", facts=facts))
+    await world.propose(c.RaiseFeatureLevel(LEVEL))
+    assert world.fsm.state.feature_level == LEVEL
+
+
+def read(world):
+    return read_settings(world.fsm.state, world.deps.secret_values.open, "shop")
+
+
+def read_value(world):
+    found = read(world).all_variables.get("KEY")
+    return found and found.value
+
+
+def open_store(world):
+    return SettingsStore(world.fsm.state, world.deps.secret_values.open, "shop")
+
+
+def read_raw(world):
+    row = open_store(world).row
+    return {} if row is None else json.loads(world.deps.secret_values.open(world.fsm.state, row.name, row.version))
+
+
+async def get_view(client):
+    return (await client.get(PIPELINE))["stack_config"]
+
+
+async def make_deployer(world, admin):
+    """Return a client with the role of the manual, which has no permission on secrets."""
+    permissions = [{"resource": "apps", "verb": "*", "scope": "namespace/shop"}]
+    await must(admin, "POST", "/roles", {"name": "deployer", "permissions": permissions})
+    key = await must(admin, "POST", "/auth/api-keys", {"name": "ci", "role": "deployer"})
+    return Client(world, {"Authorization": f"Bearer {key['key']}"})
+
+
+@pytest.mark.parametrize("levels", [(LEVEL, LEVEL), (7, LEVEL), (7, 7)])
+@pytest.mark.parametrize("kind", KINDS)
+async def test_a_new_value_keeps_a_variable_secret_and_earlier_settings_stay_whole(kind, levels):
+    world, admin = await start(kind, levels[0])
+    if levels[1] > levels[0]:
+        await upgrade(world)
+    fields, _, value = KINDS[kind]
+    is_secret, before = kind not in ("none", "plain"), open_store(world)
+    assert (read_value(world), await get_view(admin)) == (value, fields)
+    assert (await admin.get("/stacks/shop/variables"))["variables"].get("KEY") == (REFERENCE if is_secret else value)
+
+    await must(admin, "PATCH", SETTINGS, {"variables": {"KEY": "changed"}})
+    assert (read_value(world), read(world).variables["KEY"].is_secret) == ("changed", is_secret)
+    shown = {"variables_secret": "list"} if kind == "shared" else {} if is_secret else {"variables": {"KEY": "changed"}}
+    assert await get_view(admin) == shown
+    assert ("changed" in str(await admin.get(SETTINGS))) != is_secret
+    assert not any(text in str(read_raw(world)) for text in ("value-of", "from-the-list"))
+    if levels[1] == LEVEL:
+        earlier = open_store(world).read(0 if before.row is None else before.row.version)
+        assert earlier.git_variables == before.read_newest().git_variables
+    else:
+        assert read_raw(world).keys() <= {"variables", "first_git_variables"}
+        assert read_raw(world)["variables"]["KEY"].keys() <= {"value", "is_secret"}
+
+
+@pytest.mark.parametrize("level", [7, LEVEL])
+@pytest.mark.parametrize(("old", "new"), list(itertools.product(KINDS, ["none", "plain", "named", "shared"])))
+async def test_the_fields_of_the_pipeline_write_the_store_and_outlive_it(old, new, level):
+    world, admin = await start(old, level)
+    if level < LEVEL:
+        await upgrade(world)
+    fields, _, value = KINDS[new]
+    # The view does not show a secret value, so only a variable of the same name replaces it.
+    expected = KINDS[old][2] if old == "secret" and new in ("none", "shared") else value
+    await must(admin, "PUT", PIPELINE, SPEC | {"stack_config": fields})
+    assert (read_value(world), await get_view(admin)) == (expected, fields)
+    await must(admin, "DELETE", "/stacks/shop/source")
+    assert read_value(world) == expected
+    await follow(admin, {})
+    assert (read_value(world), await get_view(admin)) == (expected, fields)
+
+
+async def test_the_view_needs_no_permission_on_secrets_and_works_in_atomic_batches():
+    world, admin = await make_world()
+    deployer = await make_deployer(world, admin)
+    await follow(deployer, {"variables": {"KEY": "first"}})
+    assert read_raw(world)["variables"] == {"KEY": {"value": "first"}}
+    assert (await deployer.send("PUT", PIPELINE, SPEC | {"stack_config": KINDS["named"][0]}))[0] == 403
+    assert (await deployer.send("PUT", f"/security/secrets/{SETTINGS_SECRET}", {"value": "{}"}))[0] == 403
+
+    def put(value):
+        return {"method": "PUT", "path": PIPELINE, "body": SPEC | {"stack_config": {"variables": {"KEY": value}}}}
+
+    missing = {"method": "DELETE", "path": "/apps/missing?namespace=shop"}
+    status, error = await deployer.send("POST", "/batch", {"operations": [put("lost"), missing], "atomic": True})
+    assert (status, read_value(world)) == (404, "first")
+    assert "operation 1" in str(error)
+    await must(deployer, "POST", "/batch", {"operations": [put("second"), put("third")], "atomic": True})
+    assert read_raw(world)["variables"] == {"KEY": {"value": "third"}}
+
+
+async def test_a_change_of_variables_is_no_edit_of_the_pipeline():
+    world, _ = await start("plain")
+    (before,) = world.fsm.state.pipelines.values()
+    world.clock.now_s += 10
+    await must(Client(world, await world.login("olga")), "PATCH", SETTINGS, {"variables": {"KEY": "new"}})
+    (after,) = world.fsm.state.pipelines.values()
+    assert (after.updated_at_s, after.owner) == (before.updated_at_s, before.owner)
+    assert after.spec.stack_config.variables == {"KEY": "new"}
+
+
+async def test_every_name_of_a_shared_secret_gets_a_reference_that_has_its_value():
+    world, admin = await start("shared")
+    await must(admin, "PATCH", SETTINGS, {"variables": {"OTHER_NAME": {"value": "similar", "secret": True}}})
+    given = (await admin.get("/stacks/shop/variables"))["variables"]
+    await must(admin, "PUT", "/stacks/shop", {"compose": {"services": {"web": {"image": "x", "environment": given}}}})
+    (spec,) = (app.spec for app in world.fsm.state.apps.values())
+    state = world.fsm.state
+    mounted = {f"$({each.env})": world.deps.secret_values.open(state, each.name, 1) for each in spec.secrets}
+    expected = {"KEY": b"from-the-list", "OTHER.NAME": b"two words", "OTHER_NAME": b"similar"}
+    assert {name: mounted[text] for name, text in spec.env.items()} == expected
+
+
+@pytest.mark.parametrize("value", ["/w==", "QT0naHVzaA=="], ids=["binary", "open quote"])
+async def test_an_unreadable_shared_secret_refuses_deploys_without_showing_its_value(value):
+    _, admin = await start("shared")
+    await must(admin, "PUT", "/security/secrets/list?namespace=shop", {"value": value, "encoding": "base64"})
+    status, error = await admin.send("PUT", "/stacks/shop", {"compose": {"services": {"web": {"image": "x"}}}})
+    assert (status, "variables_secret: expected" in str(error), "hush" in str(error)) == (409, True, False)
+    await must(admin, "PUT", PIPELINE, SPEC | {"stack_config": {}})
+    await must(admin, "PUT", "/stacks/shop", {"compose": {"services": {"web": {"image": "x"}}}})
+
+
+async def test_a_deleted_secret_never_becomes_an_empty_variable():
+    _, admin = await start("named")
+    await must(admin, "DELETE", "/stacks/shop/source")
+    await must(admin, "DELETE", "/security/secrets/one?namespace=shop")
+    given = (await admin.get("/stacks/shop/variables"))["variables"]
+    body = {"compose": {"services": {"web": {"image": "x", "environment": given}}}, "variables": given}
+    status, error = await admin.send("PUT", "/stacks/shop", body)
+    assert (status, "KEY" in str(error)) == (400, True)
+    await must(admin, "PATCH", SETTINGS, {"variables": {"KEY": None}})
+    assert (await admin.get("/stacks/shop/variables"))["variables"] == {}
+
+
+@pytest.mark.parametrize("kind", ["named", "shared", "plain"])
+async def test_a_deleted_stack_keeps_its_values_but_not_the_names_of_secrets(kind):
+    world, admin = await start(kind)
+    await must(admin, "PUT", "/stacks/shop", {"compose": {"services": {"web": {"image": "x"}}}})
+    await must(admin, "DELETE", "/stacks/shop")
+    assert read_value(world) == ("plain" if kind == "plain" else None)
+
+
+async def test_a_deploy_without_permission_on_secrets_writes_only_the_values_of_the_settings():
+    world, admin = await make_world()
+    deployer = await make_deployer(world, admin)
+    web = {"image": "x"}
+    for value in ("first-value", "second-value"):
+        secret = {"variables": {"KEY": {"value": value, "secret": True}}}
+        await must(admin, "PATCH", SETTINGS, secret | {"services": {"web": secret}})
+        await must(deployer, "PUT", "/stacks/shop", {"compose": {"services": {"web": web}}})
+        state = world.fsm.state
+        (app,) = state.apps.values()
+        rows = [state.secrets[each.name] for each in app.spec.secrets]
+        assert {world.deps.secret_values.open(state, row.name, row.version) for row in rows} == {value.encode()}
+        await must(admin, "DELETE", "/stacks/shop")
+    for name in (name_secret("variable", "HIVEMIND_SECRET_KEY"), "variable.other-123456"):
+        chosen = {
+            "services": {"it": {"image": "x", "secrets": [{"source": name}]}},
+            "secrets": {name: {"content": "a"}},
+        }
+        status, error = await deployer.send("PUT", "/stacks/shop", {"compose": chosen})
+        assert (status, "secrets:" in str(error)) == (403, True)
