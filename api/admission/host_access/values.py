@@ -55,7 +55,7 @@ _CIFS = frozenset(
 )
 MOUNT_OPTIONS: Mapping[str, frozenset[str]] = {"nfs": _NFS, "nfs4": _NFS, "cifs": _CIFS, "smb3": _CIFS}
 """The file systems that only talk to a server, with their options."""
-_OWN_LABELS = frozenset(("hivemind.stack", "hivemind.release", "hivemind.hook"))
+_OWN_LABELS = frozenset(("hivemind.stack", "hivemind.release", "hivemind.hook", "hivemind.project"))
 """The labels with Hivemind's prefix that stacks and charts set in the name of their users."""
 _MOST_ULIMITS = {"rtprio": 0, "nice": 20}
 """Higher values let processes take the processors from the daemon. A limit `nice` of 20 is the usual niceness 0."""
