@@ -196,7 +196,7 @@ def _handle_failures(state: State, row: StackDeploy, failed: Sequence[ServicePro
         return wait
     if row.has_deferred_changes:
         return abandon(state, row, reason, failures)
-    message = f"{reason}; nothing was rolled back, because the deploy has not changed a working service that fails"
+    message = f"{reason}; the rest of the deploy stays in place, because it has not broken a working service"
     return _advance(row, StackDeployStatus.FAILED, message, failures)
 
 

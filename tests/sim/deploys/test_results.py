@@ -60,7 +60,7 @@ async def test_a_service_that_was_broken_before_does_not_roll_the_others_back(cl
     await world.deploy({"api": service(1), "web": service(1, "broken")})
     result = await world.deploy({"api": service(2), "web": service(1, "broken")})
     assert result["status"] == "failed"
-    assert "nothing was rolled back" in result["message"]
+    assert "the rest of the deploy stays in place" in result["message"]
     assert world.serving() == {"api": {"2"}}
 
 
