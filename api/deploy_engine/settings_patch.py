@@ -10,6 +10,7 @@ import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import replace
 
+from api.deploy_engine.route_guards import inherit_guards
 from api.deploy_engine.submission import Timeout
 from consensus.model.app_spec import AppSpec
 from consensus.model.container import env_problems
@@ -59,7 +60,8 @@ class ServiceChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
     Attributes:
         variables: environment variables of its containers.
-        routes: each replaces the route with the same domain and path, but keeps the guards in the files.
+        routes: each replaces the route with the same domain and path, but keeps the guards in the files, and those
+            that were saved with it for another service.
         remove_routes: as ``DOMAIN/PATH``, or as ``DOMAIN`` for all its paths.
         resources: `cpu`, `memory`, `cpu_limit` and `memory_limit`, as in an app.
         spec: adds the service to the stack, or replaces an added one. Null deletes it, and keeps its volumes.
@@ -147,7 +149,12 @@ def patch_settings(settings: StackSettings, body: StackSettingsChange) -> StackS
         for name, each in settings.services.items()
     }
     for name, change in body.services.items():
-        services[name] = _patch_service(services.get(name, ServiceSettings()), change)
+        # Moving a domain to another service must not make it public.
+        moved = {
+            route.key: route for other, each in settings.services.items() if other != name for route in each.routes
+        }
+        guarded = replace(change, routes=[inherit_guards(route, moved.get(route.key)) for route in change.routes])
+        services[name] = _patch_service(services.get(name, ServiceSettings()), guarded)
     variables = _patch_variables(settings.variables, body.variables, settings.shared_variables)
     changed = {f"secret_variables.{name}" for name in body.variables}
     unreadable = {field: error for field, error in settings.unreadable.items() if field not in changed}

@@ -77,11 +77,13 @@ def add(
 
     spec = session.run(lambda client: client.app_spec(app))
     before = spec.get("routes") or []
+    stack = _find_stack(spec)
+    if save and stack:
+        spec["routes"] = [*_fetch_unused_routes(session, stack), *before]
     add_domains(spec, [route])
     (new,) = spec["routes"]
     if groups:
         new["login"] = {"groups": list(groups)}
-    stack = _find_stack(spec)
     if save and stack:
         from hivemind.cli.commands.stacks.settings import change_settings
 
@@ -95,6 +97,14 @@ def add(
             " add --save to keep it"
         )
     roll_out(session.narrow_to(spec), spec, detach, timeout)
+
+
+def _fetch_unused_routes(session: Session, stack: str) -> list[dict[str, Any]]:
+    """Return the saved routes whose service is gone, so that a move keeps their options. The port may differ."""
+    from hivemind.cli.commands.stacks.settings import fetch_settings
+
+    routes = (row["route"] for row in fetch_settings(session, stack)["routes"] if row["unused"])
+    return [{key: value for key, value in each.items() if key != "port"} for each in routes]
 
 
 def _find_stack(spec: dict[str, Any]) -> str | None:
