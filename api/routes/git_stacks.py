@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from typing import Annotated
 
 import msgspec
@@ -23,12 +22,11 @@ from consensus.commands import RollBackPipeline
 from consensus.log.features import GIT_STACKS
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import Commit, PipelineRunStatus
-from consensus.model.pipeline_stack import PipelineStack
-from consensus.model.stack_deploy import StackDeployStatus
+from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.outcomes import RunStarted, refuse_level
-from consensus.queries.git_stacks import find_stack_pipeline
+from consensus.queries.git_stacks import find_stack_pipeline, map_rotated_secrets
 from consensus.queries.namespaces import map_namespaces
-from consensus.queries.stack_deploys import find_row, list_deploys
+from consensus.queries.stack_deploys import list_deploys
 from consensus.rights.access import SEE_ENV, Access, Need
 from consensus.store.names import find_key
 from consensus.store.state import State
@@ -99,8 +97,10 @@ async def roll_back_stack(call: Call) -> Response:
     body = await call.decode_body(StackRollbackBody) if await call.has_body() else StackRollbackBody()
     pipeline = _require_pipeline(call)
     call.identity.authorise_in(_DEPLOY, pipeline.namespace)
-    commit = _choose_commit(call.state, pipeline, body.commit)
-    warnings = await _warn_of_variables(call, pipeline, commit, body.deploy)
+    advice = "" if body.commit else _advise_settings_rollback(call.state, pipeline.namespace)
+    commit = _choose_commit(call.state, pipeline, body.commit, advice)
+    warnings = await _warn_of_variables(call, pipeline, commit, body.deploy, has_advice=bool(advice))
+    warnings += [f"this rollback changes only the code; {advice}"] * bool(advice)
     outcome = await call.propose(RollBackPipeline(pipeline.name, commit))
     if not isinstance(outcome, RunStarted):
         raise InternalError(f"unexpected outcome of a rollback: {type(outcome).__name__}")
@@ -115,7 +115,30 @@ async def roll_back_stack(call: Call) -> Response:
     )
 
 
-async def _warn_of_variables(call: Call, pipeline: Pipeline, commit: Commit, number: int | None) -> list[str]:
+def _advise_settings_rollback(state: State, stack: str) -> str:
+    """Return how to undo the stack's last change if that was one of settings; "" if it was not."""
+    rows = [row for row in list_deploys(state, stack) if row.status is not StackDeployStatus.ROLLED_BACK]
+    last = next((row for row in reversed(rows) if not _is_kept_by_rollback(row)), None)
+    if last is None or not last.source.settings:
+        return ""
+    good = [row for row in rows if row.number < last.number and row.status is StackDeployStatus.SUCCEEDED]
+    if not good or good[-1].source.commit != last.source.commit:
+        return ""
+    return (
+        f"deploy {last.number} changed the settings, and `hivemind stack rollback {stack} --to {good[-1].number}"
+        " --exact` undoes just that change"
+    )
+
+
+def _is_kept_by_rollback(row: StackDeploy) -> bool:
+    """Return whether a deploy has changed only domains and added services."""
+    kinds = {name.partition(" ")[0] for name in row.source.settings}
+    return bool(kinds) and kinds <= {"domain", "database", "service"}
+
+
+async def _warn_of_variables(
+    call: Call, pipeline: Pipeline, commit: Commit, number: int | None, *, has_advice: bool
+) -> list[str]:
     """Name the variables that the rollback does not restore, and say so if it therefore changes nothing."""
     stack, running, warnings = pipeline.namespace, pipeline.running_commit, []
     rows = [
@@ -129,33 +152,23 @@ async def _warn_of_variables(call: Call, pipeline: Pipeline, commit: Commit, num
     if rows and call.identity.reach(SEE_ENV).holds(stack):
         row = rows[-1]
         names = await list_changed_variables(call, stack, row.objects)
-        names += _list_rotated_variables(call.state, pipeline, row.created_at_s)
+        rotated = map_rotated_secrets(call.state, pipeline, row.created_at_s)
+        names += (name or f"those in secret {secret}" for name, secret in rotated.items())
         if names:
-            warnings.append(
-                f"these variables differ from deploy {row.number}, and keep their current values: {', '.join(names)};"
-                f" `hivemind stack rollback {stack} --to {row.number} --exact` restores them"
-            )
+            text = f"these variables differ from deploy {row.number}, and keep their current values: {', '.join(names)}"
+            remedy = f"; `hivemind stack rollback {stack} --to {row.number} --exact` restores them"
+            warnings.append(text if has_advice else text + remedy)
     return warnings
 
 
-def _list_rotated_variables(state: State, pipeline: Pipeline, since_s: float) -> Iterator[str]:
-    """Yield the variables whose secrets were changed after this time."""
-    config = pipeline.spec.stack_config or PipelineStack()
-    shared = {f"those in secret {config.variables_secret}": config.variables_secret} if config.variables_secret else {}
-    for name, secret in {**config.secret_variables, **shared}.items():
-        row = find_row(state, "secrets", pipeline.secret_namespace, secret)
-        if row is not None and row.updated_at_s > since_s:
-            yield name
-
-
-def _choose_commit(state: State, pipeline: Pipeline, wanted: str) -> Commit:
+def _choose_commit(state: State, pipeline: Pipeline, wanted: str, advice: str) -> Commit:
     """Return the commit to go back to. Raises InvalidRequest, Conflict.
 
     Only commits that were deployed count. The run has the owner's rights, and the repository also has commits that
     nobody has approved, such as those of pull requests.
     """
     runs = [run for run in reversed(runs_of(state, pipeline.name)) if run.commit is not None]
-    good = [run.commit for run in runs if run.status is PipelineRunStatus.SUCCESS and run.commit is not None]
+    good = [run.commit for run in runs if run.has_deployed and run.commit is not None]
     if pipeline.deployed is not None:
         # Its run may have left the history.
         good.insert(0, pipeline.deployed.commit)
@@ -165,7 +178,8 @@ def _choose_commit(state: State, pipeline: Pipeline, wanted: str) -> Commit:
         )
         earlier = next((commit for commit in good if commit.hash != tried), None)
         if earlier is None:
-            raise Conflict(f"stack {pipeline.namespace!r} has no earlier commit that was deployed")
+            reason = f"stack {pipeline.namespace!r} has no earlier commit that was deployed"
+            raise Conflict(f"{reason}; {advice}" if advice else reason)
         return earlier
     found = {commit.hash: commit for commit in good if len(wanted) >= 4 and commit.hash.startswith(wanted.lower())}
     if len(found) != 1:

@@ -23,7 +23,7 @@ from api.http.responses import Response
 from api.resources.names import get_read_need
 from api.resources.route import Route
 from api.routes.stacks import parse_stack_name
-from api.views.stack import apps_by_stack
+from api.views.stack import has_members
 from api.views.stack_source import RepositoryInspectionBody
 from consensus.log.features import STACK_SETTINGS
 from consensus.model.build_settings import BuildSettings
@@ -33,7 +33,6 @@ from consensus.model.secret import SecretUnavailable
 from consensus.model.setting import section_of
 from consensus.model.ssh import parse_host_keys
 from consensus.queries.domains import get_api_domain
-from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.rights.access import SEE_ENV, Access, Need
 from runtime.pipelines.checkout import Extras, Repository
 from runtime.pipelines.git_urls import CheckoutFailed
@@ -80,7 +79,7 @@ async def check_stack_name(call: Call) -> Response:
     if base := section_of(state.settings, DomainSettings).base:
         names = (f"{make_label(name if number == 1 else f'{name}-{number}')}.{base}" for number in count(1))
         domain = next(each for each in names if each not in state.apps_by_domain and each != get_api_domain(state))
-    is_taken = name in apps_by_stack(state) or find_stack_pipeline(state, name) is not None
+    is_taken = has_members(state, name)
     return Response(StackNameAnswer(is_taken=is_taken, domain=domain, has_settings=has_settings))
 
 

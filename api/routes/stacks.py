@@ -49,14 +49,15 @@ from api.views.stack import (
     StackItem,
     StackView,
     apps_by_stack,
+    has_only_settings,
     list_stack_names,
-    stack_detail,
 )
 from consensus.commands import DeleteAdoption
 from consensus.model.app import App
 from consensus.model.job import Job
 from consensus.model.namespace import Name, short
 from consensus.model.stack_deploy import MigrationStatus
+from consensus.model.stack_settings import SETTINGS_SECRET
 from consensus.model.task import Task
 from consensus.queries.adoptions import find_open_adoption
 from consensus.queries.endings import is_stopped, list_ended_replicas
@@ -89,6 +90,11 @@ def _visible(context: ReadContext, name: str) -> bool:
     return context.identity.reach(get_read_need("apps")).holds(name)
 
 
+def _make_view(context: ReadContext, name: str, apps: Sequence[App], watch_s: float = 0.0) -> StackView:
+    may_see = context.identity.reach(SEE_ENV).holds(name)
+    return StackView(context.state, name, apps, context.now_s, watch_s, shows_variables=may_see)
+
+
 STACK = Noun(
     name="Stack",
     plural="stacks",
@@ -96,10 +102,8 @@ STACK = Noun(
     access=Access.SELF,
     has=lambda state, key: key in apps_by_stack(state),
     order=list_stack_names,
-    item=lambda context, key: StackView(context.state, key, context.stacks[key], context.now_s).make_item(),
-    detail=lambda context, key: stack_detail(
-        context.state, key, context.stacks[key], context.now_s, context.deploy_watch_s
-    ),
+    item=lambda context, key: _make_view(context, key, context.stacks[key]).make_item(),
+    detail=lambda context, key: _make_view(context, key, context.stacks[key], context.deploy_watch_s).make_detail(),
     visible=_visible,
     listing=Listing("stacks", StackItem),
     type=StackDetail,
@@ -114,13 +118,14 @@ async def list_stacks(call: Call) -> Response:
     """List the stacks that you may see."""
     context, used = call.read_context, call.read_list_request().used_fields
     # Every open dashboard requests this list after each change, so they share the work.
-    views = call.services.get_shared(_make_view_cache)
+    views, readable = call.services.get_shared(_make_view_cache), context.identity.reach(SEE_ENV)
 
     def show(name: str) -> StackItem:
-        if (view := views.find(name, context.state)) is None:
-            view = StackView(context.state, name, context.stacks[name], context.now_s)
+        key = name, readable.holds(name)
+        if (view := views.find(key, context.state)) is None:
+            view = _make_view(context, name, context.stacks[name])
             if not view.depends_on_time:
-                views.keep(name, context.state, view)
+                views.keep(key, context.state, view)
         return view.make_item(used)
 
     return await list_page(call, STACK, context, show)
@@ -129,9 +134,7 @@ async def list_stacks(call: Call) -> Response:
 async def get_stack(call: Call) -> Response:
     """Get a stack with its apps."""
     context, name = call.read_context, call.path["stack_name"]
-    return Response(
-        stack_detail(context.state, name, require_visible_apps(call), context.now_s, context.deploy_watch_s)
-    )
+    return Response(_make_view(context, name, require_visible_apps(call), context.deploy_watch_s).make_detail())
 
 
 def require_visible_apps(call: Call) -> Sequence[App]:
@@ -218,7 +221,7 @@ async def delete_stack(call: Call) -> Response:
     """Delete the apps and jobs of a stack, and its stored compose file. By default, its other objects stay.
 
     A stack from git is disconnected from its repository, and its network policies and Helm release are deleted, too.
-    A clone also loses the apps and jobs that were copied with it.
+    A clone also loses the apps and jobs that were copied with it. A stack that has only settings loses them.
     """
     name = call.path["stack_name"]
     if not (_visible(call.read_context, name) and any(list_copied(call.state, each, name) for each in _OCCUPYING)):
@@ -230,6 +233,8 @@ async def delete_stack(call: Call) -> Response:
         # As a record, the deletion does not store the pipeline's variables in settings that may be deleted, too.
         detachment = {title: RecordWrite(each.method, each.path) for title, each in detachment.items()}
         more = {**more, **_plan_other_deletions(call, name), **plan_forgetting_secrets(call, name)}
+    if has_only_settings(call.state, name):
+        more = {**more, "settings": RecordWrite("DELETE", f"/security/secrets/{SETTINGS_SECRET}?namespace={name}")}
     planned = {**detachment, **removal.operations}
     deleted = {each.path for each in planned.values()}
     planned |= {title: each for title, each in more.items() if each.path not in deleted}

@@ -35,6 +35,7 @@ findings.py        the findings about a container
 slow_start.py      how long a replica's closed port is awaited, and what to do meanwhile
 guard_warnings.py  warnings about workloads whose guards a node without the overlay cannot enforce
 survival.py        what stops if a node fails
+stack_intent.py    what a stack lacks of its commit and settings, and its manual changes
 stack_history.py   the entries of a stack's history; stack_summary.py: its one status
 restore.py         the restores of stacks
 restore_test.py    the restore tests of stacks

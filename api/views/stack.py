@@ -16,6 +16,7 @@ from api.views.fields import same_fields
 from api.views.job import JobItem, job_item, list_stack_jobs
 from api.views.on_demand import OnDemand
 from api.views.stack_deploy import StackDeploySummary, summarise_newest_deploy
+from api.views.stack_intent import StackManualChange, StackUnapplied, describe_manual_changes, describe_unapplied
 from api.views.stack_source import StackSource, describe_source
 from api.views.stack_summary import WELL, Observed, StackSummary, summarise_stack
 from consensus.encoding.timestamp import format_utc
@@ -25,11 +26,13 @@ from consensus.model.job import Job
 from consensus.model.namespace import short
 from consensus.model.secret import Secret
 from consensus.model.stack_deploy import StackDeploy
+from consensus.model.stack_settings import SETTINGS_SECRET
 from consensus.queries.domain_health import describe_trouble, list_lasting_troubles
 from consensus.queries.first_start import find_proven_at_s
 from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.queries.namespaces import map_namespaces
 from consensus.queries.protection import Protection, rate_protection
+from consensus.queries.stack_deploys import find_row, find_settings_version
 from consensus.store import lookups
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
@@ -48,6 +51,7 @@ class StackItem(Struct, frozen=True, kw_only=True):
             It is ``scaled_down`` if all are stopped, ``partly_stopped`` if some are, and ``degraded`` while the
             responses of its domains fail or are slow.
             A stack from a repository without apps is ``deploying``, ``failed`` or ``empty``, by its last run.
+            One that has only settings is ``empty``.
             One that adopts a compose project is ``deploying`` or ``failed`` until it has apps.
         running_apps: the number of apps that run or have ended well.
         failed_updates: the apps whose update by the last deploy has failed. They may well run, in their old version.
@@ -89,6 +93,8 @@ class StackDetail(StackItem, frozen=True, kw_only=True):
         watched_apps: the apps that the last deploy created, until they have run long enough to count as working.
         jobs: its jobs, such as the services with a schedule.
         durable_responses: whether their guarantee holds now; null if no route has the option.
+        unapplied: the commit, domains and settings that were asked for, and that its services lack.
+        manual_changes: how its services differ from its files and settings; empty until version 0.8.0 has deployed it.
     """
 
     services: list[AppItem]
@@ -97,6 +103,8 @@ class StackDetail(StackItem, frozen=True, kw_only=True):
     watched_apps: list[str] = field(default_factory=list)
     jobs: list[JobItem] = field(default_factory=list)
     durable_responses: DurabilityView | None = None
+    unapplied: list[StackUnapplied] = field(default_factory=list)
+    manual_changes: list[StackManualChange] = field(default_factory=list)
 
 
 _MOST_URLS = 10
@@ -105,19 +113,32 @@ _UNDER_WAY = (DeploymentStatus.IN_PROGRESS, DeploymentStatus.PAUSED)
 
 
 def list_stack_names(state: State) -> list[str]:
-    return sorted({name for lookup in _MEMBERS for name in state.list_terms(lookup)})
+    names = {name for lookup in _MEMBERS for name in state.list_terms(lookup)}
+    return sorted(
+        names.union(name for name in state.stack_states if name not in names and has_only_settings(state, name))
+    )
+
+
+def has_members(state: State, stack: str) -> bool:
+    """Return whether the stack has services, a repository or an adoption."""
+    return any(state.get_members(lookup, stack) for lookup in _MEMBERS)
+
+
+def has_only_settings(state: State, stack: str) -> bool:
+    """Return whether the stack has saved settings, and was never deployed. Those of a deleted stack do not count."""
+    return stack in state.stack_states and not has_members(state, stack) and bool(find_settings_version(state, stack))
 
 
 def apps_by_stack(state: State) -> Mapping[str, Sequence[App]]:
     """The apps of each stack, by name. A label counts only in the namespace that it names.
 
     A stack that follows a repository exists without apps, too, such as before its first deploy. So does one
-    that has only jobs, and one whose adoption of a compose project is in progress or has failed.
+    that has only jobs, one whose adoption of a compose project is in progress or has failed, or that has only settings.
     """
 
     def find(name: str) -> list[App] | None:
         apps = [state.apps[key] for key in state.find(lookups.APPS_BY_STACK, name)]
-        return apps if any(state.get_members(lookup, name) for lookup in _MEMBERS) else None
+        return apps if has_members(state, name) or has_only_settings(state, name) else None
 
     return OnDemand(find, lambda: list_stack_names(state))
 
@@ -170,9 +191,22 @@ def _decide_status(
 
 
 class StackView:
-    """Computes each field of `StackDetail` on first use, so that a list pays only for the fields that it returns."""
+    """Computes each field of `StackDetail` on first use, so that a list pays only for the fields that it returns.
 
-    def __init__(self, state: State, name: str, apps: Sequence[App], now_s: float, deploy_watch_s: float = 0.0) -> None:
+    `shows_variables`: whether the reader may see the names of the stack's variables.
+    """
+
+    def __init__(
+        self,
+        state: State,
+        name: str,
+        apps: Sequence[App],
+        now_s: float,
+        deploy_watch_s: float = 0.0,
+        *,
+        shows_variables: bool = False,
+    ) -> None:
+        self._shows_variables = shows_variables
         self._state, self._apps, self._now_s, self._watch_s = state, apps, now_s, deploy_watch_s
         self._jobs = list_stack_jobs(state, name)
         self._members: list[App | Job] = [*apps, *self._jobs]
@@ -189,6 +223,9 @@ class StackView:
             name: getattr(self, name) if only is None or name in only else None for name in StackItem.__struct_fields__
         }
         return StackItem(**values)
+
+    def make_detail(self) -> StackDetail:
+        return StackDetail(**same_fields(StackDetail, self))
 
     @property
     def depends_on_time(self) -> bool:
@@ -233,8 +270,9 @@ class StackView:
             return format_utc(max(each.updated_at_s for each in self._members))
         if self._adoption is not None:
             return format_utc(self._adoption.finished_at_s or self._adoption.step_at_s)
-        pipeline = find_stack_pipeline(self._state, self.name)
-        return format_utc(0.0 if pipeline is None else pipeline.updated_at_s)
+        state, name = self._state, self.name
+        row = find_stack_pipeline(state, name) or find_row(state, "secrets", name, SETTINGS_SECRET)
+        return format_utc(0.0 if row is None else row.updated_at_s)
 
     @cached_property
     def deployed_at(self) -> str | None:
@@ -272,6 +310,14 @@ class StackView:
         return make_durability(self._state, self.name) if self._members else None
 
     @cached_property
+    def unapplied(self) -> list[StackUnapplied]:
+        return describe_unapplied(self._state, self.name, shows_variables=self._shows_variables)
+
+    @cached_property
+    def manual_changes(self) -> list[StackManualChange]:
+        return describe_manual_changes(self._state, self.name, shows_variables=self._shows_variables)
+
+    @cached_property
     def summary(self) -> StackSummary:
         return summarise_stack(self._state, Observed(**same_fields(Observed, self)), self._now_s, self._watch_s)
 
@@ -296,7 +342,3 @@ class StackView:
     def _deployed_at_s(self) -> float:
         rows: list[Deployment | App | Job] = [*self._deployments, *self._members]
         return max(self._stored_at_s, *(each.created_at_s for each in rows))
-
-
-def stack_detail(state: State, name: str, apps: Sequence[App], now_s: float, deploy_watch_s: float) -> StackDetail:
-    return StackDetail(**same_fields(StackDetail, StackView(state, name, apps, now_s, deploy_watch_s)))

@@ -71,6 +71,7 @@ class StackRun(Struct, frozen=True, kw_only=True):
         status: pending, running, success, failed or canceled.
         commit_hash: null until the repository has been read.
         message: why the run failed, or what it waits for.
+        deployed_by: the deploy that has made its commit run after the run had failed, such as a change of settings.
     """
 
     id: str
@@ -78,6 +79,7 @@ class StackRun(Struct, frozen=True, kw_only=True):
     status: str
     commit_hash: str | None
     message: str
+    deployed_by: int | None = None
 
 
 class StackSource(Struct, frozen=True, kw_only=True):
@@ -115,7 +117,14 @@ class StackSource(Struct, frozen=True, kw_only=True):
 def _describe_run(state: State, run: PipelineRun) -> StackRun:
     commit_hash = None if run.commit is None else run.commit.hash or None
     message = message_of(state, run)
-    return StackRun(id=run.id, number=run.number, status=run.status.value, commit_hash=commit_hash, message=message)
+    return StackRun(
+        id=run.id,
+        number=run.number,
+        status=run.status.value,
+        commit_hash=commit_hash,
+        message=message,
+        deployed_by=run.deployed_by or None,
+    )
 
 
 def describe_source(state: State, stack: str) -> StackSource | None:

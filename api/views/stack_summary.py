@@ -6,13 +6,17 @@ from collections.abc import Sequence
 from typing import Literal
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from api.views.app import AppItem
 from api.views.stack_history import StackHistoryEntry, describe_entry
+from api.views.stack_intent import StackUnapplied
 from api.views.stack_source import StackSource
 from consensus.model.restore import Restore
+from consensus.model.stack_deploy import StackDeploy
 from consensus.queries.stack_history import Entry, list_entries
 from consensus.queries.stack_state import find_current_deploy
+from consensus.queries.unserved_domains import name_deploy_command
 from consensus.store.state import State
 
 Tone = Literal["good", "busy", "warning", "bad", "quiet"]
@@ -28,9 +32,10 @@ class StackSummary(Struct, frozen=True, kw_only=True):
     Attributes:
         status: the first that applies of: `restoring`, `deploying`, `rolling_back` or `building`; the stack's own
             `status` unless that is `running`; `deploy_failed` or `restore_failed`, while the previous version runs;
-            `unreadable` for its repository; `rolled_back` to an earlier commit; `drifted` from its commit; `running`.
+            `unreadable` for its repository; `rolled_back` to an earlier commit; `drifted` from its commit;
+            `unapplied` if it lacks another commit, a domain or a setting; `running`.
         tone: how to show it.
-        message: one sentence.
+        message: one sentence. It names what the stack lacks, whatever the status, unless an operation is in progress.
         entry: the ID of the history entry that the sentence is about; null if it is about none.
     """
 
@@ -49,6 +54,7 @@ class Observed(Struct, frozen=True, kw_only=True):
     services: Sequence[AppItem]
     failed_updates: Sequence[str]
     source: StackSource | None
+    unapplied: Sequence[StackUnapplied]
 
 
 def summarise_stack(state: State, stack: Observed, now_s: float, watch_s: float) -> StackSummary:
@@ -59,6 +65,37 @@ def summarise_stack(state: State, stack: Observed, now_s: float, watch_s: float)
         return _make(item.status, "busy", f"{_name(item)} {verb}{_give_reason(item)}", item)
     newest = describe_entry(state, entries[-1], now_s, watch_s) if entries else None
     failed = newest if newest is not None and newest.status in ("failed", "rolled_back") else None
+    if failed is None and (entry := _find_failed_run(stack, entries)) is not None:
+        failed = describe_entry(state, entry, now_s, watch_s)
+    return _add_unapplied(_summarise_settled(state, stack, failed), stack)
+
+
+def _find_failed_run(stack: Observed, entries: Sequence[Entry]) -> Entry | None:
+    """Return the entry of the newest run if that has failed. Later changes of settings do not make up for it."""
+    run = None if stack.source is None else stack.source.last_run
+    if run is None or run.status != "failed" or run.deployed_by:
+        return None
+    for entry in reversed(entries):
+        if entry.run is not None and entry.run.id == run.id:
+            return entry
+        if not (isinstance(entry.row, StackDeploy) and entry.row.source.settings):
+            break
+    return None
+
+
+def _add_unapplied(summary: StackSummary, stack: Observed) -> StackSummary:
+    """Return the summary with the first thing that the stack lacks. Then it is not simply running."""
+    # That status already says which commit runs, and how to deploy the newest.
+    lacking = [each for each in stack.unapplied if (each.kind, summary.status) != ("commit", "rolled_back")]
+    if not lacking:
+        return summary
+    more = f"; `hivemind stack info {stack.name}` lists {len(lacking) - 1} more" * (len(lacking) > 1)
+    if summary.status != "running":
+        return replace(summary, message=f"{summary.message}; {lacking[0].message}{more}")
+    return _make("unapplied", "warning", f"{summary.message}, but {lacking[0].message}{more}")
+
+
+def _summarise_settled(state: State, stack: Observed, failed: StackHistoryEntry | None) -> StackSummary:
     if stack.status in _STOPPED and not (failed and failed.restore):
         return _make(
             stack.status, "quiet", f"{_STOPPED[stack.status]}; `hivemind stack start {stack.name}` starts them"
@@ -71,10 +108,12 @@ def summarise_stack(state: State, stack: Observed, now_s: float, watch_s: float)
         # Unless it was rolled back, a failed deploy has changed the stack.
         is_unchanged = failed.kind == "build" or failed.status == "rolled_back"
         running = f"{version} is running" if is_unchanged else "the services are running"
-        return _make(status, "bad", f"{running}, but {_describe_failure(failed)}", failed)
+        is_named = not failed.run_id or any(each.kind == "commit" for each in stack.unapplied)
+        retry = "" if is_named else f"; {name_deploy_command(state, stack.name)} runs the pipeline again"
+        return _make(status, "bad", f"{running}, but {_describe_failure(failed)}{retry}", failed)
     if stack.failed_updates:
         return _make("deploy_failed", "bad", f"the update of {_join(stack.failed_updates)} failed")
-    return _compare_with_repository(stack, version) or _make("running", "good", f"{version} is running")
+    return _compare_with_repository(state, stack, version) or _make("running", "good", f"{version} is running")
 
 
 def _find_active(entries: Sequence[Entry]) -> Entry | None:
@@ -87,17 +126,20 @@ def _explain_trouble(stack: Observed, failed: StackHistoryEntry | None) -> Stack
     unwell = [f"{each.name} {_describe_status(each.status)}" for each in stack.services if each.status not in WELL]
     facts = [_join(unwell), stack.message, "" if failed is None else _describe_failure(failed)]
     tone: Tone = "bad" if failed or stack.status in ("failed", "degraded") else "busy" if unwell else "quiet"
-    return _make(stack.status, tone, "; ".join(filter(None, facts)) or "nothing is deployed yet", failed)
+    empty = "nothing is deployed yet"
+    if stack.source is None and stack.status == "empty":
+        empty += f"; its first deploy gets the saved settings, and `hivemind stack rm {stack.name}` deletes them"
+    return _make(stack.status, tone, "; ".join(filter(None, facts)) or empty, failed)
 
 
 def _describe_status(status: str) -> str:
     return "has failed" if status == "failed" else f"is {status.replace('_', ' ')}"
 
 
-def _compare_with_repository(stack: Observed, version: str) -> StackSummary | None:
+def _compare_with_repository(state: State, stack: Observed, version: str) -> StackSummary | None:
     if (source := stack.source) is None:
         return None
-    remedy = f"the next push or `hivemind pipeline trigger {stack.name} -n {stack.name}` deploys the newest commit"
+    remedy = f"the next push or {name_deploy_command(state, stack.name)} deploys the newest commit"
     if source.poll_error:
         reason = source.poll_error.partition("\n")[0]
         return _make("unreadable", "bad", f"{version} is running, but the repository cannot be read: {reason}")
@@ -112,6 +154,8 @@ def _compare_with_repository(stack: Observed, version: str) -> StackSummary | No
 def _name_version(state: State, stack: Observed) -> str:
     current = find_current_deploy(state, stack.name)
     commit = stack.source and stack.source.commit_hash
+    if current is not None and current.source.settings and stack.source and stack.source.commit_hash is None:
+        return f"deploy {current.number}, which has no service from the repository,"
     if current is not None and current.number:
         return f"deploy {current.number}{f' (commit {commit[:10]})' if commit else ''}"
     return f"commit {commit[:10]}" if commit else "the stack"

@@ -25,6 +25,7 @@ data_pins.py       the versions of secrets and configs that a revision uses
 deploy_point.py    the snapshots of a whole stack before a deploy
 deployment.py      deployments; rollout.py: what they do to the app; hook.py: their hooks
 domain.py          the observations of domains, and their pages
+unserved_domains.py  the alert about a stack's saved domains that nothing serves
 encryption.py      encryption of the overlay
 global_app.py      apps with a replica on each node
 http_route.py      domains and paths of apps

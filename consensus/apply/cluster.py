@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from consensus.apply.draft import Draft
+from consensus.apply.git_commit import record_repair
 from consensus.apply.stack_upgrade import derive_stack_states
 from consensus.commands import (
     FoundCluster,
@@ -14,7 +15,7 @@ from consensus.commands import (
     RotateTokenKey,
     StepCaRotation,
 )
-from consensus.log.features import GUARDED_PLACEMENT, MEASURED_STATES, SAFE_RESTARTS, STACK_STATES
+from consensus.log.features import GUARDED_PLACEMENT, MEASURED_STATES, SAFE_RESTARTS, STACK_INTENT, STACK_STATES
 from consensus.model.cluster import Cluster
 from consensus.model.secret import DataKey
 from consensus.model.upgrade import Upgrade
@@ -22,6 +23,7 @@ from consensus.outcomes import AnyOutcome, Done, conflict
 from consensus.queries import sealed
 from consensus.queries.hostnames import map_engine_hostnames
 from consensus.queries.isolation_needs import find_unguarded
+from consensus.store import lookups
 
 
 def found(draft: Draft, command: FoundCluster) -> AnyOutcome:
@@ -121,6 +123,9 @@ def raise_feature_level(draft: Draft, command: RaiseFeatureLevel) -> AnyOutcome:
         draft.put_cluster(msgspec.structs.replace(cluster, feature_level=command.level))
         if cluster.feature_level < STACK_STATES <= command.level:
             derive_stack_states(draft)
+        if cluster.feature_level < STACK_INTENT <= command.level:
+            for stack in sorted(draft.state.list_terms(lookups.GIT_STACKS)):
+                record_repair(draft, stack)
     return Done()
 
 

@@ -1,17 +1,31 @@
-"""Keeps the commit that a git stack reports in step with its current deploy."""
+"""Keeps the commit that a git stack reports, and the alert about its runs, in step with its current deploy."""
 
 from __future__ import annotations
 
+import math
+
 from msgspec.structs import replace
 
+from consensus.apply import alert
 from consensus.apply.draft import Draft
+from consensus.apply.manual_changes import map_manual_changes
+from consensus.apply.stack import forget_checkpoint
+from consensus.log.features import STACK_INTENT
+from consensus.model.alert import AlertKind
+from consensus.model.app_spec import AppSpec
+from consensus.model.job import JobSpec
+from consensus.model.namespace import short
 from consensus.model.pipeline import Pipeline
-from consensus.model.pipeline_run import Commit
-from consensus.model.pipeline_stack import DeployedCommit
-from consensus.model.stack_deploy import make_deploy_id
+from consensus.model.pipeline_run import Commit, PipelineRun
+from consensus.model.pipeline_stack import DeployedCommit, Fingerprints
+from consensus.model.stack_deploy import StackDeployStatus, make_deploy_id
+from consensus.model.stack_rendering import Rendering
 from consensus.model.stack_state import CurrentDeploy
-from consensus.queries.git_stacks import find_commit, find_stack_pipeline
-from consensus.queries.stack_drift import take_fingerprints
+from consensus.queries.git_stacks import find_commit, find_last_result, find_stack_pipeline, find_wanted_run
+from consensus.queries.stack_deploys import list_deploys
+from consensus.queries.stack_drift import take_fingerprint, take_fingerprints
+from consensus.queries.stack_rendering import find_rendering
+from consensus.queries.stack_state import find_current_deploy
 from consensus.store.state import State
 
 
@@ -25,7 +39,11 @@ def follow(draft: Draft, stack: str, current: CurrentDeploy) -> None:
     if row is not None and not current.restore and row.finished_at_s not in (None, draft.time_s):
         return  # An upgrade has only recorded an earlier deploy, whose drift stays.
     before, objects = pipeline.running_commit, take_fingerprints(state, stack)
-    if before is not None and row is not None and not (current.restore or source.run_id or source.restores):
+    is_of_settings = not (current.restore or source.run_id or source.restores)
+    rendering = find_rendering(state, stack) if state.feature_level >= STACK_INTENT else None
+    if is_of_settings and rendering is not None:
+        objects = _keep_drift(state, stack, rendering, before, objects)
+    elif is_of_settings and before is not None and row is not None:
         # A change of settings leaves the drift of the other services.
         changed = {f"{each.kind}/{each.name}" for each in row.changes}
         objects = {key: each for key, each in before.objects.items() if key not in changed} | {
@@ -36,6 +54,76 @@ def follow(draft: Draft, stack: str, current: CurrentDeploy) -> None:
         commit=commit, is_rollback=_is_rollback(state, pipeline, current), at_s=draft.time_s, objects=objects
     )
     draft.put(replace(pipeline, installed=installed))
+    record_repair(draft, stack)
+
+
+def _keep_drift(
+    state: State, stack: str, rendering: Rendering, before: DeployedCommit | None, present: Fingerprints
+) -> Fingerprints:
+    """Return the fingerprints after a change of settings: the present ones, without the manual changes."""
+    old, since_s = (present, 0.0) if before is None else (before.objects, before.at_s)
+    changed: dict[str, set[str]] = {}
+    for row in list_deploys(state, stack):
+        if (row.finished_at_s or math.inf) > since_s and row.status is not StackDeployStatus.ROLLED_BACK:
+            for each in (each for each in row.changes if each.change != "none"):
+                changed.setdefault(f"{each.kind}/{each.name}", set()).update(each.fields)
+    expected = {key: each for key, each in old.items() if key not in changed}
+    expected |= {
+        key: each
+        for key, each in present.items()
+        if key in changed or (key.startswith("config-file/") and key not in old)
+    }
+    manual = map_manual_changes(state, stack, rendering)
+    specs: list[tuple[str, AppSpec | JobSpec]] = [
+        *(("app", each) for each in rendering.apps.values()),
+        *(("job", each) for each in rendering.jobs.values()),
+    ]
+    for kind, spec in specs:
+        key, rendered = f"{kind}/{short(spec.name)}", take_fingerprint(state, spec)
+        fields = dict(present.get(key, rendered))
+        # Scaling and stopping are drift, even where they are no manual change.
+        for name in {each.partition(".")[0] for each in manual.get(short(spec.name), ())} | {"replicas"}:
+            is_open = name == "replicas" and short(spec.name) in rendering.unsized
+            is_changed = key not in old or name in changed.get(key, ()) or (before is None and not is_open)
+            origin = old[key] if not is_changed else present.get(key, rendered) if is_open else rendered
+            fields.pop(name, None)
+            fields |= {name: origin[name]} if name in origin else {}
+        expected[key] = dict(sorted(fields.items()))
+    return dict(sorted(expected.items()))
+
+
+def record_repair(draft: Draft, stack: str) -> None:
+    """Count the commit of an unsuccessful run as deployed if a later deploy runs it, and resolve the run's alert."""
+    state = draft.state
+    pipeline, current = find_stack_pipeline(state, stack), find_current_deploy(state, stack)
+    if state.feature_level < STACK_INTENT or pipeline is None or pipeline.installed is None or current is None:
+        return
+    run = find_wanted_run(state, pipeline)
+    if run is None or run.commit is None or run.ended_at_s is None or not _is_repaired(state, run, current):
+        return
+    draft.put(replace(run, deployed_by=current.number))
+    # The run's own time decides who may deploy its commit again with the owner's permissions.
+    deployed = DeployedCommit(commit=run.commit, at_s=run.ended_at_s, objects=pipeline.installed.objects)
+    draft.put(replace(pipeline, deployed=deployed, installed=replace(pipeline.installed, is_rollback=False)))
+    if (checkpoint := state.last_deploys.get(stack)) is not None and checkpoint.is_of_run:
+        forget_checkpoint(draft, stack)
+    if (last := find_last_result(draft.state, pipeline)) is None or last.has_deployed:
+        alert.resolve_kind(draft, AlertKind.PIPELINE_FAILED, pipeline.name)
+
+
+def _is_repaired(state: State, run: PipelineRun, current: CurrentDeploy) -> bool:
+    """Return whether the run's commit has become the current deploy, although the run has not succeeded."""
+    if run.has_deployed or run.commit is None or run.commit.hash != current.source.commit or not current.number:
+        return False
+    own = next((row for row in list_deploys(state, run.namespace) if row.source.run_id == run.id), None)
+    if own is None:
+        # The run has failed before its deploy, or that was pruned. Only a commit that is new to the stack proves more.
+        deployed = state.pipelines[run.pipeline].deployed
+        return current.created_at_s > run.created_at_s and (deployed is None or deployed.commit.hash != run.commit.hash)
+    if own.status is StackDeployStatus.SUCCEEDED:
+        # A chart's hook fails after the deploy, and only a new run repeats it. A run that has timed out ends before.
+        return (own.finished_at_s or 0.0) > (run.ended_at_s or 0.0)
+    return current.number > own.number
 
 
 def _is_rollback(state: State, pipeline: Pipeline, current: CurrentDeploy) -> bool:
@@ -43,4 +131,7 @@ def _is_rollback(state: State, pipeline: Pipeline, current: CurrentDeploy) -> bo
     if source.run_id and not current.restore:
         run = state.pipeline_runs.get(source.run_id)
         return run is not None and run.reason == "rollback"
+    wanted = find_wanted_run(state, pipeline) if state.feature_level >= STACK_INTENT else None
+    if wanted is not None and wanted.commit is not None and wanted.commit.hash == source.commit:
+        return False
     return deployed is not None and (deployed.is_rollback or deployed.commit.hash != source.commit)

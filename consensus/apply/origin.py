@@ -8,7 +8,17 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from consensus.apply import apply_command, apply_resolved, batch, clone, naming, ownership, restore, stack_deploy
+from consensus.apply import (
+    apply_command,
+    apply_resolved,
+    batch,
+    clone,
+    naming,
+    ownership,
+    restore,
+    stack_deploy,
+    unserved_domains,
+)
 from consensus.apply.draft import Draft
 from consensus.apply.tenant import overdraft, trespass
 from consensus.apply.wording import reworded
@@ -82,6 +92,7 @@ def _track(draft: Draft) -> None:
     restore.track(draft)
     stack_deploy.track(draft)
     clone.track(draft)
+    unserved_domains.track(draft)
 
 
 def _apply_within(draft: Draft, command: AnyCommand, reach: Sequence[Reach | None]) -> AnyOutcome:

@@ -6,7 +6,7 @@ from typing import cast
 
 from msgspec.structs import replace
 
-from consensus.apply import alert, app, deployment, naming, ownership
+from consensus.apply import alert, app, deployment, git_commit, naming, ownership
 from consensus.apply.draft import Draft
 from consensus.apply.stack import forget_checkpoint
 from consensus.commands import (
@@ -125,7 +125,7 @@ def begin(draft: Draft, pipeline: Pipeline, reason: str, commit: Commit | None =
         # Failed builds must not displace the logs and commits of the deploys that worked.
         rows = list_deploys(draft.state, pipeline.namespace)
         good = {row.source.run_id for row in rows if row.status is StackDeployStatus.SUCCEEDED}
-        ended.sort(key=lambda run: run.id in good)
+        ended.sort(key=lambda run: run.id in good or bool(run.deployed_by))
     for old in ended[: max(0, len(runs) + 1 - pipeline.spec.run_config.history)]:
         draft.delete(PipelineRun, old.id)
     run = PipelineRun(
@@ -190,6 +190,8 @@ def end_as(draft: Draft, run: PipelineRun, status: PipelineRunStatus, message: s
         resolve_alert(draft, run.pipeline)
         _record_stack(draft, ended)
         ownership.settle_power(draft, draft.state.pipelines[run.pipeline])
+    # Settings may have repaired the run's deploy before its node has reported the end.
+    git_commit.record_repair(draft, run.namespace)
     return Done()
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable
+from collections.abc import Container, Iterable, Iterator, Sequence
 from typing import Any
 
 from msgspec.structs import replace
@@ -38,6 +38,7 @@ from consensus.model.stack_deploy import (
     StackDeployStatus,
     make_deploy_id,
 )
+from consensus.model.stack_settings import SETTINGS_SECRET
 from consensus.outcomes import AnyOutcome, Done, Refusal, conflict
 from consensus.queries.adoptions import explain_adopting, is_abandoned
 from consensus.queries.deploy_points import find_point_holder, is_continuation, list_undone_deploys
@@ -212,6 +213,8 @@ def update(draft: Draft, row: StackDeploy, **changes: Any) -> None:
         wake_migrations(draft, row)
     if row.status.is_final:
         stack_state.record_result(draft, row)
+    if row.status is StackDeployStatus.SUCCEEDED and draft.state.feature_level >= STACK_INTENT:
+        _prune(draft, row.stack)
 
 
 def _follow_status(draft: Draft, before: StackDeploy, row: StackDeploy, adoption: Adoption) -> Adoption:
@@ -275,17 +278,44 @@ def _hold_new_versions(draft: Draft, apps: Iterable[App]) -> None:
 
 
 def _prune(draft: Draft, stack: str) -> None:
-    """Delete the oldest deploy, or first one that changed nothing. Clients may still be watching the last two."""
+    """Delete the oldest deploys, or first those that changed nothing. Clients may still be watching the last two.
+
+    From feature level 8 on, the newest successful deploys of code stay, too, however many others have followed.
+    """
     rows = list_deploys(draft.state, stack)
-    if len(rows) > KEPT_DEPLOYS:
-        good = [row for row in rows if row.status is StackDeployStatus.SUCCEEDED][-1:]
-        undone = list_undone_deploys(draft.state, stack)
-        good += filter(None, (*undone[:1], find_point_holder(undone)))
-        current = find_current_deploy(draft.state, stack)
-        good += (row for row in rows if current is not None and row.number == current.number)
-        good += [row for row in rows if any(each.status == "running" for each in row.migrations.values())][:1]
-        candidates = (row for row in rows[:-2] if not any(row is each for each in good))
-        draft.delete(StackDeploy, min(candidates, key=lambda row: (not row.changes_nothing, row.number)).id)
+    if len(rows) <= KEPT_DEPLOYS:
+        return
+    needed = {row.number for row in _list_needed(draft.state, stack, rows)}
+    candidates = [row for row in rows[:-2] if row.number not in needed]
+    candidates.sort(key=lambda row: (not row.changes_nothing, row.number))
+    if draft.state.feature_level < STACK_INTENT:
+        draft.delete(StackDeploy, candidates[0].id)
+        return
+    code = {row.number for row in _list_good_code(rows)[-KEPT_DEPLOYS:]}
+    for row in (each for each in candidates if each.number not in code):
+        if len(rows) > KEPT_DEPLOYS and (row.changes_nothing or row.number < rows[-KEPT_DEPLOYS].number):
+            draft.delete(StackDeploy, row.id)
+            rows = [each for each in rows if each is not row]
+
+
+def _list_needed(state: State, stack: str, rows: Sequence[StackDeploy]) -> Iterator[StackDeploy]:
+    """Yield the deploys that a rollback or a running migration depends on."""
+    yield from [row for row in rows if row.status is StackDeployStatus.SUCCEEDED][-1:]
+    undone, current = list_undone_deploys(state, stack), find_current_deploy(state, stack)
+    yield from filter(None, (*undone[:1], find_point_holder(undone)))
+    yield from (row for row in rows if current is not None and row.number == current.number)
+    yield from [row for row in rows if any(each.status == "running" for each in row.migrations.values())][:1]
+
+
+def _list_good_code(rows: Iterable[StackDeploy]) -> list[StackDeploy]:
+    """Return the successful deploys of code. A settings change is one if it has repaired the deploy of a version."""
+    found, last = [], None
+    for row in (each for each in rows if each.status is StackDeployStatus.SUCCEEDED):
+        version = row.source.commit, {spec.image for spec in row.objects.apps.values() if spec is not None}
+        if not row.changes_nothing and (not row.source.settings or version != last):
+            found.append(row)
+        last = version
+    return found
 
 
 def track(draft: Draft) -> None:
@@ -293,6 +323,8 @@ def track(draft: Draft) -> None:
 
     A batch may delete the last app of a stack before it creates the next one, so no single command can tell.
     """
+    if draft.state.secrets is not draft.before.secrets and draft.state.feature_level >= STACK_INTENT:
+        _track_first_settings(draft)
     if not (draft.state.stack_deploys or draft.state.stack_states):
         return
     written = dict(draft.written)
@@ -311,6 +343,20 @@ def track(draft: Draft) -> None:
         if open_row is not None and not _is_step(open_row, written):
             _note_manual_change(draft, open_row, table, key)
     track_migrations(draft)
+
+
+def _track_first_settings(draft: Draft) -> None:
+    """Give a stack its row when its first settings are saved, so that it is listed before its first deploy."""
+    for key in [key for table, key in draft.written if table == "secrets" and short(key) == SETTINGS_SECRET]:
+        before, after = draft.before.secrets.get(key), draft.state.secrets.get(key)
+        if (row := before or after) is None or any(
+            _exists(each, row.namespace) for each in (draft.before, draft.state)
+        ):
+            continue
+        if before is None:
+            stack_state.update(draft, row.namespace)
+        elif after is None:
+            stack_state.forget(draft, row.namespace)
 
 
 def _is_step(row: StackDeploy, written: Container[tuple[str, str]]) -> bool:

@@ -86,6 +86,7 @@ class AlertKind(enum.StrEnum):
     OUT_OF_MEMORY = "out-of-memory"
     TARGET_SHARED = "target-shared"
     OPERATION_WAITS = "operation-waits"
+    DOMAIN_UNSERVED = "domain-unserved"
 
     def id_of(self, subject: str = "") -> str:
         """The id of the alert. It has no slash, so that it fits in a URL's path."""

@@ -62,6 +62,7 @@ TITLES: Mapping[AlertKind, str] = {
     AlertKind.FUTURE_TIMESTAMPS: "Stored timestamps are in the future",
     AlertKind.OWNER_LOST: "Automation of {resource} has stopped",
     AlertKind.SITE_FAILING: "Site of {subject} is failing",
+    AlertKind.DOMAIN_UNSERVED: "A domain of stack {subject} is not served",
     AlertKind.COMMITS_UNCONFIRMED: "Database {subject} has no synchronous standby",
     AlertKind.RESPONSES_UNCONFIRMED: "Writes of {subject} are not replicated synchronously",
     AlertKind.ARCHIVE_LATE: "WAL archiving of {subject} is lagging",

@@ -84,6 +84,7 @@ class PipelineRun(Struct, frozen=True, kw_only=True, omit_defaults=True):
         commit: fixed by the first attempt.
         message: why it failed, or what it waits for.
         position: in the history of its stack, if it has ended without submitting a deploy; a `HistoryPosition`.
+        deployed_by: the deploy that has made its commit run after it had failed or was cancelled; 0 if none has.
     """
 
     id: str
@@ -102,6 +103,12 @@ class PipelineRun(Struct, frozen=True, kw_only=True, omit_defaults=True):
     message: str = ""
     ended_at_s: float | None = None
     position: tuple[int, int] | None = None
+    deployed_by: int = 0
+
+    @property
+    def has_deployed(self) -> bool:
+        """Whether its commit was deployed successfully, by the run itself or by a later repair."""
+        return self.status is PipelineRunStatus.SUCCESS or bool(self.deployed_by)
 
     @property
     def step(self) -> str:

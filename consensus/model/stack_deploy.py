@@ -13,6 +13,7 @@ from consensus.model.ownership import AuthorRights, Person
 from consensus.model.stack_checkpoint import ReplacedObjects
 
 KEPT_DEPLOYS = 10
+"""A stack keeps this many of its newest deploys, and of its newest successful deploys of code."""
 POINT_FREEZE_S = 2.0
 """How long nodes keep writers frozen for a `DeployPoint`. One that is closed within this time is of one instant."""
 DeployMode = Literal["atomic", "immediate", "staged"]

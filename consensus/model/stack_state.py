@@ -33,7 +33,7 @@ class CurrentDeploy(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class StackState(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """One row per stack, from its first deploy until it is deleted. Apps have their bare names.
+    """One row per stack, from its first settings or deploy until it is deleted. Apps have their bare names.
 
     Attributes:
         current: None until a deploy has succeeded. Only the state machine sets it, in the entry that decides a result.

@@ -5,7 +5,9 @@ from __future__ import annotations
 from itertools import chain
 
 from consensus.model.pipeline import Pipeline
-from consensus.model.pipeline_run import Commit
+from consensus.model.pipeline_run import Commit, PipelineRun, PipelineRunStatus
+from consensus.model.pipeline_stack import PipelineStack
+from consensus.model.versions import version_id
 from consensus.queries.namespaces import map_namespaces
 from consensus.store import lookups
 from consensus.store.names import find_key
@@ -25,3 +27,36 @@ def find_commit(state: State, pipeline: Pipeline, commit_hash: str) -> Commit | 
         (each.commit for each in (pipeline.installed, pipeline.deployed) if each), (run.commit for run in runs)
     )
     return next((each for each in known if each is not None and each.hash == commit_hash), None)
+
+
+def list_newest_runs(state: State, pipeline: Pipeline) -> list[PipelineRun]:
+    """Return the pipeline's runs, the newest first."""
+    runs = (state.pipeline_runs[key] for key in state.get_members(lookups.RUNS_BY_PIPELINE, pipeline.name))
+    return sorted(runs, key=lambda run: -run.number)
+
+
+def find_last_result(state: State, pipeline: Pipeline) -> PipelineRun | None:
+    """Return the newest run that has succeeded or failed. The alert `pipeline-failed` follows this run."""
+    results = (PipelineRunStatus.SUCCESS, PipelineRunStatus.FAILED)
+    return next((run for run in list_newest_runs(state, pipeline) if run.status in results), None)
+
+
+def find_wanted_run(state: State, pipeline: Pipeline) -> PipelineRun | None:
+    """Return the newest run that knows its commit, apart from rollbacks. The stack should run that commit."""
+    runs = (run for run in list_newest_runs(state, pipeline) if run.reason != "rollback")
+    return next((run for run in runs if run.commit is not None and run.commit.hash), None)
+
+
+def map_rotated_secrets(state: State, pipeline: Pipeline, since_s: float) -> dict[str, str]:
+    """Return the named secrets that got a new value after this time, by variable; "" for `variables_secret`."""
+    config, home = pipeline.spec.stack_config or PipelineStack(), map_namespaces(state, "secrets")
+    named = config.secret_variables | ({"": config.variables_secret} if config.variables_secret else {})
+
+    def is_rotated(secret: str) -> bool:
+        key = find_key(home, pipeline.secret_namespace, secret)
+        return (
+            key is not None
+            and state.secret_versions[version_id(key, state.secrets[key].version)].created_at_s > since_s
+        )
+
+    return {variable: secret for variable, secret in named.items() if is_rotated(secret)}

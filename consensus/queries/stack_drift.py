@@ -55,12 +55,16 @@ def take_fingerprints(state: State, stack: str) -> Fingerprints:
     for kind, spec in list_members(state, stack):
         if HOOK_LABEL in spec.labels:
             continue
-        fields = _list_fields(state, spec)
-        found[f"{kind}/{short(spec.name)}"] = {name: _hash(fields[name]) for name in sorted(fields)}
+        found[f"{kind}/{short(spec.name)}"] = take_fingerprint(state, spec)
         for mount in () if isinstance(spec, NetworkPolicy) else spec.configs:
             if (file := state.config_files.get(mount.name)) is not None:
                 found[f"config-file/{short(file.name)}"] = {"content": _hash(file.version)}
     return found
+
+
+def take_fingerprint(state: State, spec: AppSpec | JobSpec | NetworkPolicy) -> dict[str, str]:
+    fields = _list_fields(state, spec)
+    return {name: _hash(fields[name]) for name in sorted(fields)}
 
 
 def _list_fields(state: State, spec: AppSpec | JobSpec | NetworkPolicy) -> dict[str, Any]:

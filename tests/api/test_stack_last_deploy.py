@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from api.views.stack import apps_by_stack, stack_detail
+from api.views.stack import StackView, apps_by_stack
 from consensus.commands import AdvanceDeployment, PushImage
 from consensus.model.cluster_image import ImageVersion
 from consensus.model.deployment import Move
@@ -79,7 +79,7 @@ async def test_new_apps_are_watched_until_they_have_run_for_a_while(admin: Any, 
     await world.run([task.id for task in world.fsm.state.list_app_tasks(key)])
     state, now_s = world.fsm.state, world.clock.now_s
     apps = apps_by_stack(state)["shop"]
-    watched = [stack_detail(state, "shop", apps, now_s + later_s, 10.0).watched_apps for later_s in (1, 11)]
+    watched = [StackView(state, "shop", apps, now_s + later_s, 10.0).watched_apps for later_s in (1, 11)]
     assert watched == [["cache"], []]
 
 

@@ -56,7 +56,7 @@ from api.formats.helm.releases import SEE_VALUES
 from api.http.errors import ApiError, Conflict, InvalidRequest, translate, translate_refusal
 from api.specs.side_by_side import run_for_each
 from api.specs.stored_inputs import rely_on
-from api.views.stack import apps_by_stack, list_stack_names
+from api.views.stack import has_members, list_stack_names
 from consensus.log.features import CATALOG
 from consensus.model.expansion import TooLarge
 from consensus.model.http_route import WILDCARD, ascii_domain, valid_domain
@@ -288,7 +288,7 @@ async def _load_own_files(call: Call, stack: str, record: Record | None) -> Comp
     if find_stack_pipeline(call.state, stack) is not None:
         raise Conflict(f"name: stack {stack!r} follows a repository, so change it there, or detach it first")
     own = await load_files(call, stack)
-    if own is None and stack in apps_by_stack(call.state):
+    if own is None and has_members(call.state, stack):
         raise Conflict(f"name: the last deploy of stack {stack!r} came without its files, so its changes would be lost")
     return own
 

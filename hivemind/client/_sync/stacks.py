@@ -117,6 +117,7 @@ class SyncStackMethods(SyncOperations):
         """Delete the apps and jobs of a stack, and its stored compose file. By default, its other objects stay.
 
         A stack from git is disconnected from its repository, and its network policies and Helm release are deleted,
-        too. A clone also loses the apps and jobs that were copied with it.
+        too. A clone also loses the apps and jobs that were copied with it. A stack that has only settings loses
+        them.
         """
         return typed(self.delete(f"/stacks/{path_part(name)}", volumes=volumes, secrets=secrets), models.Done)

@@ -382,9 +382,11 @@ from hivemind.client.models.stacks import (
     Stack,
     StackDeploySummary,
     StackDetail,
+    StackManualChange,
     StackRun,
     StackSource,
     StackSummary,
+    StackUnapplied,
     WebPort,
 )
 from hivemind.client.models.survival import (
@@ -642,6 +644,7 @@ __all__ = [
     "StackDetail",
     "StackHistoryEntry",
     "StackHistoryLog",
+    "StackManualChange",
     "StackName",
     "StackRoute",
     "StackRun",
@@ -649,6 +652,7 @@ __all__ = [
     "StackSettings",
     "StackSource",
     "StackSummary",
+    "StackUnapplied",
     "StackVariable",
     "StackVariables",
     "Stats",

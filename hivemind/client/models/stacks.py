@@ -96,6 +96,7 @@ class StackRun(Struct, frozen=True, kw_only=True):
         status: pending, running, success, failed or canceled.
         commit_hash: null if the run is yet to find the newest commit.
         message: why the run failed, or what it waits for.
+        deployed_by: the deploy that has made its commit run after the run had failed, such as a change of settings.
         warnings: what a rollback does not restore.
     """
 
@@ -104,6 +105,7 @@ class StackRun(Struct, frozen=True, kw_only=True):
     status: str = ""
     commit_hash: str | None
     message: str
+    deployed_by: int | None = None
     name: str = ""
     run_id: str = ""
     warnings: list[str] = field(default_factory=list)
@@ -149,9 +151,10 @@ class StackSummary(Struct, frozen=True, kw_only=True):
     Attributes:
         status: the first that applies of: `restoring`, `deploying`, `rolling_back` or `building`; the stack's own
             `status` unless that is `running`; `deploy_failed` or `restore_failed`, while the previous version runs;
-            `unreadable` for its repository; `rolled_back` to an earlier commit; `drifted` from its commit; `running`.
+            `unreadable` for its repository; `rolled_back` to an earlier commit; `drifted` from its commit; `unapplied`
+            if it lacks another commit, a domain or a setting; `running`.
         tone: how to show it.
-        message: one sentence.
+        message: one sentence. It names what the stack lacks, whatever the status, unless an operation is in progress.
         entry: the ID of the history entry that the sentence is about; null if it is about none.
     """
 
@@ -168,8 +171,8 @@ class Stack(Struct, frozen=True, kw_only=True):
         status: ``running`` if all apps run or have ended well; otherwise the status of the first app that does not. It
             is ``scaled_down`` if all are stopped, ``partly_stopped`` if some are, and ``degraded`` while the responses
             of its domains fail or are slow. A stack from a repository without apps is ``deploying``, ``failed`` or
-            ``empty``, by its last run. One that adopts a compose project is ``deploying`` or ``failed`` until it has
-            apps.
+            ``empty``, by its last run. One that has only settings is ``empty``. One that adopts a compose project is
+            ``deploying`` or ``failed`` until it has apps.
         running_apps: the number of apps that run or have ended well.
         failed_updates: the apps whose update by the last deploy has failed. They may well run, in their old version.
         source: the git repository that it follows; null if it follows none.
@@ -213,6 +216,36 @@ class Stack(Struct, frozen=True, kw_only=True):
     adoption: AdoptionPlan | None = None
 
 
+class StackManualChange(Struct, frozen=True, kw_only=True):
+    """A service that differs from the stack's files and settings. The next deploy of the files reverts that.
+
+    Attributes:
+        fields: such as ``image`` or ``env.DEBUG``; ``deleted`` if the service is gone.
+    """
+
+    service: str
+    fields: list[str]
+
+
+class StackUnapplied(Struct, frozen=True, kw_only=True):
+    """Something that a user has asked for, and that the stack's services lack.
+
+    Attributes:
+        kind: `commit` is the newest one, which is not deployed. `domain` is a saved domain that nothing serves.
+            `variable` is a stack variable that takes effect with the next deploy of the files. `update` is a service
+            whose update has failed. `setting` is another saved setting that no deploy has applied.
+        service: empty if it concerns the whole stack.
+        name: the commit's hash, the domain, the variable, or the fields of the update; empty if it is unknown. Names of
+            variables need the permission to read them.
+        message: the cause, and the command that fixes it.
+    """
+
+    kind: str
+    service: str = ""
+    name: str = ""
+    message: str
+
+
 class StackDetail(Struct, frozen=True, kw_only=True):
     """A stack with its apps, by name.
 
@@ -222,6 +255,8 @@ class StackDetail(Struct, frozen=True, kw_only=True):
         watched_apps: the apps that the last deploy created, until they have run long enough to count as working.
         jobs: its jobs, such as the services with a schedule.
         durable_responses: whether their guarantee holds now; null if no route has the option.
+        unapplied: the commit, domains and settings that were asked for, and that its services lack.
+        manual_changes: how its services differ from its files and settings; empty until version 0.8.0 has deployed it.
     """
 
     name: str
@@ -245,6 +280,8 @@ class StackDetail(Struct, frozen=True, kw_only=True):
     watched_apps: list[str] = field(default_factory=list)
     jobs: list[Job] = field(default_factory=list)
     durable_responses: Durability | None = None
+    unapplied: list[StackUnapplied] = field(default_factory=list)
+    manual_changes: list[StackManualChange] = field(default_factory=list)
 
 
 class ComposeFiles(Struct, frozen=True, kw_only=True):

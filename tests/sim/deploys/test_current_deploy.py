@@ -184,4 +184,4 @@ async def test_the_current_deploy_is_never_pruned(clock, world):
     await restore(restores, saved)
     for version in range(3, 14):
         await world.submit({"web": service(version, "slow-100")})
-    assert (get_current(world), world.history[0].number, len(world.history)) == (1, 1, 10)
+    assert (get_current(world), [row.number for row in world.history]) == (1, list(range(1, 14)))

@@ -77,7 +77,7 @@ async def test_a_rollback_to_a_deploy_has_the_permissions_of_its_caller(clock, w
     assert (status, "--approve 1" in error["message"], world.versions()) == (403, True, {"web": "3"})
 
 
-async def test_the_history_keeps_ten_deploys_with_their_images_and_the_last_good_one(clock, world):
+async def test_the_history_keeps_ten_deploys_and_ten_good_ones_of_code_with_their_images(clock, world):
     digest = "sha256:" + "a" * 64
     await world.deploy({"api": service(1), "old": service(1, f"good:1@{digest}")})
     await world.deploy({"api": service(2)})
@@ -87,13 +87,19 @@ async def test_the_history_keeps_ten_deploys_with_their_images_and_the_last_good
     assert ("shop", digest) in used_digests(world.fsm.state, ["shop"])
     for version in range(13, 25):
         await world.deploy({"api": service(version, "broken")})
-    assert [row.number for row in world.history] == [12, *range(16, 25)]
+    assert [row.number for row in world.history] == [1, 2, 12, *range(15, 25)]
+    for number in range(25, 37):
+        change = {"services": {"api": {"variables": {"A": str(number)}}}}
+        assert (await world.admin.send("PATCH", "/stacks/shop/settings", change))[0] == 200
+        assert (await world.wait(number))["status"] == "succeeded"
+    assert [row.number for row in world.history] == [1, 2, *range(27, 37)]
+    for version in range(37, 46):
+        assert ("shop", digest) in used_digests(world.fsm.state, ["shop"])
+        await world.deploy({"api": service(version)})
+    assert [row.number for row in world.history] == [2, *range(36, 46)]
     assert ("shop", digest) not in used_digests(world.fsm.state, ["shop"])
     status, error = await roll_back(world, 1)
-    assert (status, "the retained ones are: 12, 16" in error["message"]) == (
-        404,
-        True,
-    )
+    assert (status, "the retained ones are: 2, 36" in error["message"]) == (404, True)
 
 
 async def test_the_history_outlasts_a_rename_of_the_only_service_and_ends_with_the_stack(clock, world):

@@ -233,8 +233,8 @@ def _make_readable(row: Row) -> Row:
     return {**row, **texts, "summary": _summarise_changes(row["changes"])}
 
 
-def _merge_runs(runs: Sequence[Row], deploys: Sequence[Row], *, manual: bool) -> list[Row]:
-    """Return the runs of a git stack with the numbers and changes of their deploys. `manual` adds its other deploys."""
+def _merge_runs(runs: Sequence[Row], deploys: Sequence[Row], others: Sequence[Row]) -> list[Row]:
+    """Return the runs of a git stack with the numbers and changes of their deploys, and the deploys `others`."""
     by_run = {each["source"]["run_id"]: each for each in reversed(deploys)}
     rows = [
         {
@@ -246,10 +246,11 @@ def _merge_runs(runs: Sequence[Row], deploys: Sequence[Row], *, manual: bool) ->
     ]
     blank = dict.fromkeys([*_GIT_COLUMNS.values(), *(runs[0] if runs else ())])
     del blank["summary"]
-    for deploy in (each for each in deploys if manual and each["source"]["run_id"] is None):
+    for deploy in others:
         row = blank | {key: deploy[key] for key in ("author", "message", "changes")}
         row |= {"start_time": deploy["created_at"], "end_time": deploy["finished_at"], "deploy": deploy["number"]}
         row |= {"status": _RUN_STATUSES.get(deploy["status"], "running"), "reason": _describe_source(deploy["source"])}
+        row["commit_hash"] = deploy["source"]["commit"] if deploy["source"].get("settings") else None
         rows.insert(sum(each["start_time"] >= row["start_time"] for each in rows), row)
     current = next((row for row in rows if row["status"] == "success"), None)
     good = [each for each in deploys if each["status"] == "succeeded"]
@@ -260,7 +261,8 @@ def _merge_runs(runs: Sequence[Row], deploys: Sequence[Row], *, manual: bool) ->
     if installed is not None and (current is None or current["deploy"] != installed["number"]):
         # An exact rollback or a change of settings has no run.
         commit = installed["source"]["commit"]
-        current = next((row for row in rows if (row["status"], row["commit_hash"]) == ("success", commit)), None)
+        same = [row for row in rows if row["commit_hash"] == commit]
+        current = next((row for row in same if row["status"] == "success"), same[0] if same else None)
     return [{**row, "current": row is current} for row in rows]
 
 
@@ -277,21 +279,23 @@ def history(session: Session, name: str | None, manual: bool) -> list[Row]:
     """List a stack's deploys, newest first: who, when, what changed, and the result.
 
     With --all, deploys, failed builds, rollbacks and restores are one list, and `stack logs --entry` shows the log of
-    each. Otherwise, a git stack lists its runs. NAME defaults to the current compose project.
+    each. Otherwise, a git stack lists its runs, and in a table also its settings changes. NAME defaults to the current
+    compose project.
     """
     name = resolve_stack(name or ".")
     own, stack = session.in_namespace(name), _fetch_stack(session, name)
-    if click.get_current_context().params["all"] and stack.get("summary") is not None:
+    params = click.get_current_context().params
+    if params["all"] and stack.get("summary") is not None:
         return fetch_all_rows(own, f"/stacks/{path_part(name)}/history", "entries")
     deploys = fetch_all_rows(own, make_deploys_path(name), "deploys") if stack.get("last_deploy") else []
     if stack.get("source") is not None:
-        # Scripts expect runs in this list.
-        of_runs = [each for each in deploys if each["source"]["run_id"] is not None]
-        if not manual and len(of_runs) < len(deploys) and session.output == "table":
+        # Scripts expect only runs in this list.
+        is_table = session.output == "table" and not (params["quiet"] or params["template"])
+        others = [each for each in deploys if each["source"]["run_id"] is None]
+        shown = [each for each in others if manual or (is_table and each["source"].get("settings"))]
+        if len(shown) < len(others) and session.output == "table":
             print_remark("note: the stack also has deploys that no run made; --all or --manual lists them")
-        return _merge_runs(
-            fetch_all_rows(own, f"/cicd/pipelines/{path_part(name)}/runs", "runs"), deploys, manual=manual
-        )
+        return _merge_runs(fetch_all_rows(own, f"/cicd/pipelines/{path_part(name)}/runs", "runs"), deploys, shown)
     if not deploys:
         raise _refuse_without_deploys(name)
     return deploys

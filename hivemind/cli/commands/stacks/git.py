@@ -260,7 +260,8 @@ def _name_sync(source: Mapping[str, Any]) -> str:
     status = (source["last_run"] or {}).get("status")
     if status in ("pending", "running"):
         return "deploying"
-    states = {"failed": status == "failed", "drifted": source["drifted"], "rolled back": source["rolled_back"]}
+    has_failed = status == "failed" and not source["last_run"].get("deployed_by")
+    states = {"failed": has_failed, "drifted": source["drifted"], "rolled back": source["rolled_back"]}
     states["unreadable"] = source.get("poll_error")
     usual = "not deployed" if source["commit_hash"] is None else "in sync"
     return ", ".join(name for name, holds in states.items() if holds) or usual
@@ -278,7 +279,7 @@ def print_source(source: Mapping[str, Any]) -> None:
         "sync": _name_sync(source),
     }
     facts |= {title: source[key] for title, key in (("seen_at", "seen_at"), ("poll", "poll_error")) if source.get(key)}
-    if run is not None and run["status"] != "success":
+    if run is not None and run["status"] != "success" and not run.get("deployed_by"):
         words = (run["status"], (run["commit_hash"] or "")[:_SHORT_HASH], run["message"].partition("\n")[0])
         facts["last run"] = " ".join(filter(None, words))
     show("table", facts)

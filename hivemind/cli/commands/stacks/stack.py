@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -68,6 +68,15 @@ def _summarise(row: dict[str, Any]) -> dict[str, Any]:
     failed = row.get("failed_updates") and f"deploy failed: {', '.join(row['failed_updates'])}"
     problems = (row.get("message"), failed, deploys.describe_deploy(row))
     return {**git.summarise_source(row), "problem": "; ".join(filter(None, problems)) or None}
+
+
+def _list_differences(row: dict[str, Any]) -> Iterator[str]:
+    """Yield the differences from the stack's files and settings that its summary and its drift do not show."""
+    # The summary names the first one.
+    for each in row.get("unapplied", [])[1:]:
+        yield f"unapplied: {each['message']}"
+    for each in () if row.get("source") else row.get("manual_changes", ()):
+        yield f"manual changes of {each['service']}, which the next deploy reverts: {', '.join(each['fields'])}"
 
 
 @click.group()
@@ -321,6 +330,8 @@ def info(session: Session, name: str | None) -> None:
     text = f"{summary['status']}: {summary['message']}" if summary else deploys.describe_deploy(answer)
     if session.output == "table" and text:
         print_remark(escape_controls(text))
+    for line in _list_differences(answer) if session.output == "table" else ():
+        print_remark(escape_controls(line))
     if session.output == "table" and (status := answer.get("durable_responses")):
         print_remark(describe_durability(status))
     show(session.output, answer["services"] if session.output == "table" else answer, _APP_COLUMNS)

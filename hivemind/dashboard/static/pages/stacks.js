@@ -11,7 +11,7 @@ import { Logs } from "../parts/logs.js";
 import { WaitingOperations } from "../parts/operations.js";
 import { Page, Waiting } from "../parts/page.js";
 import { READ_SETTINGS } from "../parts/stack-settings.js";
-import { Empty, Meter, Problem } from "../parts/state.js";
+import { Empty, Meter, Problem, prose } from "../parts/state.js";
 import { Table } from "../parts/table.js";
 import { Contents } from "./stacks/contents.js";
 import { Data } from "./stacks/data.js";
@@ -83,6 +83,7 @@ function Stack({ name, open, entry }) {
   return html`<${Page} title=${name} up=${up} tabs=${tabs} actions=${html`<${Actions} stack=${stack} />`} state=${html`<${StackStatus} stack=${stack} />`} about=${html`<${StackSentence} stack=${stack} />`}
     command=${tab.command && [...tab.command, name]}>
     <${Problem} error=${error} />
+    ${stack.unapplied?.slice(1).map((/** @type {any} */ one) => html`<p class="caution" role="note" key=${one.message}>${prose(one.message)}</p>`)}
     <${WaitingOperations} namespace=${name} />
     <${tab.show} stack=${stack} entry=${entry} />
   <//>`;

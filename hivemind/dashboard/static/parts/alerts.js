@@ -70,6 +70,7 @@ export const REMEDIES = {
   "machine-failed": ["Check the cloud provider's error message.", "machines"],
   "address-stuck": ["Check the cloud provider's error message, or assign the address to a node in its console.", "machines"],
   "node-pool": ["Raise the pool's limits, or check the cloud provider's error message.", "machines/pools"],
+  "domain-unserved": ["Save the domain for another service, or remove it.", "stacks"],
   "operation-waits": ["Let the other operation finish, or end it with the command in the message.", "stacks"],
   "stack-backup-failed": ["Correct the cause, then run the backup again. Earlier recovery points are kept.", "backups"],
   "backup-damaged": ["Put the missing objects back from a copy, or delete the damaged recovery points.", "backups"],

@@ -85,7 +85,8 @@ type VariableChange struct {
 type ServiceChange struct {
 	// Variables: environment variables of its containers.
 	Variables map[string]any `json:"variables,omitempty"`
-	// Routes: each replaces the route with the same domain and path, but keeps the guards in the files.
+	// Routes: each replaces the route with the same domain and path, but keeps the guards in the files, and those that
+	// were saved with it for another service.
 	Routes []HttpRoute `json:"routes,omitempty"`
 	// RemoveRoutes: as DOMAIN/PATH, or as DOMAIN for all its paths.
 	RemoveRoutes []string `json:"remove_routes,omitempty"`

@@ -12,8 +12,8 @@ type Stack struct {
 	RunningApps *int `json:"running_apps,omitempty"`
 	// Status: running if all apps run or have ended well; otherwise the status of the first app that does not. It is
 	// scaled_down if all are stopped, partly_stopped if some are, and degraded while the responses of its domains fail
-	// or are slow. A stack from a repository without apps is deploying, failed or empty, by its last run. One that
-	// adopts a compose project is deploying or failed until it has apps.
+	// or are slow. A stack from a repository without apps is deploying, failed or empty, by its last run. One that has
+	// only settings is empty. One that adopts a compose project is deploying or failed until it has apps.
 	Status    string     `json:"status,omitempty"`
 	UpdatedAt *time.Time `json:"updated_at,omitempty"`
 	// FailedUpdates: the apps whose update by the last deploy has failed. They may well run, in their old version.
@@ -152,8 +152,10 @@ type StackRun struct {
 	CommitHash string `json:"commit_hash"`
 	// Message: why the run failed, or what it waits for.
 	Message string `json:"message"`
-	Name    string `json:"name"`
-	RunID   string `json:"run_id"`
+	// DeployedBy: the deploy that has made its commit run after the run had failed, such as a change of settings.
+	DeployedBy *int   `json:"deployed_by"`
+	Name       string `json:"name"`
+	RunID      string `json:"run_id"`
 	// Warnings: what a rollback does not restore.
 	Warnings *[]string `json:"warnings"`
 }
@@ -171,11 +173,12 @@ type StackDeploySummary struct {
 type StackSummary struct {
 	// Status: the first that applies of: restoring, deploying, rolling_back or building; the stack's own Status unless
 	// that is running; deploy_failed or restore_failed, while the previous version runs; unreadable for its repository;
-	// rolled_back to an earlier commit; drifted from its commit; running.
+	// rolled_back to an earlier commit; drifted from its commit; unapplied if it lacks another commit, a domain or a
+	// setting; running.
 	Status string `json:"status"`
 	// Tone: how to show it.
 	Tone string `json:"tone"`
-	// Message: one sentence.
+	// Message: one sentence. It names what the stack lacks, whatever the status, unless an operation is in progress.
 	Message string `json:"message"`
 	// Entry: the ID of the history entry that the sentence is about; null if it is about none.
 	Entry string `json:"entry"`
@@ -209,6 +212,34 @@ type StackDetail struct {
 	Jobs []Job `json:"jobs"`
 	// DurableResponses: whether their guarantee holds now; null if no route has the option.
 	DurableResponses *Durability `json:"durable_responses"`
+	// Unapplied: the commit, domains and settings that were asked for, and that its services lack.
+	Unapplied []StackUnapplied `json:"unapplied"`
+	// ManualChanges: how its services differ from its files and settings; empty until version 0.8.0 has deployed it.
+	ManualChanges []StackManualChange `json:"manual_changes"`
+}
+
+// StackUnapplied is part of what GET /stacks/{stack_name} returns. Something that a user has asked for, and that the
+// stack's services lack.
+type StackUnapplied struct {
+	// Kind: commit is the newest one, which is not deployed. domain is a saved domain that nothing serves. variable is
+	// a stack variable that takes effect with the next deploy of the files. update is a service whose update has
+	// failed. setting is another saved setting that no deploy has applied.
+	Kind string `json:"kind"`
+	// Service: empty if it concerns the whole stack.
+	Service string `json:"service"`
+	// Name: the commit's hash, the domain, the variable, or the fields of the update; empty if it is unknown. Names of
+	// variables need the permission to read them.
+	Name string `json:"name"`
+	// Message: the cause, and the command that fixes it.
+	Message string `json:"message"`
+}
+
+// StackManualChange is a service that differs from the stack's files and settings. The next deploy of the files reverts
+// that.
+type StackManualChange struct {
+	Service string `json:"service"`
+	// Fields: such as image or env.DEBUG; deleted if the service is gone.
+	Fields []string `json:"fields"`
 }
 
 // ComposeFiles is a compose file as it is written.

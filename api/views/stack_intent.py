@@ -1,0 +1,130 @@
+"""How a stack differs from what its users have asked for, and the commands that fix that."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Literal
+
+from msgspec import Struct
+
+from consensus.apply.manual_changes import map_manual_changes
+from consensus.model.pipeline import Pipeline
+from consensus.model.pipeline_run import PipelineRunStatus
+from consensus.model.stack_rendering import Unapplied
+from consensus.queries.git_stacks import find_stack_pipeline, find_wanted_run, list_newest_runs, map_rotated_secrets
+from consensus.queries.restores import list_restores
+from consensus.queries.stack_rendering import find_rendering
+from consensus.queries.stack_state import find_current_deploy
+from consensus.queries.unserved_domains import explain_unserved_domain, list_unserved_domains, name_deploy_command
+from consensus.store.state import State
+
+
+class StackUnapplied(Struct, frozen=True, kw_only=True):
+    """Something that a user has asked for, and that the stack's services lack.
+
+    Attributes:
+        kind: `commit` is the newest one, which is not deployed. `domain` is a saved domain that nothing serves.
+            `variable` is a stack variable that takes effect with the next deploy of the files. `update` is a service
+            whose update has failed. `setting` is another saved setting that no deploy has applied.
+        service: empty if it concerns the whole stack.
+        name: the commit's hash, the domain, the variable, or the fields of the update; empty if it is unknown. Names of
+            variables need the permission to read them.
+        message: the cause, and the command that fixes it.
+    """
+
+    kind: Literal["commit", "domain", "variable", "update", "setting"]
+    service: str = ""
+    name: str = ""
+    message: str
+
+
+class StackManualChange(Struct, frozen=True, kw_only=True):
+    """A service that differs from the stack's files and settings. The next deploy of the files reverts that.
+
+    Attributes:
+        fields: such as ``image`` or ``env.DEBUG``; ``deleted`` if the service is gone.
+    """
+
+    service: str
+    fields: list[str]
+
+
+def describe_unapplied(state: State, stack: str, *, shows_variables: bool) -> list[StackUnapplied]:
+    """Return what the stack lacks, the most important first. Without `shows_variables`, their names are left out."""
+    pipeline, rendering = find_stack_pipeline(state, stack), find_rendering(state, stack)
+    found = [] if pipeline is None else list(_describe_commit(state, pipeline))
+    found += (
+        _convert(each, each.name, explain_unserved_domain(state, stack, each))
+        for each in list_unserved_domains(state, stack)
+    )
+    others = [] if rendering is None else [each for each in rendering.unapplied if each.kind != "domain"]
+    rotated = {} if pipeline is None else map_rotated_secrets(state, pipeline, _find_rendered_at_s(state, stack))
+    remedy = f"{name_deploy_command(state, stack)} deploys it" if others or rotated else ""
+    for each in others:
+        name = each.name if shows_variables else _hide_variables(each)
+        found.append(_convert(each, name, f"{_describe_setting(each, name)}; {remedy}"))
+    for variable, secret in rotated.items():
+        name = variable if shows_variables else ""
+        subject = f"secret {secret}" + f" of the variable {name}" * bool(name) if shows_variables else "a secret"
+        message = f"{subject} was changed after the last deploy; {remedy}"
+        found.append(StackUnapplied(kind="variable", name=name, message=message))
+    return list(dict.fromkeys(found))
+
+
+def describe_manual_changes(state: State, stack: str, *, shows_variables: bool) -> list[StackManualChange]:
+    """Return the manual changes by service. Without `shows_variables`, all variables are the one field ``env``."""
+    return [
+        StackManualChange(service=service, fields=fields if shows_variables else _merge_variables(fields))
+        for service, fields in map_manual_changes(state, stack).items()
+    ]
+
+
+def _describe_commit(state: State, pipeline: Pipeline) -> Iterator[StackUnapplied]:
+    """Yield the newest commit if it does not run, and no run is about to deploy it."""
+    runs, run, running = list_newest_runs(state, pipeline), find_wanted_run(state, pipeline), pipeline.running_commit
+    if not runs or not all(each.status.ended for each in runs):
+        return
+    trigger, wanted = (
+        name_deploy_command(state, pipeline.namespace),
+        "" if run is None or run.commit is None else run.commit.hash,
+    )
+    if running is not None and wanted in ("", running.commit.hash):
+        return
+    run = run or runs[0]
+    if run.has_deployed:
+        cause = f"a rollback or restore has replaced it; {trigger} deploys it again"
+    elif run.status is PipelineRunStatus.CANCELED:
+        cause = f"its run was cancelled; {trigger} deploys it"
+    else:
+        cause = f"its run has failed; fix the cause, then push or run {trigger}"
+    subject = f"commit {wanted[:10]}" if wanted else "the newest commit"
+    yield StackUnapplied(kind="commit", name=wanted, message=f"{subject} is not deployed, because {cause}")
+
+
+def _find_rendered_at_s(state: State, stack: str) -> float:
+    """Return when the running services got the values of their secret variables; infinity if none runs."""
+    if (current := find_current_deploy(state, stack)) is None:
+        return float("inf")
+    swaps = (row.swapped_at_s or 0.0 for row in list_restores(state, stack) if row.number == current.restore)
+    return max(current.created_at_s, *swaps, 0.0)
+
+
+def _describe_setting(setting: Unapplied, name: str) -> str:
+    if setting.kind == "update":
+        return f"the update of {setting.service}{f' ({name})' * bool(name)} has failed, so it runs its earlier spec"
+    if setting.kind == "variable":
+        return f"{f'the variable {name}' if name else 'a variable'} takes effect only with the next deploy of the files"
+    subject = f"the setting {name}" if name else "a saved setting"
+    return f"{subject}{f' of {setting.service}' * bool(setting.service)} is not deployed"
+
+
+def _hide_variables(setting: Unapplied) -> str:
+    return ", ".join(_merge_variables(setting.name.split(", "))) if setting.kind == "update" else ""
+
+
+def _merge_variables(fields: list[str]) -> list[str]:
+    return list(dict.fromkeys(name.partition(".")[0] for name in fields))
+
+
+def _convert(setting: Unapplied, name: str, message: str) -> StackUnapplied:
+    return StackUnapplied(kind=setting.kind, service=setting.service, name=name, message=message)

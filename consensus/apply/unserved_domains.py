@@ -1,0 +1,41 @@
+"""Raises and resolves the alert about the saved domains of a stack that nothing serves."""
+
+from __future__ import annotations
+
+from consensus.apply import alert
+from consensus.apply.draft import Draft
+from consensus.log.features import STACK_INTENT
+from consensus.model.alert import AlertKind, Severity
+from consensus.model.stack_settings import SETTINGS_SECRET
+from consensus.queries.stack_deploys import find_open_deploy, find_row
+from consensus.queries.unserved_domains import explain_unserved_domain, list_unserved_domains
+from consensus.store.tables import find_namespace
+
+
+def track(draft: Draft) -> None:
+    """At the end of an entry, update the alert of each stack whose apps, deploys or rendering it has written."""
+    before, state = draft.before, draft.state
+    if state.feature_level < STACK_INTENT or not (before.stack_states or state.stack_states):
+        return
+    stacks = set()
+    for table, key in draft.written:
+        if table == "stack_states":
+            stacks.add(key)
+        elif table in ("apps", "stack_deploys", "secrets"):
+            stacks.add(find_namespace(state, table, key) or find_namespace(before, table, key) or "")
+    for stack in sorted(stacks):
+        # The result of an open deploy decides, because it may be rolled back.
+        if (stack in state.stack_states or stack in before.stack_states) and find_open_deploy(state, stack) is None:
+            _update(draft, stack)
+
+
+def _update(draft: Draft, stack: str) -> None:
+    state = draft.state
+    domains, settings = list_unserved_domains(state, stack), find_row(state, "secrets", stack, SETTINGS_SECRET)
+    if not domains or settings is None or state.is_restore_test(stack):
+        alert.resolve_kind(draft, AlertKind.DOMAIN_UNSERVED, stack)
+        return
+    more = f"; `hivemind stack info {stack}` lists {len(domains) - 1} more" * (len(domains) > 1)
+    message = explain_unserved_domain(state, stack, domains[0]) + more
+    # Stacks are no resources. The settings put the alert into the stack's namespace, whichever service is deleted.
+    alert.raise_kind(draft, AlertKind.DOMAIN_UNSERVED, stack, Severity.WARNING, f"secret/{settings.name}", message)
