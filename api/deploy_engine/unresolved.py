@@ -19,6 +19,9 @@ from consensus.store.state import State
 def refuse_unresolved(state: State, namespace: str, wanted: Wanted) -> None:
     """Raise UnresolvedReference if `wanted`, which has got the namespace's secret variables, still needs one."""
     if found := list(find_unresolved(wanted)):
+        if wanted.project is not None:
+            # Every field of a compose file takes the value of a variable.
+            found = [replace(each, is_expandable=True) for each in found]
         raise UnresolvedReference(f"{describe(found)}. {advise_for_files(state, namespace, found)}")
 
 

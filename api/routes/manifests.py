@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any
 
 import msgspec
@@ -13,12 +14,14 @@ from api.deploy_engine.deploying import delete, deploy
 from api.deploy_engine.execution import DeployedObject
 from api.deploy_engine.stages import Stage
 from api.deploy_engine.submission import Submission, Timeout, find_own_deploy, replanning
+from api.deploy_engine.variable_access import select_secret_values
 from api.deploy_engine.wanted import Owner, Wanted
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.formats.compose.stored_variables import list_secret_variables
 from api.formats.kubernetes.earlier import drop_contributions, list_earlier_apps
 from api.formats.kubernetes.manifests import flatten_lists, is_named, read_metadata, translate_manifests
+from api.formats.kubernetes.secret_fields import translate_filled
 from api.formats.kubernetes.stored_contents import translate_with_stored
 from api.http.errors import InvalidRequest
 from api.http.responses import Response
@@ -84,14 +87,15 @@ async def _apply_once(call: Call, namespace: str, body: ManifestsBody, submissio
     # was applied by hand, before the move to git or as a quick repair.
     owner = None if call.identity.run is None else Owner(LABEL, namespace, adopts=True)
 
-    def translate() -> Wanted:
-        earlier = list_earlier_apps(state, namespace, flatten_lists(body.objects)) if owner is None else {}
+    def translate(objects: Sequence[Any]) -> Wanted:
+        earlier = list_earlier_apps(state, namespace, flatten_lists(objects)) if owner is None else {}
         return translate_with_stored(
-            call, namespace, lambda stored: translate_manifests(body.objects, namespace, stored, earlier)
+            call, namespace, lambda stored: translate_manifests(objects, namespace, stored, earlier)
         )
 
+    values = select_secret_values(call, namespace, body.objects, list_secret_variables(call, namespace))
     # In a thread, because large manifests take longer than the event loop may be held.
-    wanted = await trio.to_thread.run_sync(translate)
+    wanted = await trio.to_thread.run_sync(translate_filled, body.objects, values, translate)
     if not (wanted.refusals or wanted.apps or wanted.jobs or wanted.volumes or wanted.secrets or wanted.configs):
         expected = "objects: expected at least one Deployment, Job or other object with a counterpart"
         raise InvalidRequest("; ".join([expected, *map(str, wanted.notes)]))

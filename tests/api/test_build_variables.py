@@ -14,7 +14,9 @@ from api.app import create_app
 from runtime.builds.credentials import LogMask
 from tests.api.conftest import Client, World
 from tests.api.test_owners import must
+from tests.api.test_previews import Shop, github
 from tests.api.test_registry import FakeBuilder, _send
+from tests.api.test_scopes import scoped
 
 VALUE, REFERENCE = "MARKED-token", "$(HIVEMIND_SECRET_TOKEN)"
 
@@ -62,8 +64,13 @@ async def test_a_refusal_does_not_quote_the_value(admin: Client) -> None:
     assert (status, "extra_hosts[0]" in answer, VALUE in answer) == (400, True, False)
 
 
-async def test_another_namespace_has_no_value(world: Any, admin: Client) -> None:
-    status, answer = await build(admin, namespace="other", secret=REFERENCE.encode())
+@pytest.mark.parametrize("namespace", ["other", "shop-pr-7"])
+async def test_a_preview_or_another_namespace_has_no_value(world: Any, admin: Client, namespace: str) -> None:
+    await (await Shop(world, admin).open()).send(github(7))
+    assert world.fsm.state.previews["shop-pr-7"].has_namespace
+    assert (await build(admin, secret=REFERENCE.encode()))[0] == 200
+    world.builder.request = None
+    status, answer = await build(admin, namespace=namespace, secret=REFERENCE.encode())
     assert (status, world.builder.request) == (400, None)
     assert f"{REFERENCE} in build secret npm" in answer
 
@@ -75,3 +82,12 @@ async def test_options_may_precede_the_credentials_in_the_body(world: Any, admin
     assert (status, b"digest" in answer) == (200, True)
     assert world.builder.request.options.args == options["args"]
     assert world.builder.request.credentials.secrets == {"a": b"a"}
+
+
+async def test_a_user_who_may_not_change_apps_gets_no_value(world: Any) -> None:
+    client = await scoped(world, ("create", "apps", "namespace/shop"))
+    assert (await build(client, secret=b"own value"))[0] == 200
+    status, answer = await build(client, secret=REFERENCE.encode())
+    assert (status, "apps:update" in answer) == (403, True)
+    deployer = await scoped(world, ("*", "apps", "namespace/shop"), name="deployer")
+    assert (await build(deployer, secret=REFERENCE.encode()))[0] == 200

@@ -145,3 +145,18 @@ def test_a_container_gets_the_text_of_the_files(values: list[str], word: str) ->
     spec = concealed.apps["web"]
     variables = {mount.env: concealed.secrets[mount.name].content for mount in spec.secrets}
     assert expand(spec.command[1], variables) == word
+
+
+@pytest.mark.parametrize("way", ["compose", "manifests"])
+async def test_a_reference_is_filled_into_a_field_that_cannot_hide_it(admin: Client, way: str) -> None:
+    reference = "$(HIVEMIND_SECRET_ONE)"
+    service = {"image": "x", "working_dir": f"/{reference}", "command": [reference]}
+    container = {"name": "main", "image": "x", "workingDir": f"/{reference}", "args": [reference]}
+    deployment = OBJECTS[1] | {"spec": {"template": {"spec": {"containers": [container]}}}}
+    body = {"compose": {"services": {"it": service}}} if way == "compose" else {"objects": [deployment]}
+    answer = await must(admin, *WAYS[way][:2], body | ({} if way == "compose" else {"namespace": "stack"}))
+    app = await admin.get("/apps/it?namespace=stack")
+    assert (app["working_dir"], app["args"]) == (f"/{SINGLE}", [reference])
+    field = "services.it.working_dir" if way == "compose" else "containers[0].workingDir"
+    assert f"{field}: shows the secret variable ONE" in str(answer["warnings"])
+    assert SINGLE not in str(answer)

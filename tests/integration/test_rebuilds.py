@@ -113,6 +113,31 @@ def test_a_secret_reaches_only_its_step(site: Site, docker_host: str, tmp_path: 
         assert read_file(site, "fork", "/length") == "0", "the cache gave away a layer that was made with the secret"
 
 
+@pytest.mark.soak
+def test_the_node_fills_secret_variables_and_takes_a_large_argument(site: Site, tmp_path: Path) -> None:
+    token, word, stack = secrets.token_hex(10), secrets.token_hex(10), "filled"
+    build = {"secrets": ["token"], "args": ["WORD", "LARGE"]}
+    services = {"web": {"image": "filled:${VERSION}", "build": build, "mem_limit": "${MEMORY}", **_RUNS}}
+    steps = "cat /run/secrets/token | tee /token; echo $WORD ${#LARGE} | tee /arguments"
+    files = {
+        "compose.yaml": json.dumps({"services": services, "secrets": {"token": {"environment": "TOKEN"}}}),
+        "Dockerfile": f"FROM {BUSYBOX_IMAGE}\nARG WORD\nARG LARGE\nRUN --mount=type=secret,id=token {steps}\n",
+    }
+    run(site, "env", "set", "-n", stack, "--secret", f"TOKEN={token}", f"WORD={word}", "VERSION=v1.0", "MEMORY=128m")
+    run(site, "env", "set", "-n", stack, f"LARGE={'x' * 100_000}")
+    log = " ".join(deploy(site, stack, tmp_path, files).split())
+    assert (read_file(site, stack, "/token"), read_file(site, stack, "/arguments")) == (token, f"{word} 100000")
+    assert (token in log, word in log) == (False, False)
+    assert "WORD stays in the image's history" in log
+
+    run(site, "env", "set", "-n", stack, "WORD=changed")
+    deploy(site, stack, tmp_path, {})
+    assert read_file(site, stack, "/arguments") == "changed 100000"
+    before = [each["id"] for each in site.get_app(stack, "web")["containers"]]
+    deploy(site, stack, tmp_path, {})
+    assert [each["id"] for each in site.get_app(stack, "web")["containers"]] == before
+
+
 def test_builds_leave_no_copies_of_their_context(site: Site, docker_host: str, tmp_path: Path) -> None:
     def list_large_records() -> set[str]:
         records = EngineApi(docker_host).call("GET", "/system/df?type=build-cache")["BuildCache"] or ()

@@ -10,6 +10,7 @@ earlier.py       apps of earlier manifests, which keep what Services and others 
 contents.py      the keys of ConfigMaps and Secrets
 objects.py       the supported fields of Kubernetes objects
 other_fields.py  notes on unsupported fields
+secret_fields.py fills secret variables into the fields that cannot hide them
 storage.py       PersistentVolumes, their claims, and NFS shares
 storage_classes.py  storage classes, which replicate claims to other nodes
 quantities.py    ``100m`` and ``128Mi``

@@ -186,7 +186,9 @@ def _convert_ports(value: Any, place: str, folder: Path) -> list[dict[str, Any]]
     for i, item in enumerate(parse_items(value, place)):
         where = f"{place}[{i}]"
         if has_reference(item):
-            ports.append({_SHORT: item})
+            # With its target, the port can be suggested for a domain.
+            target = re.search(r":([0-9]{1,5})(/tcp)?\Z", item)
+            ports.append({_SHORT: item, **({"target": int(target[1])} if target else {})})
         elif isinstance(item, str):
             ports += expand_ports(item, where)
         else:

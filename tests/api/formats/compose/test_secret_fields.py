@@ -22,6 +22,7 @@ from api.formats.compose.loader.references import FieldPath, format_path
 from api.formats.compose.model import ComposeService
 from api.http.errors import UnresolvedReference
 from consensus.store.state import State
+from tests.consensus.making import CLUSTER
 
 FOLDER = Path("/nonexistent/shop")
 REFERENCE = "$(HIVEMIND_SECRET_V)"
@@ -98,7 +99,7 @@ def read(text: str, variables: Mapping[str, str], secret_values: Mapping[str, st
 def translate(text: str, value: str, *, is_secret: bool) -> Wanted:
     project = embed_local_files(read(text, {"V": REFERENCE if is_secret else value}), FOLDER)
     document = json.loads(json.dumps(project.deployed_document))
-    return translate_stack(State(), document, "shop", secret_values={"V": value} if is_secret else {})
+    return translate_stack(State(cluster=CLUSTER), document, "shop", secret_values={"V": value} if is_secret else {})
 
 
 def describe(wanted: Wanted, value: str) -> Any:
@@ -218,7 +219,7 @@ def test_a_refusal_does_not_quote_the_value(fields: dict[str, Any]) -> None:
 def test_a_reference_without_a_value_is_named() -> None:
     document = read(compose(ports=["${V}:80"]), {"V": REFERENCE}).document
     with pytest.raises(UnresolvedReference, match=r"\$\(HIVEMIND_SECRET_V\) in services.web.ports\[0\]"):
-        translate_stack(State(), document, "shop")
+        translate_stack(State(cluster=CLUSTER), document, "shop")
 
 
 @pytest.mark.parametrize(

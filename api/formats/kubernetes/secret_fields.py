@@ -1,0 +1,58 @@
+"""Fills secret variables into the fields of manifests in which nodes expand no references. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from typing import Any
+
+from msgspec.structs import replace
+
+from api.deploy_engine.notes import Note
+from api.deploy_engine.wanted import Wanted
+from api.formats.compose.loader.references import FieldPath, format_path, map_references
+from api.formats.kubernetes.manifests import flatten_lists, read_metadata
+from consensus.model.expansion import limit_document
+from consensus.model.secret_references import GROWTH, describe_shown, fill, list_variables, mask
+
+
+def translate_filled(
+    objects: Sequence[Any], secret_values: Mapping[str, str], translate: Callable[[Sequence[Any]], Wanted]
+) -> Wanted:
+    """Translate `objects` with `secret_values`, by variable name, in the fields that cannot hide them.
+
+    The notes name these fields, and quote no value. Raises TooLarge.
+    """
+    if not secret_values:
+        return translate(objects)
+    notes: list[Note] = []
+    used: dict[str, str] = {}
+
+    def change(document: Mapping[str, Any], path: FieldPath, text: str) -> str:
+        kind, metadata = document.get("kind"), read_metadata(document)
+        if _can_keep_reference(kind, path):
+            return text
+        for name in filter(secret_values.__contains__, list_variables(text)):
+            used[name] = secret_values[name]
+            place = f"{kind} {metadata.name if metadata else ''}.{format_path(path)}"
+            notes.append(Note(place, describe_shown(name)))
+        return fill(text, secret_values)
+
+    with limit_document(GROWTH):
+        filled = [map_references(each, partial(change, each)) for each in flatten_lists(objects)]
+    wanted = translate(filled)
+    return replace(wanted, notes=(*notes, *(replace(note, message=mask(note.message, used)) for note in wanted.notes)))
+
+
+def _can_keep_reference(kind: object, path: FieldPath) -> bool:
+    """Return whether the field becomes one in which references are expanded, selects by one, or has no effect."""
+    match path:
+        case ("data" | "stringData", _):
+            return kind in ("ConfigMap", "Secret")
+        case (*_, "command" | "args", int()) | (*_, "env" | "httpHeaders", int(), "value") | (*_, "httpGet", "path"):
+            return True
+        case (*_, "metadata", "labels", _) | (*_, "matchLabels", _) | ("spec", "selector", _):
+            return True
+        case (*_, "metadata", "annotations", str(name)):
+            return kind not in ("Ingress", "Service") and "hivemind" not in name
+    return False
