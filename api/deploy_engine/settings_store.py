@@ -22,7 +22,7 @@ from api.dispatch.batch import Operation, RecordWrite
 from api.dispatch.call import Call
 from api.http.errors import Conflict, InvalidRequest, Unavailable
 from api.specs.stored_inputs import rely_on
-from consensus.log.features import ONE_VARIABLE_STORE, STACK_SETTINGS
+from consensus.log.features import ONE_VARIABLE_STORE, SECRET_REFERENCES, STACK_SETTINGS
 from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.ownership import AuthorRights
 from consensus.model.pipeline_stack import PipelineStack
@@ -175,12 +175,15 @@ def load_first(call: Call, stack: str) -> StackSettings:
 
 def load_settings(call: Call, stack: str) -> StackSettings:
     """Return the settings that the next deploy gets. Raises ApiError."""
+    if call.state.feature_level < SECRET_REFERENCES:
+        # Only runs have variables, and they fill in the values.
+        return StackSettings()
     with translate_unavailable():
         return read_settings(call.state, call.deps.secret_values.open, stack)
 
 
 def read_settings(state: State, open_secret: OpenSecret, stack: str) -> StackSettings:
-    """Return what `load_settings` does, outside of a request. Raises SecretUnavailable and Conflict."""
+    """Return the settings of a stack or preview, with the values of secrets. Raises SecretUnavailable and Conflict."""
     home, config = find_settings_home(state, stack), find_git_config(state, stack)
     has_store = state.feature_level >= STACK_SETTINGS
     settings = SettingsStore(state, open_secret, home).read_newest() if has_store else StackSettings()
