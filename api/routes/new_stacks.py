@@ -18,6 +18,7 @@ from api.deploy_engine.secret_rows import find_secret
 from api.deploy_engine.settings_store import load_settings
 from api.dispatch.call import Call, refuse_problems
 from api.formats.detection.inspection import ProjectDescription, describe_checkout
+from api.formats.detection.stored_method import StoredMethods
 from api.http.errors import InvalidRequest, NotFound, Unavailable
 from api.http.responses import Response
 from api.resources.names import get_read_need
@@ -28,6 +29,7 @@ from api.views.stack_source import RepositoryInspectionBody
 from consensus.log.features import STACK_SETTINGS
 from consensus.model.build_settings import BuildSettings
 from consensus.model.domain_settings import DomainSettings
+from consensus.model.pipeline_stack import StackFormat
 from consensus.model.preview import make_label
 from consensus.model.secret import SecretUnavailable
 from consensus.model.setting import section_of
@@ -94,6 +96,7 @@ async def inspect_repository(call: Call) -> Response:
         call.identity.authorise_in(need, name)
     refuse_problems(body.problems())
     images, variables = section_of(call.state.settings, BuildSettings), load_settings(call, name).file_variables
+    kind = await _find_method(call, name) if body.format == "auto" else body.format
     login = "" if body.repository_secret is None else _read_login(call, name, body.repository_secret)
     host_keys = parse_host_keys(body.host_key) if body.host_key else []
     # Each checkout takes disk space.
@@ -108,7 +111,7 @@ async def inspect_repository(call: Call) -> Response:
                 default, branches = await repository.list_branches(folder)
                 branch = body.branch or default
                 commit_hash, message = await _check_out(repository, branch, folder)
-                describe = partial(describe_checkout, folder, body.path, body.format, images, variables)
+                describe = partial(describe_checkout, folder, body.path, kind, images, variables)
                 found = asdict(await trio.to_thread.run_sync(describe))
             except CheckoutFailed as error:
                 reason = str(error)
@@ -120,6 +123,15 @@ async def inspect_repository(call: Call) -> Response:
         found |= {"branch": branch, "commit_hash": commit_hash, "commit_message": message}
         return Response(RepositoryInspection(**found, branches=branches[:_MAX_BRANCHES]))
     raise InvalidRequest(f"repository_url: reading it took longer than {_TIMEOUT_S:g} s; {_TOO_LARGE}")
+
+
+async def _find_method(call: Call, stack: str) -> StackFormat:
+    """Return the build method that the stack's runs keep; `auto` if they detect it. Raises Unavailable."""
+    stored = StoredMethods(call.state, stack, load_settings(call, stack), call.deps.secret_values.open)
+    try:
+        return await trio.to_thread.run_sync(stored.find_current) or "auto"
+    except SecretUnavailable as error:
+        raise Unavailable(str(error)) from None
 
 
 def _read_login(call: Call, stack: str, secret: str) -> str:

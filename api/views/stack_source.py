@@ -14,7 +14,7 @@ from consensus.encoding.timestamp import format_utc
 from consensus.model.namespace import Name
 from consensus.model.pipeline import FIRST_POLL_INTERVAL, PipelineBuild, PipelineSpec
 from consensus.model.pipeline_run import PipelineRun, PipelineRunStatus
-from consensus.model.pipeline_stack import PipelineStack, StackFormat
+from consensus.model.pipeline_stack import IgnoredFile, PipelineStack, StackFormat
 from consensus.model.quantity import Duration
 from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.queries.stack_drift import Drift, list_drift
@@ -95,6 +95,7 @@ class StackSource(Struct, frozen=True, kw_only=True):
         last_run: the newest run; null before the first one.
         seen_at: when a poll or a deploy has last read the repository, to some minutes; null if none has.
         poll_error: why the latest polls have failed; null if they have not.
+        ignored_file: what the last run has found for another build method than the stack's; null if nothing.
     """
 
     repository_url: str
@@ -112,6 +113,7 @@ class StackSource(Struct, frozen=True, kw_only=True):
     last_run: StackRun | None
     seen_at: str | None = None
     poll_error: str | None = None
+    ignored_file: IgnoredFile | None = None
 
 
 def _describe_run(state: State, run: PipelineRun) -> StackRun:
@@ -155,4 +157,5 @@ def describe_source(state: State, stack: str) -> StackSource | None:
         last_run=_describe_run(state, runs[-1]) if runs else None,
         seen_at=format_utc(seen_at_s) if seen_at_s else None,
         poll_error=pipeline.poll_error or None,
+        ignored_file=pipeline.ignored_file,
     )

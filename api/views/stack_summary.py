@@ -148,6 +148,8 @@ def _compare_with_repository(state: State, stack: Observed, version: str) -> Sta
     if source.drifted:
         changed = _join([each.name for each in source.drift])
         return _make("drifted", "warning", f"{version} is running, with manual changes to {changed}; {remedy}")
+    if source.ignored_file is not None:
+        return _make("running", "warning", f"{version} is running, but {source.ignored_file.describe(stack.name)}")
     return None
 
 

@@ -385,6 +385,7 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.SetPipelineHook: pipeline.set_hook,
     commands.PinHostKey: pipeline.pin_host_key,
     commands.PushToPipeline: pipeline.push,
+    commands.ReportIgnoredFile: pipeline.report_ignored_file,
     commands.ReportPoll: pipeline.report_poll,
     commands.WatchStackFiles: pipeline.watch_files,
     commands.SetOwnership: pipeline.set_ownership,

@@ -13,6 +13,7 @@ from consensus.commands import (
     DeletePipeline,
     PinHostKey,
     PushToPipeline,
+    ReportIgnoredFile,
     ReportPoll,
     RollBackPipeline,
     SchedulePipeline,
@@ -167,6 +168,14 @@ def watch_files(draft: Draft, command: WatchStackFiles) -> AnyOutcome:
         return not_found("pipeline", command.name)
     paths = sorted({*command.paths, *(() if command.is_whole else known.read_paths)})
     draft.put(replace(known, read_paths=tuple(paths) if len(paths) <= _MOST_READ_PATHS else (".",)))
+    return Done()
+
+
+def report_ignored_file(draft: Draft, command: ReportIgnoredFile) -> AnyOutcome:
+    known = draft.state.pipelines.get(command.name)
+    if known is None:
+        return not_found("pipeline", command.name)
+    draft.put(replace(known, ignored_file=command.file))
     return Done()
 
 

@@ -224,6 +224,7 @@ from consensus.commands.pipeline import (
     EndPipelineRun,
     PinHostKey,
     PushToPipeline,
+    ReportIgnoredFile,
     ReportPoll,
     RerunPipeline,
     RollBackPipeline,
@@ -582,6 +583,7 @@ AnyCommand = (
     | PinHostKey
     | PushToPipeline
     | ReportPoll
+    | ReportIgnoredFile
     | WatchStackFiles
     | SetStackCheckpoint
     | SetStackRendering

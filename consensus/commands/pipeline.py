@@ -6,6 +6,7 @@ from consensus.commands.base import Command, CreateRow
 from consensus.model.ownership import AuthorRights, Person
 from consensus.model.pipeline import Pipeline, PipelineSpec
 from consensus.model.pipeline_run import BuiltImage, CaseCounts, Commit, PipelineRunStatus
+from consensus.model.pipeline_stack import IgnoredFile
 from consensus.model.ssh import PinnedHostKey
 
 
@@ -91,6 +92,13 @@ class ReportPoll(Command, frozen=True, omit_defaults=True):
 
     name: str
     error: str = ""
+
+
+class ReportIgnoredFile(Command, frozen=True):
+    """A run of a stack has found a file for another build method, or None if there is no longer one."""
+
+    name: str
+    file: IgnoredFile | None
 
 
 class WatchStackFiles(Command, frozen=True):

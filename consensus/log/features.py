@@ -136,6 +136,7 @@ from consensus.commands.pipeline import (
     EndPipelineRun,
     PinHostKey,
     PushToPipeline,
+    ReportIgnoredFile,
     ReportPoll,
     RerunPipeline,
     RollBackPipeline,
@@ -448,6 +449,8 @@ ANNOUNCED_SERVERS = 7
 """A node ends a WAL stream's confirmation before it starts another server, so placing one need not."""
 SYNC_INTERVALS = 7
 VERIFIED_POOLS = 7
+IGNORED_FILES = 8
+"""A stack's pipeline records the file that its runs ignore, because it is for another build method."""
 RECORDED_DATA_IMAGES = 8
 """When an added database's server is deleted, its volume records the image that the data needs."""
 STORED_SOURCES = 8
@@ -588,6 +591,7 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     ExpireKeptCopy: UNDO,
     EndDumpLoad: UNDO,
     BeginVerification: VERIFIED_BACKUPS,
+    ReportIgnoredFile: IGNORED_FILES,
     ReportPoll: OBSERVED_SYNC,
     WatchStackFiles: OBSERVED_SYNC,
     SetStackCheckpoint: WHOLE_DEPLOYS,
@@ -842,6 +846,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (Clone, "copied"): STACK_STATES,
     (VolumePolicy, "sync_interval_s"): SYNC_INTERVALS,
     (PolicyRequest, "sync_interval"): SYNC_INTERVALS,
+    (Pipeline, "ignored_file"): IGNORED_FILES,
     (Pipeline, "installed"): STACK_STATES,
     (PipelineRun, "deployed_by"): STACK_INTENT,
     (PipelineStack, "poll_until_webhook"): 7,

@@ -55,6 +55,7 @@ commit_status.py     the status of commits at git servers
 path_patterns.py     patterns of paths, as in .dockerignore
 image_scan.py        vulnerabilities of images; security_policy.py: which images may run
 certificate.py       certificates of domains; domain_settings.py: settings of domains
+added_database.py    how the server and the data of a stack's added database are recognized
 database_settings.py the images of the databases that are added to stacks
 secret.py            secrets; config_file.py: config files; versions.py: their versions
 tls_settings.py      the CAs that the cluster trusts for outgoing connections

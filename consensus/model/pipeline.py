@@ -16,7 +16,7 @@ from consensus.model.namespace import DEFAULT, Name, short
 from consensus.model.ownership import AuthorRights, Person
 from consensus.model.pipeline_cache import PipelineCache
 from consensus.model.pipeline_run import Commit
-from consensus.model.pipeline_stack import DeployedCommit, PipelineStack, escape_path
+from consensus.model.pipeline_stack import DeployedCommit, IgnoredFile, PipelineStack, escape_path
 from consensus.model.pipeline_step import (
     Command,
     PipelineStep,
@@ -293,6 +293,7 @@ class Pipeline(Struct, frozen=True, kw_only=True, omit_defaults=True):
         seen_at_s: when a poll has last read the repository, in Unix seconds, and to some minutes; 0 if none has.
         poll_error: why the latest polls have failed; "" if they have not.
         read_paths: what the deploys of a stack have read outside of its folder; ``.`` stands for everything.
+        ignored_file: what the last run of a stack has found for another build method.
     """
 
     name: str
@@ -314,6 +315,7 @@ class Pipeline(Struct, frozen=True, kw_only=True, omit_defaults=True):
     poll_error: str = ""
     read_paths: tuple[str, ...] = ()
     installed: DeployedCommit | None = None
+    ignored_file: IgnoredFile | None = None
 
     @property
     def running_commit(self) -> DeployedCommit | None:

@@ -28,7 +28,8 @@ class PipelineStack(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             `trigger_config` has paths or tags.
         files: compose files, manifests or a chart's files of values, relative to `path`; by default the usual ones.
         profiles: of a compose project.
-        format: `auto` goes by the files in the folder. `dockerfile` builds it with its own or a generated Dockerfile.
+        format: `auto` detects it, and keeps it once a deploy has worked. `dockerfile` builds the folder with its own or
+            a generated Dockerfile.
         variables: for the files. They win over those of `variables_secret`.
         variables_secret: the name of a secret with variables in the form of a ``.env`` file.
         secret_variables: variables with the values of secrets, each with the name of its secret.
@@ -93,6 +94,23 @@ class PipelineStack(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         if self.previews is not None and self.previews.variables_secret is not None:
             used["previews.variables_secret"] = self.previews.variables_secret
         return used if self.variables_secret is None else {"variables_secret": self.variables_secret, **used}
+
+
+class IgnoredFile(Struct, frozen=True, kw_only=True):
+    """A file of the repository that pushes ignore, because the stack has another build method.
+
+    Attributes:
+        format: the method that would use the file.
+    """
+
+    name: str
+    format: Literal["compose", "kubernetes", "helm"]
+
+    def describe(self, stack: str) -> str:
+        return (
+            f"{self.name} is ignored, because a push does not change the build method;"
+            f" `hivemind stack deploy {stack} --type {self.format}` uses it"
+        )
 
 
 def escape_path(path: str) -> str:

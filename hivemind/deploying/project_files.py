@@ -31,11 +31,11 @@ class Application(Struct, frozen=True, kw_only=True):
 
     Attributes:
         is_certain: whether to ignore compose files, as the caller has detected the format.
-        confirmation: what the user must do to replace a stack that has its own files; "" if that is allowed.
+        may_replace: whether the build may replace a stack that was deployed from other files.
     """
 
     is_certain: bool = False
-    confirmation: str = ""
+    may_replace: bool = True
 
 
 def read_project(
@@ -93,8 +93,8 @@ def read_project(
             inputs = inputs if connection is None else fetch_stack_variables(connection, name)
             chosen = [here / FILE_NAMES[0]]
             generated = generate(here, remembered, inputs, variables, secret_values)
-            if connection is not None and application.confirmation:
-                _refuse_replacement(connection, name, inputs, application.confirmation)
+            if connection is not None and not application.may_replace:
+                _refuse_replacement(connection, name, inputs)
             contents[chosen[0]] = generated.compose.encode()
             port = "" if generated.port is None else f"; service web listens on port {generated.port}"
             report(Notice(f"detected: {generated.recipe.summary}{port}"))
@@ -139,13 +139,13 @@ def read_project(
     return project, source
 
 
-def _refuse_replacement(connection: Connection, stack: str, inputs: StackInputs, confirmation: str) -> None:
+def _refuse_replacement(connection: Connection, stack: str, inputs: StackInputs) -> None:
     """A lost compose file must not turn a stack into one service. Raises InvalidInput."""
     is_unknown = inputs.has_own_files is None
     if fetch_all_rows(connection.in_namespace(stack), "/apps", "apps") if is_unknown else inputs.has_own_files:
         raise InvalidInput(
             f"stack {stack} was deployed from files that this folder lacks, so building the folder would replace its"
-            f" services: bring the files back, or confirm with {confirmation}"
+            " services: bring the files back, or confirm with --prune"
         )
 
 

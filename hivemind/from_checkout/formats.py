@@ -9,10 +9,10 @@ from pathlib import Path
 from typing import Any
 
 import click
+from msgspec.structs import replace
 
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.loading import FILE_NAMES, find_files_in, read_project_variables
-from api.formats.compose.loader.references import has_reference
 from api.formats.detection.folder import DetectionError, Folder
 from api.formats.detection.formats import detect_format, list_manifests
 from consensus.model.expansion import get_allowance
@@ -65,28 +65,23 @@ def _deploy_folder(connection: OutputConnection, request: DeployRequest, checkou
             raise InvalidInput(f"files[{i}]: the repository has no {config.locate(config.files[i])!r}")
     try:
         kind = detect_format(Folder(folder, checkout.read), files) if config.format == "auto" else config.format
+        if kind == "kubernetes" and not files:
+            files = list_manifests(Folder(folder, checkout.read))
     except DetectionError as error:
         raise InvalidInput(str(error)) from None
-    # A folder to build has its own check, because it is deployed as a compose project.
-    if config.format == "auto" and kind != "dockerfile" and request.last_format not in (None, kind):
-        raise InvalidInput(
-            f"the stack was deployed as {request.last_format}, and its folder now looks like {kind}, which would delete"
-            " its services: bring the files back, or confirm with"
-            f" `hivemind stack deploy {request.stack} --type {kind}`"
-        )
-    variables = request.variables | fetch_stack_variables(connection, request.stack).variables
-    # The variables may have changed since the node has read the secrets.
-    secrets = {name: text for name, text in request.secret_values.items() if has_reference(variables.get(name))}
+    if kind in ("helm", "kubernetes"):
+        inputs = fetch_stack_variables(connection, request.stack)
+        request = replace(request, variables=request.variables | inputs.variables)
     match kind:
         case "dockerfile":
-            submission = _deploy_project(connection, request, checkout, [], variables)
+            submission = _deploy_project(connection, request, checkout, [])
         case "compose":
-            files = files or _find_compose_files(checkout, folder, request, variables | secrets)
-            submission = _deploy_project(connection, request, checkout, files, variables)
+            files = files or _find_compose_files(checkout, folder, request)
+            submission = _deploy_project(connection, request, checkout, files)
         case "helm":
-            submission = _deploy_chart(connection, request, folder, files, variables | secrets)
+            submission = _deploy_chart(connection, request, folder, files)
         case _:
-            submission = _deploy_manifests(connection, request, checkout, files or list_manifests(folder), variables)
+            submission = _deploy_manifests(connection, request, checkout, files)
     if submission.response["objects"]:
         show_changes(connection, submission.merge_deferred())
     click.echo(WAITS)
@@ -100,11 +95,9 @@ def _read_env(folder: Path, read: Callable[[Path], bytes], variables: Mapping[st
         raise InvalidInput(str(error)) from None
 
 
-def _find_compose_files(
-    checkout: Checkout, folder: Path, request: DeployRequest, variables: dict[str, str]
-) -> list[Path]:
+def _find_compose_files(checkout: Checkout, folder: Path, request: DeployRequest) -> list[Path]:
     """Unlike a command, this never looks further up: the project there is a neighbour."""
-    variables = _read_env(folder, checkout.read, request.commit_variables | variables) | variables
+    variables = _read_env(folder, checkout.read, request.commit_variables | request.variables) | request.variables
     if given := variables.get("COMPOSE_FILE"):
         return [folder / part for part in given.split(variables.get("COMPOSE_PATH_SEPARATOR") or ":")]
     if not (found := find_files_in(folder)):
@@ -122,18 +115,14 @@ def _make_keyring(request: DeployRequest) -> Keyring:
 
 
 def _deploy_project(
-    connection: OutputConnection,
-    request: DeployRequest,
-    checkout: Checkout,
-    files: Sequence[Path],
-    variables: dict[str, str],
+    connection: OutputConnection, request: DeployRequest, checkout: Checkout, files: Sequence[Path]
 ) -> Submission:
     """Without `files`, this builds the working directory."""
     files = [Path(os.path.normpath(file)) for file in files]
     folder = files[0].parent if files else Path.cwd()
     # Many projects have their own TAG in `.env`, which a variable of the environment would override.
-    given = request.commit_variables | variables
-    own = _read_env(folder, lambda path: _make_keyring(request).open(path, checkout.read(path)), given) | variables
+    variables = {**request.commit_variables, **request.variables}
+    own = _read_env(folder, lambda path: _make_keyring(request).open(path, checkout.read(path)), variables)
     of_commit = {name: value for name, value in request.commit_variables.items() if name not in own}
     project, source = read_project(
         request.stack,
@@ -148,12 +137,7 @@ def _deploy_project(
         keyring=_make_keyring(request),
         check=checkout.check_project,
         variables=request.variables,
-        secret_values=request.secret_values,
-        application=Application(
-            is_certain=not files,
-            confirmation=f"`hivemind stack deploy {request.stack} --type dockerfile`"
-            * (request.config.format == "auto"),
-        ),
+        application=Application(is_certain=not files),
     )
     if (number := _find_own_deploy(connection, request)) is not None:
         return _resume(request, number)
@@ -171,17 +155,13 @@ def _deploy_project(
 
 
 def _deploy_manifests(
-    connection: OutputConnection,
-    request: DeployRequest,
-    checkout: Checkout,
-    files: Sequence[Path],
-    variables: dict[str, str],
+    connection: OutputConnection, request: DeployRequest, checkout: Checkout, files: Sequence[Path]
 ) -> Submission:
     for file in files:
         checkout.require(str(file), file)
     with limit_files():
         documents = (document for file in files for document in read_documents(str(file)))
-        objects = [fill_in(document, variables, request.commit_variables) for document in documents]
+        objects = [fill_in(document, request.variables, request.commit_variables) for document in documents]
     if (number := _find_own_deploy(connection, request)) is not None:
         return _resume(request, number)
 
@@ -196,7 +176,7 @@ def _deploy_manifests(
 
 
 def _deploy_chart(
-    connection: OutputConnection, request: DeployRequest, folder: Path, files: Sequence[Path], variables: dict[str, str]
+    connection: OutputConnection, request: DeployRequest, folder: Path, files: Sequence[Path]
 ) -> Submission:
     from api.formats.helm.charts.model import overlay_values
     from hivemind.deploying.charts import describe_decrypted, find_release, install_or_upgrade, load_values, make_source
@@ -207,7 +187,7 @@ def _deploy_chart(
     for file in files:
         with limit_files():
             loaded = load_values(str(file), keyring)
-            values = overlay_values(values, fill_in(loaded, variables, request.commit_variables))
+            values = overlay_values(values, fill_in(loaded, request.variables, request.commit_variables))
     body = {**make_source(str(folder), {}), "values": values, "timeout": _HOOK_START_S, "detach": True}
     release = find_release(connection, request.stack)
     if release is not None and release["status"].startswith("pending"):

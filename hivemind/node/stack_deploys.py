@@ -17,23 +17,23 @@ import trio
 from api.auth import run_tokens
 from api.auth.run_identity import advise_adoption, identify_run
 from api.deploy_engine.settings_store import read_settings
+from api.formats.detection.method_choice import MethodChanged, choose_method
+from api.formats.detection.stored_method import StoredMethods
 from api.formats.helm.releases import find_release_secret
 from api.http.errors import AuthenticationFailed, Conflict, PermissionDenied
 from api.resources.names import get_read_need
-from api.views.stack import find_files_secret
 from consensus import clock
 from consensus.apply.pipeline_run import runs_of
 from consensus.apply.rollout import is_only_watched
-from consensus.log.features import OBSERVED_SYNC, OWNERS, SECRET_REFERENCES, WHOLE_DEPLOYS
+from consensus.log.features import IGNORED_FILES, OBSERVED_SYNC, OWNERS, WHOLE_DEPLOYS
 from consensus.model.deployment import DeploymentStatus
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import DEPLOY, PipelineRun
-from consensus.model.pipeline_stack import StackFormat
+from consensus.model.pipeline_stack import PipelineStack
 from consensus.model.secret import SecretUnavailable
 from consensus.model.stack_deploy import StackDeployStatus
 from consensus.model.stack_settings import StackSettings
 from consensus.queries import owners
-from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.queries.stack_deploys import find_open_deploy, list_deploys
 from consensus.queries.unresolved_references import OpenSecret
 from consensus.replica.state_machine import StateMachine
@@ -93,9 +93,8 @@ class StackDeploys:
 
         A repeated attempt gets the deploy that the run has already submitted, so no migration runs twice.
         """
-        config = pipeline.spec.stack_config
-        assert config is not None
         await progress.begin(DEPLOY)
+        root, config = Path(await trio.Path(checkout).resolve()), None
         scratch = trio.Path(checkout).with_name("scratch")
         await scratch.mkdir()
         backoff = Backoff(first_s=2.0, last_s=60.0)
@@ -104,21 +103,19 @@ class StackDeploys:
             self.check_owner(pipeline, run)
             settings = self._read_settings(pipeline.namespace)
             progress.hide([value for _, value in settings.secret_variables])
-            age_keys, values = settings.all_variables.get(KEY_VARIABLE), _select_git_values(settings)
-            has_references = self._fsm.state.feature_level >= SECRET_REFERENCES
+            age_keys = settings.all_variables.get(KEY_VARIABLE)
+            config = config or await self._choose_method(pipeline, run, root, settings, progress)
             (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
             async with listener:
                 request = DeployRequest(
                     stack=pipeline.namespace,
                     config=config,
-                    checkout=str(await trio.Path(checkout).resolve()),
+                    checkout=str(root),
                     scratch=str(await scratch.resolve()),
-                    variables={} if has_references else values,
-                    secret_values={name: values[name] for name in values.keys() - settings.plain_variables.keys()},
+                    variables=_select_git_values(settings),
                     commit_variables=dict(commit_variables),
                     run_id=run.id,
                     age_keys="" if age_keys is None else age_keys.value,
-                    last_format=_find_format(self._fsm.state, pipeline.namespace),
                     port=listener.socket.getsockname()[1],
                     token=run_tokens.issue(_make_claims(self._fsm.state, pipeline, run), self.key),
                 )
@@ -135,6 +132,26 @@ class StackDeploys:
                 raise progress.failed(reason or f"the deploy process exited with code {code}")
             await progress.line(f"{reason}; trying again")
             await trio.sleep(backoff.next_s())
+
+    async def _choose_method(
+        self, pipeline: Pipeline, run: PipelineRun, root: Path, settings: StackSettings, progress: Progress
+    ) -> PipelineStack:
+        """Return the pipeline's config with the run's build method, and report an ignored file. Raises StepFailed."""
+        state = self._fsm.state
+        stack = pipeline.namespace if pipeline.preview_of is None else pipeline.preview_of.stack
+        stored = StoredMethods(state, stack, settings, self._open_secret)
+        choose = partial(choose_method, names_compose_file="COMPOSE_FILE" in settings.all_variables)
+        try:
+            choice = await trio.to_thread.run_sync(choose, pipeline, run, root, stored)
+        except (MethodChanged, SecretUnavailable) as error:
+            raise progress.failed(str(error)) from error
+        if choice.warning:
+            await progress.line(f"warning: {choice.warning}")
+        # A rollback does not read the newest commit.
+        is_news = choice.ignored != pipeline.ignored_file and run.reason != "rollback"
+        if is_news and state.feature_level >= IGNORED_FILES:
+            await progress.report_ignored(choice.ignored)
+        return choice.config
 
     def _read_settings(self, stack: str) -> StackSettings:
         """Return the settings as they are now, which may be newer than the run. Raises StepFailed."""
@@ -223,16 +240,6 @@ def _list_blocking_rollouts(state: State, run: PipelineRun) -> list[str]:
     return [
         each.id for each in active if each.status is not DeploymentStatus.PAUSED and not is_only_watched(state, each)
     ]
-
-
-def _find_format(state: State, stack: str) -> StackFormat | None:
-    """Return the format of the deploy that has made the stack's apps, as far as the state shows it."""
-    pipeline = find_stack_pipeline(state, stack)
-    if pipeline is None or pipeline.deployed is None or pipeline.deployed.at_s < pipeline.updated_at_s:
-        return None
-    if _is_chart(state, stack):
-        return "helm"
-    return None if find_files_secret(state, stack) is None else "compose"
 
 
 def _make_claims(state: State, pipeline: Pipeline, run: PipelineRun) -> run_tokens.RunClaims:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from consensus.model.pipeline_stack import PipelineStack, StackFormat
+from consensus.model.pipeline_stack import PipelineStack
 
 TRY_AGAIN = 75
 """The exit code if the cluster gave no answer, as during an election: EX_TEMPFAIL of sysexits.h."""
@@ -22,14 +22,12 @@ class DeployRequest(Struct, frozen=True, kw_only=True):
     """The standard input of the process, as msgpack.
 
     Attributes:
+        config: the pipeline's, with the stack's build method as its format.
         checkout: the absolute path of the repository's files, without links.
         scratch: an empty directory, the only one in which the process may write.
-        variables: for the files, in a cluster too old for secret references. Otherwise the API gives them.
-        secret_values: of the variables from `secret_variables` and `variables_secret`. Only charts get them, and the
-            fields that are needed to read or build a project.
+        variables: for the files, with the values of secrets.
         commit_variables: COMMIT, BRANCH and TAG, as far as the commit has them. All other variables override them.
         age_keys: for the files that SOPS has encrypted. Files cannot read them as a variable.
-        last_format: of the deploy that has made the stack's apps; None if there are none.
         port: of the API, at 127.0.0.1.
         token: the run's, for the API.
     """
@@ -38,11 +36,9 @@ class DeployRequest(Struct, frozen=True, kw_only=True):
     config: PipelineStack
     checkout: str
     scratch: str
-    variables: dict[str, str] = {}
-    secret_values: dict[str, str] = {}
+    variables: dict[str, str]
     commit_variables: dict[str, str] = {}
     run_id: str = ""
     age_keys: str = ""
-    last_format: StackFormat | None = None
     port: int
     token: str

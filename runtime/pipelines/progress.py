@@ -5,8 +5,15 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterable, Sequence
 
-from consensus.commands import AdvancePipelineRun, AdvanceStackDeploy, CancelPipelineRun, WatchStackFiles
+from consensus.commands import (
+    AdvancePipelineRun,
+    AdvanceStackDeploy,
+    CancelPipelineRun,
+    ReportIgnoredFile,
+    WatchStackFiles,
+)
 from consensus.model.pipeline_run import CLONE, CaseCounts, Commit, PipelineRun
+from consensus.model.pipeline_stack import IgnoredFile
 from runtime.pipelines.tools import StepFailed, Tools
 
 _LAST_LINES = 10
@@ -41,6 +48,10 @@ class Progress:
     async def watch(self, paths: Iterable[str], *, is_whole: bool) -> None:
         """Report the paths that a stack's deploy has read, as for WatchStackFiles. Raises StepFailed."""
         await self._tools.report(WatchStackFiles(self._run.pipeline, tuple(sorted(paths)), is_whole))
+
+    async def report_ignored(self, file: IgnoredFile | None) -> None:
+        """Report the file that a stack's deploy ignores. Raises StepFailed."""
+        await self._tools.report(ReportIgnoredFile(self._run.pipeline, file))
 
     async def give_way(self, newer: PipelineRun) -> None:
         """End the run as canceled. Raises StepFailed if it has ended."""

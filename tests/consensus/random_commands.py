@@ -34,7 +34,7 @@ from consensus.model.origin import StoredResponse
 from consensus.model.ownership import Ownership, Person
 from consensus.model.pipeline import Pipeline, PipelineDeployment, PipelineSpec
 from consensus.model.pipeline_run import BuiltImage, Commit, PipelineRunStatus
-from consensus.model.pipeline_stack import PipelineStack
+from consensus.model.pipeline_stack import IgnoredFile, PipelineStack
 from consensus.model.preview import PreviewSettings, PullRequest
 from consensus.model.restore import Restore, RestoreSource, RestoreStatus, VolumeRestore
 from consensus.model.run import JobRunStatus
@@ -488,6 +488,9 @@ _SELDOM: list[_Maker] = [
     lambda rng, _: c.RecordPullRequest("site", _pull_request(rng)),
     lambda rng, _: c.EndPreview(f"site-pr-{rng.randint(1, 2)}"),
     lambda rng, _: c.AdvancePreview(f"site-pr-{rng.randint(1, 2)}"),
+    lambda rng, _: c.ReportIgnoredFile(
+        rng.choice(_PIPELINES), rng.choice([None, IgnoredFile(name="compose.yaml", format="compose")])
+    ),
     lambda rng, _: c.ReportPoll(rng.choice(_PIPELINES), rng.choice(["", "the credentials were rejected"])),
     lambda rng, _: c.SetStackCheckpoint("default", None),
     lambda rng, _: c.SetStackRendering("default", None),

@@ -14,6 +14,7 @@ from api.dispatch.batch import Operation, RecordWrite
 from api.dispatch.call import Call
 from api.formats import bounded_zstd
 from api.formats.compose.files import ComposeFiles
+from api.formats.compose.loader.built_images import MARKER
 from api.http.errors import Unavailable
 from api.specs.secret_values import has_value
 from api.specs.stored_inputs import rely_on
@@ -133,6 +134,11 @@ async def plan_earlier_files(call: Call, stack: str, version: int) -> Mapping[st
     files = await _load_stored(call, stack, version)
     external, rights = row.labels.get(EXTERNAL_LABEL, "").split(), find_author_rights(call.state, row, version)
     return (await plan_storage(call, stack, files, external=external, rights=rights))[0]
+
+
+def is_generated(value: bytes) -> bool:
+    """Return whether a value of the secret has the compose file that was generated for a build. This blocks."""
+    return _unpack(value).file.startswith(MARKER)
 
 
 def _pack(files: ComposeFiles) -> bytes:

@@ -1,6 +1,7 @@
 """Detects how to deploy a folder, and generates the files that it lacks. Git and folder deploys share this code.
 
 formats.py        compose project, chart, manifests, or an application to build
+method_choice.py  the build method of a pipeline run; stored_method.py: the one that its stack was deployed with
 generation.py     the compose file of an application
 inspection.py     what a deploy of a checkout would do, for the New stack page
 folder.py         reads the application's files

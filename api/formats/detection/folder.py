@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 from collections.abc import Callable, Iterator
 from itertools import islice
@@ -91,3 +92,22 @@ class Folder:
         if path.is_file() and path.stat().st_size > _MAX_FILE_BYTES:
             raise DetectionError(f"{name}: expected at most {_MAX_FILE_BYTES >> 20} MiB")
         return self.read(path)
+
+
+def open_checkout(root: Path, path: str) -> Folder:
+    """Return the folder `path` of the checkout `root`, whose own path has no links. It reads no file outside of it.
+
+    Raises DetectionError and OSError.
+    """
+
+    def read(file: Path) -> bytes:
+        if "\0" in str(file) or not Path(os.path.realpath(file)).is_relative_to(root):
+            raise PermissionError(errno.EACCES, "leads out of the repository", str(file))
+        if file.stat().st_size > _MAX_FILE_BYTES:
+            raise OSError(errno.EFBIG, f"expected at most {_MAX_FILE_BYTES >> 20} MiB", str(file))
+        return file.read_bytes()
+
+    folder = Folder(Path(os.path.realpath(root / path)), read)
+    if not (folder.path.is_relative_to(root) and folder.path.is_dir()):
+        raise DetectionError(f"path: the repository has no directory {path!r}")
+    return folder

@@ -17,6 +17,7 @@ Format = Literal["compose", "helm", "kubernetes", "dockerfile"]
 _SERVICES = re.compile(rb"""^["']?(services|include)["']?\s*:""", re.MULTILINE)
 _KIND = re.compile(r"""(?:^|[{,]\s*)["']?kind["']?\s*:""", re.MULTILINE)
 _PACKAGE_FILES = frozenset({"package.json", "package-lock.json", "pnpm-lock.yaml", "composer.json"})
+_OF_OTHER_FORMATS = re.compile(r"((docker-)?compose(\..+)?|Chart|values)\.ya?ml")
 
 
 def detect_format(folder: Folder, files: Sequence[Path] = ()) -> Format:
@@ -24,23 +25,55 @@ def detect_format(folder: Folder, files: Sequence[Path] = ()) -> Format:
 
     `dockerfile` is the last choice, so it takes no folder away from the formats that earlier versions deployed.
     """
-    if not files and (find_files_in(folder.path) or "COMPOSE_FILE" in _read_env(folder)):
+    if not files and has_format(folder, "compose"):
         return "compose"
-    if (folder.path / "Chart.yaml").exists():
+    if has_format(folder, "helm"):
         return "helm"
     if files:
-        return "compose" if files[0].is_file() and _SERVICES.search(folder.read(files[0])) else "kubernetes"
-    manifests = list_manifests(folder.path)
+        return "compose" if has_format(folder, "compose", files) else "kubernetes"
     # A package file has always made the deploy of manifests fail.
-    if is_application(folder) and any(path.name in _PACKAGE_FILES for path in manifests):
+    if is_application(folder) and folder.find(*_PACKAGE_FILES):
         return "dockerfile"
-    has_objects = any(path.is_dir() or _KIND.search(folder.read_source(path.name)) for path in manifests)
-    return "kubernetes" if has_objects else "dockerfile"
+    return "kubernetes" if has_format(folder, "kubernetes") else "dockerfile"
 
 
-def list_manifests(folder: Path) -> list[Path]:
-    """Hidden files are settings of other tools, such as .gitlab-ci.yml."""
-    return sorted(path for path in folder.iterdir() if path.suffix in MANIFEST_ENDINGS and path.name[0] != ".")
+def has_format(folder: Folder, kind: Format, files: Sequence[Path] = ()) -> bool:
+    """Return whether `files`, or else the folder, can be deployed as `kind`. Raises DetectionError and OSError."""
+    if kind == "dockerfile":
+        return not files and is_application(folder)
+    return bool(find_entry_file(folder, kind, files))
+
+
+def find_entry_file(folder: Folder, kind: Format, files: Sequence[Path] = ()) -> str:
+    """Return the name of the file that indicates `kind`; "" if there is none. Raises DetectionError and OSError."""
+    match kind:
+        case "dockerfile":
+            return ""
+        case "helm":
+            return "Chart.yaml" if (folder.path / "Chart.yaml").exists() else ""
+        case _ if files:
+            is_compose = files[0].is_file() and _SERVICES.search(folder.read(files[0])) is not None
+            return files[0].name if is_compose == (kind == "compose") else ""
+        case "compose":
+            found = find_files_in(folder.path)
+            return found[0].name if found else "COMPOSE_FILE" if "COMPOSE_FILE" in _read_env(folder) else ""
+        case _:
+            return next((path.name for path in list_manifests(folder) if _has_objects(folder, path)), "")
+
+
+def list_manifests(folder: Folder) -> list[Path]:
+    """Return the folder's manifests, without hidden files such as .gitlab-ci.yml, and those of other formats."""
+    paths = sorted(path for path in folder.path.iterdir() if path.suffix in MANIFEST_ENDINGS and path.name[0] != ".")
+    return [path for path in paths if not _is_of_other_format(folder, path)]
+
+
+def _is_of_other_format(folder: Folder, path: Path) -> bool:
+    has_other_name = path.name in _PACKAGE_FILES or _OF_OTHER_FORMATS.fullmatch(path.name) is not None
+    return has_other_name and not _has_objects(folder, path)
+
+
+def _has_objects(folder: Folder, path: Path) -> bool:
+    return path.is_dir() or _KIND.search(folder.read_source(path.name)) is not None
 
 
 def _read_env(folder: Folder) -> dict[str, str]:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import errno
-import os
 import re
 from collections.abc import Collection, Mapping
 from pathlib import Path
@@ -15,7 +13,7 @@ from msgspec.structs import replace
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.loading import FILE_NAMES, Project, find_files_in, load, read_project_variables
 from api.formats.compose.web_ports import WebPort, list_web_ports
-from api.formats.detection.folder import DetectionError, Folder
+from api.formats.detection.folder import DetectionError, Folder, open_checkout
 from api.formats.detection.formats import detect_format
 from api.formats.detection.generation import generate_project, list_project_folders
 from api.formats.detection.recipe import IGNORED
@@ -26,7 +24,6 @@ _EXAMPLES = (".env.example", ".env.sample", ".env.template", ".env.dist", "examp
 _EXAMPLE_NAME = re.compile(r"^[ \t]*(?:export[ \t]+)?([A-Za-z_][A-Za-z0-9_]*)[ \t]*=", re.MULTILINE)
 _WITHOUT_DEFAULT = re.compile(r"\$\$|\$\{([A-Za-z_]\w*)(?:\}|:?\?)|\$([A-Za-z_]\w*)", re.ASCII)
 _PROVIDED = ("COMMIT", "BRANCH", "TAG", "PWD")
-_MAX_FILE_BYTES = 32 * 1024**2
 _MAX_VARIABLES = 200
 
 
@@ -59,25 +56,15 @@ def describe_checkout(
     root: Path, path: str, kind: StackFormat, images: BuildSettings, variables: Mapping[str, str]
 ) -> ProjectDescription:
     """Describe the folder `path` of the checkout `root`, which has no links in its own path. This blocks."""
-
-    def read(file: Path) -> bytes:
-        if "\0" in str(file) or not Path(os.path.realpath(file)).is_relative_to(root):
-            raise PermissionError(errno.EACCES, "leads out of the repository", str(file))
-        if file.stat().st_size > _MAX_FILE_BYTES:
-            raise OSError(errno.EFBIG, f"expected at most {_MAX_FILE_BYTES >> 20} MiB", str(file))
-        return file.read_bytes()
-
-    folder = Folder(Path(os.path.realpath(root / path)), read)
     try:
-        if not (folder.path.is_relative_to(root) and folder.path.is_dir()):
-            raise DetectionError(f"path: the repository has no directory {path!r}")
+        folder = open_checkout(root, path)
         found = _describe(folder, detect_format(folder) if kind == "auto" else kind, images, variables)
     except (DetectionError, ComposeError) as error:
         found = ProjectDescription(problem=str(error))
     except OSError as error:
         found = ProjectDescription(problem=f"{error.filename}: {error.strerror}")
     problem = found.problem.replace(f"{root}/", "").replace(str(root), ".")
-    return replace(found, problem=problem, folders=list_project_folders(Folder(root, read)))
+    return replace(found, problem=problem, folders=list_project_folders(open_checkout(root, "")))
 
 
 def _describe(folder: Folder, kind: str, images: BuildSettings, variables: Mapping[str, str]) -> ProjectDescription:

@@ -89,6 +89,17 @@ class Drift(Struct, frozen=True, kw_only=True):
     fields: list[str] = field(default_factory=list)
 
 
+class IgnoredFile(Struct, frozen=True, kw_only=True):
+    """A file of the repository that pushes ignore, because the stack has another build method.
+
+    Attributes:
+        format: the method that would use the file.
+    """
+
+    name: str
+    format: str
+
+
 class StackRun(Struct, frozen=True, kw_only=True):
     """A run of a stack's pipeline, in short.
 
@@ -126,6 +137,7 @@ class StackSource(Struct, frozen=True, kw_only=True):
         last_run: the newest run; null before the first one.
         seen_at: when a poll or a deploy has last read the repository, to some minutes; null if none has.
         poll_error: why the latest polls have failed; null if they have not.
+        ignored_file: what the last run has found for another build method than the stack's; null if nothing.
     """
 
     repository_url: str
@@ -143,6 +155,7 @@ class StackSource(Struct, frozen=True, kw_only=True):
     last_run: StackRun | None
     seen_at: datetime | None = None
     poll_error: str | None = None
+    ignored_file: IgnoredFile | None = None
 
 
 class StackSummary(Struct, frozen=True, kw_only=True):

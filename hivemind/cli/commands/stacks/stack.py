@@ -184,7 +184,7 @@ def deploy(
 
     if pull == "never":
         warn("--pull never is ignored: nodes pull the images that they lack, unless a service has `pull_policy: never`")
-    application = Application(confirmation="" if prune else "--prune")
+    application = Application(may_replace=bool(prune))
     project, source = read_project(
         name, files, profiles, env_files, session, report=print_event, application=application
     )

@@ -186,7 +186,8 @@ type PipelineStack struct {
 	Files []string `json:"files,omitempty"`
 	// Profiles: of a compose project.
 	Profiles []string `json:"profiles,omitempty"`
-	// Format: auto goes by the files in the folder. dockerfile builds it with its own or a generated Dockerfile.
+	// Format: auto detects it, and keeps it once a deploy has worked. dockerfile builds the folder with its own or a
+	// generated Dockerfile.
 	Format string `json:"format,omitempty"`
 	// Variables: for the files. They win over those of VariablesSecret.
 	Variables map[string]string `json:"variables,omitempty"`

@@ -111,6 +111,8 @@ type StackSource struct {
 	SeenAt *time.Time `json:"seen_at,omitempty"`
 	// PollError: why the latest polls have failed; null if they have not.
 	PollError string `json:"poll_error,omitempty"`
+	// IgnoredFile: what the last run has found for another build method than the stack's; null if nothing.
+	IgnoredFile *IgnoredFile `json:"ignored_file,omitempty"`
 	// RepositorySecret: the name of a secret in the stack's namespace with the login for the repository.
 	RepositorySecret string `json:"repository_secret,omitempty"`
 	// TriggerConfig: what begins a run; by default all pushes to the branch that change the stack's folder.
@@ -158,6 +160,13 @@ type StackRun struct {
 	RunID      string `json:"run_id"`
 	// Warnings: what a rollback does not restore.
 	Warnings *[]string `json:"warnings"`
+}
+
+// IgnoredFile is a file of the repository that pushes ignore, because the stack has another build method.
+type IgnoredFile struct {
+	Name string `json:"name"`
+	// Format: the method that would use the file.
+	Format string `json:"format"`
 }
 
 // StackDeploySummary is a deploy of a stack.

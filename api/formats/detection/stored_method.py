@@ -1,0 +1,80 @@
+"""Finds the build method that a stack was deployed with."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from api.formats.compose.stored_files import is_generated
+from api.views.stack import find_files_secret
+from consensus.model.app_spec import HOOK_LABEL, RELEASE_LABEL
+from consensus.model.namespace import short
+from consensus.model.stack_checkpoint import ReplacedObjects
+from consensus.model.stack_deploy import StackDeployStatus
+from consensus.model.stack_rendering import BuildMethod
+from consensus.model.stack_settings import StackSettings
+from consensus.queries.stack_deploys import find_row, list_deploys
+from consensus.queries.stack_drift import list_members
+from consensus.queries.stack_rendering import find_rendering
+from consensus.queries.stack_state import find_current_deploy
+from consensus.queries.unresolved_references import OpenSecret
+from consensus.store.state import State
+
+
+class StoredMethods:
+    """The build methods of a stack's deploys. Methods may block, and raise SecretUnavailable."""
+
+    def __init__(self, state: State, stack: str, settings: StackSettings, open_secret: OpenSecret) -> None:
+        self._state, self._stack, self._open_secret = state, stack, open_secret
+        self._added = {name for name, each in settings.services.items() if each.spec is not None}
+
+    def find_current(self) -> BuildMethod:
+        """Return the method that a push must keep; "" if the stack's files have never worked."""
+        members = {
+            short(spec.name): spec
+            for kind, spec in list_members(self._state, self._stack)
+            if kind != "network-policy" and short(spec.name) not in self._added and HOOK_LABEL not in spec.labels
+        }
+        if not (members and self._has_worked(members)):
+            return ""
+        if (rendering := find_rendering(self._state, self._stack)) is not None and rendering.source.method:
+            return rendering.source.method
+        if any(spec.labels.get(RELEASE_LABEL) == self._stack for spec in members.values()):
+            return "helm"
+        # Only compose projects have networks. Their files may have been too large to store.
+        if not any(getattr(spec, "networks", ()) for spec in members.values()):
+            return "kubernetes"
+        files = find_files_secret(self._state, self._stack)
+        return self._import_from_files(0 if files is None else files.version) or "compose"
+
+    def find_for_commit(self, commit: str) -> BuildMethod:
+        """Return the method of the commit's last successful deploy; "" if that is not known."""
+        objects = next((each for hash_, each in self._list_successes() if hash_ == commit), None)
+        if objects is None:
+            return ""
+        stored = "" if objects.rendering is None else objects.rendering.source.method
+        return stored or self._import_from_files(objects.files_version)
+
+    def _list_successes(self) -> list[tuple[str, ReplacedObjects]]:
+        """Return the commit and the objects of each successful deploy, the newest first."""
+        rows = [row for row in list_deploys(self._state, self._stack) if row.status is StackDeployStatus.SUCCEEDED]
+        current = find_current_deploy(self._state, self._stack)
+        found = [] if current is None else [(current.source.commit, current.objects)]
+        return found + [(row.source.commit, row.objects) for row in reversed(rows)]
+
+    def _has_worked(self, names: Collection[str]) -> bool:
+        """A first deploy that has failed is not rolled back, so a part of it may serve a domain."""
+        state, stack = self._state, self._stack
+        # Versions before 0.6.0 have recorded no results.
+        if not list_deploys(state, stack):
+            return True
+        if any(name not in self._added for _, each in self._list_successes() for name in (*each.apps, *each.jobs)):
+            return True
+        apps = filter(None, (find_row(state, "apps", stack, name) for name in names))
+        return any(app.spec.routes and any(map(state.serves, state.list_app_tasks(app.name))) for app in apps)
+
+    def _import_from_files(self, version: int) -> BuildMethod:
+        """Versions before 0.8.0 stored no method, but the generated compose file of a build has a marker."""
+        files = find_files_secret(self._state, self._stack)
+        if files is None or version not in files.versions:
+            return ""
+        return "dockerfile" if is_generated(self._open_secret(self._state, files.name, version)) else "compose"

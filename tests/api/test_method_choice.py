@@ -1,0 +1,99 @@
+"""Which build method a run uses, for every stored method and every combination of files in its commit."""
+
+from __future__ import annotations
+
+from itertools import combinations, permutations
+from types import SimpleNamespace
+
+import pytest
+from msgspec.structs import replace
+
+from api.formats.detection.folder import Folder
+from api.formats.detection.formats import list_manifests
+from api.formats.detection.method_choice import MethodChanged, choose_method
+from consensus.model.pipeline import Pipeline, PipelineSpec
+from consensus.model.pipeline_run import Commit
+from consensus.model.pipeline_stack import DeployedCommit, IgnoredFile, PipelineStack
+from consensus.model.preview import PreviewLink
+
+FILES = {
+    "compose": {"docker-compose.yml": "services: {redis: {image: redis}}"},
+    "helm": {"Chart.yaml": "name: shop", "values.yaml": "replicas: 1"},
+    "kubernetes": {"web.yaml": "kind: Deployment"},
+    "dockerfile": {"Dockerfile": "FROM scratch"},
+}
+"""In the order in which a new stack prefers them."""
+LAYOUTS = [each for count in range(1, 5) for each in combinations(FILES, count)]
+
+
+def lay_out(root, *methods):
+    for method in methods:
+        for name, text in FILES[method].items():
+            (root / name).write_text(text)
+
+
+def choose(root, stored, *, rollback_to=None, is_edited=False, preview_of=None, **config):
+    spec = PipelineSpec(repository_url="https://git.test/shop", stack_config=PipelineStack(**config))
+    deployed = DeployedCommit(commit=Commit(), at_s=1.0, objects={})
+    pipeline = Pipeline(name="shop", namespace="shop", spec=spec, deployed=deployed, updated_at_s=2.0 * is_edited)
+    run = SimpleNamespace(reason="push" if rollback_to is None else "rollback", commit=Commit(hash="a" * 40))
+    methods = SimpleNamespace(find_current=lambda: stored, find_for_commit=lambda _: rollback_to)
+    return choose_method(replace(pipeline, preview_of=preview_of), run, root, methods, names_compose_file=False)
+
+
+@pytest.mark.parametrize("present", LAYOUTS, ids="+".join)
+@pytest.mark.parametrize("is_edited", [False, True])
+def test_a_push_keeps_the_stored_method_or_fails(tmp_path, present, is_edited):
+    lay_out(tmp_path, *present)
+    assert choose(tmp_path, "").config.format == "auto"
+    for stored in FILES:
+        if stored not in present:
+            with pytest.raises(MethodChanged, match=f"`hivemind stack deploy shop --type {present[0]}`"):
+                choose(tmp_path, stored, is_edited=is_edited)
+            continue
+        choice, first = choose(tmp_path, stored, is_edited=is_edited), present[0]
+        ignored = None if first == stored else IgnoredFile(name=next(iter(FILES[first])), format=first)
+        assert (choice.config.format, choice.ignored, bool(choice.warning)) == (stored, ignored, first != stored)
+        for before in FILES:
+            chosen = choose(tmp_path, before, format=stored)
+            assert (chosen.config.format, chosen.ignored) == (stored, None)
+
+
+@pytest.mark.parametrize(("earlier", "now"), list(permutations(FILES, 2)))
+@pytest.mark.parametrize("is_explicit", [False, True])
+def test_a_rollback_uses_the_method_of_its_commit(tmp_path, earlier, now, is_explicit):
+    config = {"format": now} if is_explicit else {}
+    lay_out(tmp_path, earlier)
+    assert choose(tmp_path, now, rollback_to="", **config).config.format == earlier
+    with pytest.raises(MethodChanged, match=f"--type {earlier}"):
+        choose(tmp_path, now, **config)
+    lay_out(tmp_path, now)
+    files = [] if now == "dockerfile" else list(FILES[now])
+    assert choose(tmp_path, now, rollback_to=earlier, files=files, **config).config == PipelineStack(format=earlier)
+
+
+def test_naming_a_compose_file_chooses_it_and_rewriting_a_named_file_does_not(tmp_path):
+    lay_out(tmp_path, "compose", "kubernetes", "dockerfile")
+    files = ["docker-compose.yml"]
+    assert choose(tmp_path, "dockerfile", files=files).config.format == "compose"
+    assert choose(tmp_path, "kubernetes", files=files, is_edited=True).config.format == "compose"
+    with pytest.raises(MethodChanged):
+        choose(tmp_path, "kubernetes", files=files)
+    lay_out(tmp_path, "helm")
+    assert choose(tmp_path, "compose", files=files, is_edited=True).config.format == "compose"
+
+
+def test_a_preview_is_built_like_its_original_if_it_can_be(tmp_path):
+    link = PreviewLink(stack="original", number=1, url="")
+    lay_out(tmp_path, "compose")
+    choice = choose(tmp_path, "dockerfile", preview_of=link)
+    assert (choice.config.format, "stack deploy original --type compose" in choice.warning) == ("compose", True)
+    lay_out(tmp_path, "dockerfile")
+    assert choose(tmp_path, "dockerfile", preview_of=link).config.format == "dockerfile"
+
+
+def test_the_files_of_other_methods_are_no_manifests(tmp_path):
+    lay_out(tmp_path, *FILES)
+    (tmp_path / "package.json").write_text("{}")
+    (tmp_path / "compose.yaml").write_text("kind: Job")
+    assert [path.name for path in list_manifests(Folder(tmp_path))] == ["compose.yaml", "web.yaml"]
