@@ -9,10 +9,10 @@ from pathlib import Path
 from typing import Any
 
 import click
-from msgspec.structs import replace
 
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.loading import FILE_NAMES, find_files_in, read_project_variables
+from api.formats.compose.loader.references import has_reference
 from api.formats.detection.folder import DetectionError, Folder
 from api.formats.detection.formats import detect_format, list_manifests
 from consensus.model.expansion import get_allowance
@@ -69,19 +69,19 @@ def _deploy_folder(connection: OutputConnection, request: DeployRequest, checkou
             files = list_manifests(Folder(folder, checkout.read))
     except DetectionError as error:
         raise InvalidInput(str(error)) from None
-    if kind in ("helm", "kubernetes"):
-        inputs = fetch_stack_variables(connection, request.stack)
-        request = replace(request, variables=request.variables | inputs.variables)
+    variables = request.variables | fetch_stack_variables(connection, request.stack).variables
+    # The variables may have changed since the node has read the secrets.
+    secrets = {name: text for name, text in request.secret_values.items() if has_reference(variables.get(name))}
     match kind:
         case "dockerfile":
-            submission = _deploy_project(connection, request, checkout, [])
+            submission = _deploy_project(connection, request, checkout, [], variables)
         case "compose":
-            files = files or _find_compose_files(checkout, folder, request)
-            submission = _deploy_project(connection, request, checkout, files)
+            files = files or _find_compose_files(checkout, folder, request, variables | secrets)
+            submission = _deploy_project(connection, request, checkout, files, variables)
         case "helm":
-            submission = _deploy_chart(connection, request, folder, files)
+            submission = _deploy_chart(connection, request, folder, files, variables | secrets)
         case _:
-            submission = _deploy_manifests(connection, request, checkout, files)
+            submission = _deploy_manifests(connection, request, checkout, files, variables)
     if submission.response["objects"]:
         show_changes(connection, submission.merge_deferred())
     click.echo(WAITS)
@@ -95,9 +95,11 @@ def _read_env(folder: Path, read: Callable[[Path], bytes], variables: Mapping[st
         raise InvalidInput(str(error)) from None
 
 
-def _find_compose_files(checkout: Checkout, folder: Path, request: DeployRequest) -> list[Path]:
+def _find_compose_files(
+    checkout: Checkout, folder: Path, request: DeployRequest, variables: dict[str, str]
+) -> list[Path]:
     """Unlike a command, this never looks further up: the project there is a neighbour."""
-    variables = _read_env(folder, checkout.read, request.commit_variables | request.variables) | request.variables
+    variables = _read_env(folder, checkout.read, request.commit_variables | variables) | variables
     if given := variables.get("COMPOSE_FILE"):
         return [folder / part for part in given.split(variables.get("COMPOSE_PATH_SEPARATOR") or ":")]
     if not (found := find_files_in(folder)):
@@ -115,14 +117,18 @@ def _make_keyring(request: DeployRequest) -> Keyring:
 
 
 def _deploy_project(
-    connection: OutputConnection, request: DeployRequest, checkout: Checkout, files: Sequence[Path]
+    connection: OutputConnection,
+    request: DeployRequest,
+    checkout: Checkout,
+    files: Sequence[Path],
+    variables: dict[str, str],
 ) -> Submission:
     """Without `files`, this builds the working directory."""
     files = [Path(os.path.normpath(file)) for file in files]
     folder = files[0].parent if files else Path.cwd()
     # Many projects have their own TAG in `.env`, which a variable of the environment would override.
-    variables = {**request.commit_variables, **request.variables}
-    own = _read_env(folder, lambda path: _make_keyring(request).open(path, checkout.read(path)), variables)
+    given = request.commit_variables | variables
+    own = _read_env(folder, lambda path: _make_keyring(request).open(path, checkout.read(path)), given) | variables
     of_commit = {name: value for name, value in request.commit_variables.items() if name not in own}
     project, source = read_project(
         request.stack,
@@ -137,6 +143,7 @@ def _deploy_project(
         keyring=_make_keyring(request),
         check=checkout.check_project,
         variables=request.variables,
+        secret_values=request.secret_values,
         application=Application(is_certain=not files),
     )
     if (number := _find_own_deploy(connection, request)) is not None:
@@ -155,13 +162,17 @@ def _deploy_project(
 
 
 def _deploy_manifests(
-    connection: OutputConnection, request: DeployRequest, checkout: Checkout, files: Sequence[Path]
+    connection: OutputConnection,
+    request: DeployRequest,
+    checkout: Checkout,
+    files: Sequence[Path],
+    variables: dict[str, str],
 ) -> Submission:
     for file in files:
         checkout.require(str(file), file)
     with limit_files():
         documents = (document for file in files for document in read_documents(str(file)))
-        objects = [fill_in(document, request.variables, request.commit_variables) for document in documents]
+        objects = [fill_in(document, variables, request.commit_variables) for document in documents]
     if (number := _find_own_deploy(connection, request)) is not None:
         return _resume(request, number)
 
@@ -176,7 +187,7 @@ def _deploy_manifests(
 
 
 def _deploy_chart(
-    connection: OutputConnection, request: DeployRequest, folder: Path, files: Sequence[Path]
+    connection: OutputConnection, request: DeployRequest, folder: Path, files: Sequence[Path], variables: dict[str, str]
 ) -> Submission:
     from api.formats.helm.charts.model import overlay_values
     from hivemind.deploying.charts import describe_decrypted, find_release, install_or_upgrade, load_values, make_source
@@ -187,7 +198,7 @@ def _deploy_chart(
     for file in files:
         with limit_files():
             loaded = load_values(str(file), keyring)
-            values = overlay_values(values, fill_in(loaded, request.variables, request.commit_variables))
+            values = overlay_values(values, fill_in(loaded, variables, request.commit_variables))
     body = {**make_source(str(folder), {}), "values": values, "timeout": _HOOK_START_S, "detach": True}
     release = find_release(connection, request.stack)
     if release is not None and release["status"].startswith("pending"):

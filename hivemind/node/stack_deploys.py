@@ -25,7 +25,7 @@ from api.resources.names import get_read_need
 from consensus import clock
 from consensus.apply.pipeline_run import runs_of
 from consensus.apply.rollout import is_only_watched
-from consensus.log.features import IGNORED_FILES, OBSERVED_SYNC, OWNERS, WHOLE_DEPLOYS
+from consensus.log.features import IGNORED_FILES, OBSERVED_SYNC, OWNERS, SECRET_REFERENCES, WHOLE_DEPLOYS
 from consensus.model.deployment import DeploymentStatus
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import DEPLOY, PipelineRun
@@ -103,7 +103,8 @@ class StackDeploys:
             self.check_owner(pipeline, run)
             settings = self._read_settings(pipeline.namespace)
             progress.hide([value for _, value in settings.secret_variables])
-            age_keys = settings.all_variables.get(KEY_VARIABLE)
+            age_keys, values = settings.all_variables.get(KEY_VARIABLE), _select_git_values(settings)
+            has_references = self._fsm.state.feature_level >= SECRET_REFERENCES
             config = config or await self._choose_method(pipeline, run, root, settings, progress)
             (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
             async with listener:
@@ -112,7 +113,8 @@ class StackDeploys:
                     config=config,
                     checkout=str(root),
                     scratch=str(await scratch.resolve()),
-                    variables=_select_git_values(settings),
+                    variables={} if has_references else values,
+                    secret_values={name: values[name] for name in values.keys() - settings.plain_variables.keys()},
                     commit_variables=dict(commit_variables),
                     run_id=run.id,
                     age_keys="" if age_keys is None else age_keys.value,

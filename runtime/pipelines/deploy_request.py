@@ -25,7 +25,9 @@ class DeployRequest(Struct, frozen=True, kw_only=True):
         config: the pipeline's, with the stack's build method as its format.
         checkout: the absolute path of the repository's files, without links.
         scratch: an empty directory, the only one in which the process may write.
-        variables: for the files, with the values of secrets.
+        variables: for the files, in a cluster too old for secret references. Otherwise the API gives them.
+        secret_values: of the variables from `secret_variables` and `variables_secret`. Only charts get them, and the
+            fields that are needed to read or build a project.
         commit_variables: COMMIT, BRANCH and TAG, as far as the commit has them. All other variables override them.
         age_keys: for the files that SOPS has encrypted. Files cannot read them as a variable.
         port: of the API, at 127.0.0.1.
@@ -36,7 +38,8 @@ class DeployRequest(Struct, frozen=True, kw_only=True):
     config: PipelineStack
     checkout: str
     scratch: str
-    variables: dict[str, str]
+    variables: dict[str, str] = {}
+    secret_values: dict[str, str] = {}
     commit_variables: dict[str, str] = {}
     run_id: str = ""
     age_keys: str = ""

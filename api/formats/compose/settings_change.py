@@ -361,7 +361,7 @@ def _select_changed(state: State, stack: str, running: Wanted, wanted: Wanted) -
     renewed = {("secrets", name) for name in wanted.secrets} | {("config_files", name) for name in wanted.configs}
 
     def follow(table: str, mount: DataMount) -> DataMount:
-        return replace(mount, version=None) if (table, mount.name) in renewed else mount
+        return replace(mount, version=None, skipped=0) if (table, mount.name) in renewed else mount
 
     def is_affected(spec: AppSpec | JobSpec) -> bool:
         mounts = {(table, each.name) for table in data_uses.FIELDS for each in data_uses.list_data_mounts(spec, table)}

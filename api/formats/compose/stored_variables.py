@@ -10,7 +10,7 @@ import re
 from collections.abc import Mapping
 
 from api.deploy_engine.secret_rows import find_secret, plan_write
-from api.deploy_engine.settings_store import find_settings_home, load_settings, translate_unavailable
+from api.deploy_engine.settings_store import find_settings_home, read_settings, translate_unavailable
 from api.deploy_engine.variable_secrets import find_named_secrets, resolve_variables
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
@@ -35,23 +35,28 @@ def load_variables(call: Call, stack: str) -> dict[str, str]:
 
 def list_secret_variables(call: Call, namespace: str) -> list[tuple[str, str]]:
     """Return the names and values of a stack's secret variables; nothing for other namespaces. Raises ApiError."""
-    return [*load_settings(call, namespace).secret_variables, *list_other_secret_variables(call, namespace)]
+    present, earlier = _list_of_settings(call, namespace)
+    return [*present, *earlier, *load_variables(call, namespace).items()]
 
 
 def list_other_secret_variables(call: Call, namespace: str) -> list[tuple[str, str]]:
-    """Return the secret variables that the stack's settings do not have. Raises ApiError.
+    """Return the secret variables that the stack's settings do not have now. Raises ApiError."""
+    return [*_list_of_settings(call, namespace)[1], *load_variables(call, namespace).items()]
 
-    These include the earlier values of the secrets that the settings name: a run may have read them just before a
-    change, and the history of a release has them.
+
+def _list_of_settings(call: Call, stack: str) -> tuple[list[tuple[str, str]], list[tuple[str, str]]]:
+    """Return the secret variables of the settings, and the earlier values of the secrets that they name.
+
+    A run may have read an earlier value just before a change, and the history of a release has it.
     """
-    state, settings = call.state, load_settings(call, namespace)
-    home = find_settings_home(state, namespace)
-    found = dict.fromkeys(settings.secret_variables, False)
+    state, open_secret, home = call.state, call.deps.secret_values.open, find_settings_home(call.state, stack)
     with translate_unavailable():
-        for age in range(1, max((len(row.versions) for row in find_named_secrets(state, home, settings)), default=0)):
-            earlier = resolve_variables(state, call.deps.secret_values.open, home, settings, age)
-            found |= {each: True for each in earlier.secret_variables if each not in found}
-    return [*(each for each, is_earlier in found.items() if is_earlier), *load_variables(call, namespace).items()]
+        settings = read_settings(state, open_secret, stack)
+        ages = range(1, max((len(row.versions) for row in find_named_secrets(state, home, settings)), default=0))
+        versions = [resolve_variables(state, open_secret, home, settings, age) for age in ages]
+    present = dict.fromkeys(settings.secret_variables)
+    earlier = dict.fromkeys(each for version in versions for each in version.secret_variables if each not in present)
+    return list(present), list(earlier)
 
 
 def plan_variables(call: Call, stack: str, variables: Mapping[str, str]) -> dict[str, Operation]:
