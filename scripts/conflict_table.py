@@ -50,6 +50,7 @@ NAMES: dict[tuple[Activity, ...], str] = {
     (Activity.UPGRADE_CHECK, Activity.UPGRADE_CONVERSION): "database upgrade",
     (Activity.UPGRADE_CONVERSION,): "database conversion",
     (Activity.MOVE,): "final sync of a move",
+    (Activity.DATA_HOLD,): "[data hold](upgrading.md#databases-outside-their-volumes)",
     (Activity.REBOOT,): "reboot",
     (Activity.CLUSTER_UPGRADE,): "cluster upgrade",
 }

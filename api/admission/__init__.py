@@ -1,6 +1,7 @@
 """Admission checks, which every command passes before it is proposed.
 
 host_access/     node access control: an allow-list of spec fields and their values
+data_holds.py    keeps the container of a database that writes outside its volumes
 data_placement.py  keeps volume data on the nodes of its tenant
 numbers.py       warns about numbers that would delete history, end a protection or exhaust a limit at once
 image_checks.py  checks a request's images against the security policies

@@ -31,6 +31,7 @@ from consensus.model.volume import Volume
 from consensus.model.volume_group import PolicyRequest
 from consensus.model.workload import WorkloadSpec
 from consensus.queries import data_uses
+from consensus.queries.data_holds import explain_hold, is_held
 from consensus.queries.endings import count_replicas_at_start, is_stopped, list_ended_replicas
 from consensus.queries.migrations import needs_request
 from consensus.queries.namespaces import map_namespaces
@@ -62,6 +63,7 @@ class Planned(Struct, frozen=True):
         after: what it becomes, without pins.
         release: an operation that comes before those of all objects, and frees the app's domains and ports for others.
         follow_ups: further operations of the same change, which come after those of all objects.
+        warning: why the object does not become what is wanted.
     """
 
     kind: str
@@ -74,6 +76,7 @@ class Planned(Struct, frozen=True):
     after: Struct | None = None
     release: Operation | None = None
     follow_ups: tuple[Operation, ...] = ()
+    warning: str = ""
 
     def complete_body(self, complete: Callable[[Any], WorkloadSpec]) -> Planned:
         """Return a copy whose operation has the result of `complete` for `spec` as its body."""
@@ -142,6 +145,9 @@ def plan_changes(
             if _find_key(state, "apps", namespace, name) in state.apps:
                 raise _refuse_foreign("app", name, namespace, owner)
             yield Planned("app", name, "create", _make_operation("POST", "/deploy", namespace), spec)
+            continue
+        if is_held(state, app.name):
+            yield Planned("app", name, "none", warning=explain_hold(app.name))
             continue
         planned = _plan_app(state, app, wanted, is_renewed=_uses(spec, renewed))
         if planned.verb == "none" and name in wanted.restarts:

@@ -114,6 +114,7 @@ async def deploy(
         fields = await _prepare_fields(call, state, namespace, wanted, planned)
         objects = await trio.to_thread.run_sync(lambda: [_describe_plan(each, fields) for each in planned])
         done = Deployed(objects, await predict_stops(call, whole, submission) if _is_of_stack(call, owner) else [])
+        done.warnings.extend(each.warning for each in planned if each.warning)
     elif _is_of_stack(call, owner) and state.feature_level >= WHOLE_DEPLOYS:
         done = await submit(call, whole, submission, more)
     else:

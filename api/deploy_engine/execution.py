@@ -81,6 +81,7 @@ async def execute(
         if each.kind == "volume"
         for warning in getattr(answer, "warnings", ())
     ]
+    warnings += [each.warning for each in planned if each.warning]
     for title, result in zip(more, done[len(done) - len(more) :], strict=True):
         warnings += [f"{title}: {warning}" for warning in getattr(result.data, "warnings", ())]
     return Deployed([describe_object(each, answer) for each, answer in answers], warnings)

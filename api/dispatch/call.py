@@ -14,6 +14,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.admission import image_checks, numbers
+from api.admission.data_holds import admit_holds
 from api.admission.data_placement import admit_placement
 from api.admission.host_access.admission import admit
 from api.admission.host_access.programs import Author
@@ -145,6 +146,7 @@ class Call:
         is_recovery: whether the request only brings back what the cluster has run, after a failure. Its specs may
             then keep their unresolved secret references.
         usable_secrets: the namespaces and names of those that its specs may mount without permission on secrets.
+        has_dump: whether the user has confirmed a dump of the held database that the request stops.
         writes_record, record_rights: whether the operation is a `RecordWrite`, and its `author_rights`.
     """
 
@@ -196,6 +198,7 @@ class Call:
         self._fingerprint = ""
         self.is_recovery = False
         self.usable_secrets: frozenset[tuple[str, str]] = frozenset()
+        self.has_dump = False
         self.writes_record = False
         self.record_rights: AuthorRights | None = None
         self.warnings: list[str] = []
@@ -406,6 +409,8 @@ class Call:
         admit_from_run(self.state, self.identity, command)
         admit_commit(self.state, self.author, command)
         admit_variables(self.state, self.author, command, self.now_s)
+        if not self.has_dump:
+            admit_holds(self.state, self.reach, command, self.now_s)
         if not self.is_recovery:
             self.warnings += admit_references(self.state, self.reach, command, self.deps.secret_values.open)
 

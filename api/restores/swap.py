@@ -23,6 +23,7 @@ from api.dispatch.call import Call
 from api.http.errors import Conflict, translate_refusal
 from api.restores.contents import collect_contents
 from api.restores.host_paths import authorise_host_paths
+from api.restores.misplaced_data import repair_directories
 from api.restores.objects import list_omitted, list_services, map_rows
 from api.restores.settings import plan_saved_settings
 from api.restores.values import ValuePlan
@@ -86,7 +87,8 @@ async def _plan(call: Call, row: Restore, first: Sequence[AnyCommand]) -> SwapPl
     except CryptoError as error:
         raise Conflict("the secrets of the restore were encrypted with a key that this node lacks") from error
     contents, view = plan_saved_settings(call, row.stack, contents)
-    certificates, warnings = {}, []
+    contents, warnings = repair_directories(contents)
+    certificates = {}
     for name, pem in contents.certificates.items():
         # A certificate that exists may have been renewed since.
         if find_row(call.state, "certificates", row.stack, name) is None:

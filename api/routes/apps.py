@@ -178,6 +178,7 @@ async def scale(call: Call) -> Response:
 async def stop_app(call: Call) -> Response:
     """Stop the containers of an app. The app keeps its settings, and its number of replicas for the next start."""
     name = call.path["app_name"]
+    call.has_dump = call.query.boolean(_HAVE_DUMP.name)
     command = StopApp(name) if call.state.feature_level >= ENDING_APPS else ScaleApp(name, replicas=0)
     return await _resize(call, command, "Application stopped successfully")
 
@@ -256,6 +257,9 @@ async def delete_app(call: Call) -> Response:
 _APP = Subject("apps", "app_name")
 _DRY_RUN = Parameter("dry_run", Kind.BOOLEAN, "return the planned placement of each replica without deploying")
 _UPDATE = Parameter("update", Kind.BOOLEAN, "update the app if it exists, as `PUT /apps/{app_name}` does")
+_HAVE_DUMP = Parameter(
+    "have_dump", Kind.BOOLEAN, "also stop a database that writes outside its volume, which deletes that data"
+)
 _TO_UPDATE = Need(Access.OPERATE, "apps:update")
 ROUTES = (
     Route(
@@ -299,10 +303,11 @@ ROUTES = (
             access=Access.OPERATE,
             permission="apps:update",
             handler=handler,
+            parameters=parameters,
             answer=ScaleAnswer,
             subject=_APP,
         )
-        for verb, handler in (("stop", stop_app), ("start", start_app))
+        for verb, handler, parameters in (("stop", stop_app, (_HAVE_DUMP,)), ("start", start_app, ()))
     ),
     Route(
         method="POST",

@@ -437,6 +437,8 @@ PROJECT_SNAPSHOTS = 8
 """Recovery points have a restic snapshot of their compose project, which an older leader would prune."""
 RECORDED_FAILURES = 8
 """From this level on, the state lists the failed backups whose remains a prune may delete."""
+DATA_HOLDS = 8
+"""From this level on, the table of conflicts protects a database that writes outside its volumes."""
 SELECTED_FILES = 7
 """From this level on, backups can include host paths, and exclude files by patterns."""
 CORRECTED_TIMES = 7
@@ -933,6 +935,7 @@ ALERT_KINDS_SINCE: Mapping[str, int] = {
     AlertKind.DATABASE_AT_RISK: OBSERVED_DATABASES,
     AlertKind.REHEARSAL: 6,
     AlertKind.UNRESOLVED_SECRET: 6,
+    AlertKind.DATA_OUTSIDE_VOLUME: DATA_HOLDS,
     AlertKind.DAEMON_RESTARTING: 6,
     AlertKind.STACK_BACKUP_FAILED: BACKUP_POLICY,
     AlertKind.BACKUP_DAMAGED: RECORDED_CHECKS,

@@ -69,6 +69,7 @@ database.py          database apps, whose commits are replicated synchronously
 server_options.py    the settings on the command line of a PostgreSQL server
 update_snapshot.py   the snapshots of volumes before updates of their apps
 anonymous_volume.py  the volumes of replicas at paths for which their spec names none
+misplaced_data.py    data directories that a secret reference has moved out of their volumes
 data_paths.py        where the images of database servers write their data
 node.py              nodes
 cloud_provider.py    cloud providers; cloud_machine.py: machines that the cluster creates there

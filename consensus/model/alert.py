@@ -87,6 +87,7 @@ class AlertKind(enum.StrEnum):
     TARGET_SHARED = "target-shared"
     OPERATION_WAITS = "operation-waits"
     DOMAIN_UNSERVED = "domain-unserved"
+    DATA_OUTSIDE_VOLUME = "data-outside-volume"
 
     def id_of(self, subject: str = "") -> str:
         """The id of the alert. It has no slash, so that it fits in a URL's path."""

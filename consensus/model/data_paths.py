@@ -16,13 +16,13 @@ _DATA_PATHS = (*_POSTGRES, "/var/lib/mysql", "/data/db")
 
 def stays_unused(container: AppSpec | SideContainer, path: str) -> bool:
     """Return whether the server writes no data to its image's `VOLUME` at `path`."""
-    words = _list_words(container)
+    words = list_words(container)
     if path == _MONGO_CONFIG:
         # Only the config server of a sharded cluster uses it.
         return not any("--configsvr" in word or path in word for word in words)
     if path in _POSTGRES and (own := container.env.get("PGDATA", "")).startswith("/"):
-        is_mounted = any(_is_within(own, each) and not _is_within(path, each) for each, _ in _list_mounts(container))
-        return is_mounted or not _is_within(own, path)
+        is_mounted = any(is_within(own, each) and not is_within(path, each) for each, _ in list_mounts(container))
+        return is_mounted or not is_within(own, path)
     return False
 
 
@@ -30,22 +30,22 @@ def find_misplaced_mount(container: AppSpec | SideContainer, path: str) -> tuple
     """Return the path and the source of a mount that is meant for the data at `path`, and gets none of it."""
     if path not in _DATA_PATHS:
         return None
-    settings = " ".join([*_list_words(container), *container.env.values()])
-    for mount_path, source in _list_mounts(container):
+    settings = " ".join([*list_words(container), *container.env.values()])
+    for mount_path, source in list_mounts(container):
         is_inside = mount_path == posixpath.join(path, "data") and mount_path not in settings
         if is_inside or mount_path == posixpath.dirname(path):
             return mount_path, source
     return None
 
 
-def _list_mounts(container: AppSpec | SideContainer) -> list[tuple[str, str]]:
+def list_mounts(container: AppSpec | SideContainer) -> list[tuple[str, str]]:
     volumes = [(normal(each.mount_path), each.name) for each in container.volumes if not each.read_only]
     return [*volumes, *((normal(each.mount_path), each.host_path) for each in container.binds if not each.read_only)]
 
 
-def _list_words(container: AppSpec | SideContainer) -> list[str]:
+def list_words(container: AppSpec | SideContainer) -> list[str]:
     return [*(container.entrypoint or ()), *(container.command or ()), *(container.args or ())]
 
 
-def _is_within(path: str, folder: str) -> bool:
+def is_within(path: str, folder: str) -> bool:
     return f"{normal(path)}/".startswith(f"{folder.rstrip('/')}/")

@@ -26,6 +26,7 @@ class Activity(enum.StrEnum):
     UPGRADE_CHECK = "upgrade-check"
     UPGRADE_CONVERSION = "upgrade-conversion"
     MOVE = "move"
+    DATA_HOLD = "data-hold"
     REBOOT = "reboot"
     CLUSTER_UPGRADE = "cluster-upgrade"
 

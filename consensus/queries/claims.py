@@ -9,6 +9,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 
 from msgspec import Struct
 
+from consensus.log.features import DATA_HOLDS
 from consensus.model.app_spec import RELEASE_LABEL
 from consensus.model.deployment import Deployment, DeploymentStatus
 from consensus.model.namespace import in_command, short
@@ -20,7 +21,7 @@ from consensus.model.stack_deploy import StackDeployStatus
 from consensus.model.strategy import RollingUpdate, Simple
 from consensus.model.task import Task
 from consensus.model.workload import WorkloadSpec
-from consensus.queries import restores
+from consensus.queries import data_holds, restores
 from consensus.queries.copy_records import is_away
 from consensus.queries.endings import list_indirect_dependencies
 from consensus.queries.migrations import list_running_migrations
@@ -32,7 +33,7 @@ from consensus.store.tables import list_keys
 
 CLUSTER = ""
 """In place of a stack, for operations on the whole cluster."""
-CLAIM_TABLES = ("databases", "live_copies", "operations", "runs", "secrets", "volume_groups")
+CLAIM_TABLES = ("alerts", "databases", "live_copies", "operations", "runs", "secrets", "volume_groups")
 """The tables that claims are derived from, besides those of apps, nodes, deploys and restores."""
 
 
@@ -75,7 +76,7 @@ class Claim(Struct, frozen=True, kw_only=True):
 
     def explain_refusal(self) -> str:
         fact = self.fact or f"{self.title} is in progress"
-        if self.activity is Activity.RESTORE_INCOMPLETE:
+        if self.activity in (Activity.RESTORE_INCOMPLETE, Activity.DATA_HOLD):
             return fact
         if self.wait:
             return f"{fact}: try again after `{self.wait}`" + f", or end it with `{self.cancel}`" * bool(self.cancel)
@@ -93,6 +94,7 @@ def list_node_stacks(state: State, node_id: str) -> list[str]:
     """Return the namespaces that may have a claim on a node."""
     stacks = {state.volumes[key].namespace for key in state.get_members(lookups.VOLUMES_BY_NODE, node_id)}
     stacks.update(state.restores[key].stack for key in state.find(lookups.RESTORES_BY_TRAIT, "open", "undoable"))
+    stacks.update(state.apps[key].spec.namespace for key in data_holds.list_held_apps(state))
     return sorted(stacks.union(state.list_terms(lookups.OPERATIONS_BY_STACK), state.list_terms(lookups.HELM_CHANGES)))
 
 
@@ -380,6 +382,22 @@ def _list_release_apps(state: State, stack: str, release: str) -> frozenset[str]
     return frozenset(spec.name for spec in specs if spec.labels.get(RELEASE_LABEL) == release)
 
 
+def _claim_holds(state: State, stack: str) -> Iterator[Claim]:
+    for key in data_holds.list_held_apps(state) if state.feature_level >= DATA_HOLDS else ():
+        if state.apps[key].spec.namespace == stack:
+            alert = state.alerts[data_holds.KIND.id_of(key)]
+            nodes = frozenset(task.node_id or "" for task in data_holds.list_held_tasks(state, key))
+            yield Claim(
+                activity=Activity.DATA_HOLD,
+                id=alert.id,
+                stack=stack,
+                title=f"the rescue of the data of {short(key)} (see `hivemind alert info {alert.id}`)",
+                fact=data_holds.explain_hold(key),
+                since_s=alert.created_at_s,
+                scope=Scope(volumes=list_app_volumes(state, key), apps=frozenset([key]), nodes=nodes),
+            )
+
+
 def _claim_backups(state: State, stack: str) -> Iterator[Claim]:
     if (row := state.stack_backups.get(stack)) is not None and row.running is not None:
         title, since_s = f"the backup of stack {stack}", row.running.started_at_s
@@ -416,6 +434,7 @@ _SOURCES: Mapping[Callable[[State, str], Iterator[Claim]], tuple[Activity, ...]]
         Activity.RESTORE_START,
         Activity.RESTORE_INCOMPLETE,
     ),
+    _claim_holds: (Activity.DATA_HOLD,),
     _claim_upgrades: (Activity.UPGRADE_CHECK, Activity.UPGRADE_CONVERSION),
     _claim_loads: (Activity.DUMP_LOAD,),
     _claim_operations: (

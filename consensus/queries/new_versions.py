@@ -11,6 +11,7 @@ from consensus.model.app import App
 from consensus.model.mounts import DataMount
 from consensus.model.namespace import short
 from consensus.queries import data_uses
+from consensus.queries.data_holds import is_held
 from consensus.store.state import State
 
 _NOUNS = {"secrets": "secret", "config_files": "config"}
@@ -32,7 +33,7 @@ def takes_newest(state: State, table: str, mount: DataMount) -> bool:
 
 def awaits_version(state: State, app: App, table: str, mount: DataMount) -> bool:
     """Return whether the leader is going to give a mount of the app the newest version."""
-    if mount.on_change == "none" or not takes_newest(state, table, mount):
+    if mount.on_change == "none" or not takes_newest(state, table, mount) or is_held(state, app.name):
         return False
     row = getattr(state, table)[mount.name]
     return bool(row.version > app.data_versions.get(f"{table}/{mount.name}", mount.pinned))

@@ -31,6 +31,7 @@ from consensus.queries.claims import (
     make_restore_scope,
 )
 from consensus.queries.copy_records import find_live_copy, is_away
+from consensus.queries.data_holds import is_held
 from consensus.queries.reboots import find_running_reboot
 from consensus.queries.stack_deploys import is_migration, list_replicas
 from consensus.queries.stop_order import may_run
@@ -50,6 +51,8 @@ class Rule(Struct, frozen=True):
 _A = Activity
 _RESTORE = (_A.RESTORE_FETCH, _A.RESTORE_SWAP)
 _UPGRADE = (_A.UPGRADE_CHECK, _A.UPGRADE_CONVERSION)
+_IRREPLACEABLE = (*_UPGRADE, _A.DATA_HOLD)
+"""During these, a database must keep its container."""
 _ONE_VOLUME = (_A.VOLUME_RESTORE, _A.POINT_RESTORE, _A.DUMP_LOAD)
 _DATA_WORK = (*_RESTORE, *_ONE_VOLUME, *_UPGRADE)
 _PARTIAL_DATA = (_A.RESTORE_SWAP, _A.RESTORE_INCOMPLETE, _A.DUMP_LOAD, _A.UPGRADE_CONVERSION)
@@ -63,20 +66,22 @@ RULES: Mapping[Step, Rule] = {
     Step.SETTINGS_CHANGE: Rule(
         (_A.MIGRATION,), (*_RESTORE, _A.RESTORE_START, _A.RESTORE_INCOMPLETE, _A.DEPLOY_PENDING)
     ),
-    Step.ROLLOUT: Rule((_A.MIGRATION, _A.DUMP_LOAD), _UPGRADE),
+    Step.ROLLOUT: Rule((_A.MIGRATION, _A.DUMP_LOAD), _IRREPLACEABLE),
     Step.MIGRATION: Rule((_A.POINT_RESTORE, *_PARTIAL_DATA, _A.MOVE)),
-    Step.RESTORE: Rule((), (_A.DUMP_LOAD, *_UPGRADE)),
-    Step.RESTORE_STOP: Rule((_A.HELM_CHANGE, _A.MIGRATION, *_ONE_VOLUME, *_UPGRADE, _A.MOVE)),
+    Step.RESTORE: Rule((), (_A.DUMP_LOAD, *_IRREPLACEABLE)),
+    Step.RESTORE_STOP: Rule((_A.HELM_CHANGE, _A.MIGRATION, *_ONE_VOLUME, *_IRREPLACEABLE, _A.MOVE)),
     Step.VOLUME_RESTORE: Rule(
-        (_A.MIGRATION, *_RESTORE, _A.POINT_RESTORE, *_UPGRADE, _A.MOVE), (_A.VOLUME_RESTORE, _A.DUMP_LOAD)
+        (_A.MIGRATION, *_RESTORE, _A.POINT_RESTORE, *_UPGRADE, _A.MOVE), (_A.VOLUME_RESTORE, _A.DUMP_LOAD, _A.DATA_HOLD)
     ),
-    Step.UNDO: Rule((_A.MIGRATION, *_RESTORE, _A.VOLUME_RESTORE, _A.POINT_RESTORE, _A.MOVE), (_A.DUMP_LOAD, *_UPGRADE)),
-    Step.UPGRADE: Rule((*_RESTORE, _A.RESTORE_START, *_ONE_VOLUME, _A.MOVE), _UPGRADE),
-    Step.UPGRADE_CONVERSION: Rule((_A.MIGRATION, _A.MOVE)),
-    Step.MOVE: Rule((_A.MIGRATION, *_DATA_WORK)),
+    Step.UNDO: Rule(
+        (_A.MIGRATION, *_RESTORE, _A.VOLUME_RESTORE, _A.POINT_RESTORE, _A.MOVE), (_A.DUMP_LOAD, *_IRREPLACEABLE)
+    ),
+    Step.UPGRADE: Rule((*_RESTORE, _A.RESTORE_START, *_ONE_VOLUME, _A.MOVE), _IRREPLACEABLE),
+    Step.UPGRADE_CONVERSION: Rule((_A.MIGRATION, _A.MOVE, _A.DATA_HOLD)),
+    Step.MOVE: Rule((_A.MIGRATION, *_DATA_WORK, _A.DATA_HOLD)),
     Step.VOLUME_DELETE: Rule((), (*_DATA_WORK, _A.MOVE)),
-    Step.DRAIN: Rule((_A.MIGRATION, *_DATA_WORK)),
-    Step.LEAVE: Rule((_A.HELM_CHANGE, _A.MIGRATION, *_DATA_WORK, _A.RESTORE_UNDOABLE)),
+    Step.DRAIN: Rule((_A.MIGRATION, *_DATA_WORK, _A.DATA_HOLD)),
+    Step.LEAVE: Rule((_A.HELM_CHANGE, _A.MIGRATION, *_DATA_WORK, _A.DATA_HOLD, _A.RESTORE_UNDOABLE)),
     Step.DAEMON_RESTART: Rule((_A.HELM_CHANGE, *_DATA_WORK)),
     Step.CLUSTER_MAINTENANCE: Rule((), (_A.REBOOT, _A.CLUSTER_UPGRADE)),
 }
@@ -244,9 +249,10 @@ def _awaits_end_of(state: State, claim: Claim, tasks: list[Task]) -> bool:
 
 def explain_upgrade_refusal(state: State, app: str) -> str:
     """Return why an app must keep its spec and its replicas for now; "" if it need not."""
-    if app not in state.databases:
+    if app not in state.databases and not is_held(state, app):
         return ""
-    return explain_refusal(state, Step.ROLLOUT, state.databases[app].namespace, Scope(apps=frozenset([app])))
+    stack = state.databases[app].namespace if app in state.databases else state.apps[app].spec.namespace
+    return explain_refusal(state, Step.ROLLOUT, stack, Scope(apps=frozenset([app])))
 
 
 def find_upgrade_conflict(state: State, database: Database, step: Step) -> Claim | None:

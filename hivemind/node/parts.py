@@ -46,6 +46,7 @@ from hivemind.orchestrator.config import OrchestratorConfig
 from hivemind.orchestrator.deps import Deps as OrchestratorDeps
 from hivemind.orchestrator.image_updates import ImageWatcher
 from hivemind.orchestrator.loop import Orchestrator
+from hivemind.orchestrator.misplaced_data_alerts import MisplacedDataWatcher
 from hivemind.orchestrator.owner_alerts import OwnerWatcher
 from hivemind.orchestrator.reference_alerts import ReferenceWatcher
 from hivemind.orchestrator.volumes.growth import ReplicaGrowth
@@ -185,6 +186,9 @@ class Parts:
         self._reference_watcher = ReferenceWatcher(
             core.fsm, core.leader_proposer, LeaderRaft(core.raft), keys.secret_values.open, wall_s=clock.now_s
         )
+        self._misplaced_data_watcher = MisplacedDataWatcher(
+            core.fsm, core.proposer, LeaderRaft(core.raft), keys.secret_values.open, wall_s=clock.now_s
+        )
         tls = ApiCertificates(config, core.identity, core.fsm, keys.member_keys) if config.speaks_tls else None
         if tls is not None:
             keys.ca_rotator.renew_api = tls.renew
@@ -248,6 +252,7 @@ class Parts:
             Part("stack-backups", self._backup_driver.run, outbound=True),
             Part("owners", self._owner_watcher.run),
             Part("reference-alerts", self._reference_watcher.run),
+            Part("misplaced-data-alerts", self._misplaced_data_watcher.run),
             Part("reboots", self._reboots.run),
             Part("reboot-command", self._machine.run),
             *self.containers.list_parts(),

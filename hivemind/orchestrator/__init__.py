@@ -37,6 +37,7 @@ waits.py            starts the operations whose turn has come, and raises alerts
 backups.py          starts scheduled backups; verifications.py: schedules their verification
 rewinding.py        resets the schedules that ran ahead with a wrong clock
 undo_copies.py      expires the copies that were kept to undo a restore
+misplaced_data_alerts.py  alerts about databases that write outside their volumes
 reference_alerts.py  alerts about apps and jobs with unresolved secret references
 owner_alerts.py     alerts about objects that have stopped for lack of an owner
 pipelines.py        assigns pipeline runs to nodes, and ends them

@@ -138,7 +138,7 @@ async def undo_last_deploy(call: Call, stack: str, checkpoint: str | None, faile
         records.append(plan_begin(plan, replace(row, source=DeploySource(kind="rollback"), checkpoint=own)))
     call.is_recovery = failed is not None
     done = await execute(call, plan.changes, rollback.files, records)
-    warnings = [*rollback.warnings, *_warn_of_jobs(call, plan)]
+    warnings = [*rollback.warnings, *done.warnings, *_warn_of_jobs(call, plan)]
     return Deployed(done.objects, warnings, deploy=None if row is None else row.number)
 
 

@@ -16,6 +16,7 @@ from consensus.model.node import Node
 from consensus.model.priority import DEFAULT
 from consensus.model.scheduling import SchedulerSettings
 from consensus.model.task import Task
+from consensus.queries.data_holds import is_held
 from consensus.store import lookups
 from consensus.store.state import State
 from hivemind.orchestrator.scheduler.capacity import Candidate, Reserved, ReservedCache, millis
@@ -112,7 +113,7 @@ def _node_room(state: State, node: Node, settings: SchedulerSettings, cache: Res
         spec = state.resolve_spec(task)
         resources = spec.all_resources
         cpu, memory = millis(resources.cpu), resources.memory_bytes
-        if state.is_initializing(task):
+        if state.is_initializing(task) or is_held(state, task.app):
             continue
         if task.wanted:
             tenant = state.tenant_by_namespace.get(spec.namespace)

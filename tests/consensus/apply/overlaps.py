@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from consensus import commands as c
 from consensus.commands.reboot import RebootPosition
+from consensus.model.alert import AlertKind, Severity
 from consensus.model.app_spec import HOOK_LABEL, RELEASE_LABEL, STACK_LABEL
 from consensus.model.backup import BackupSpec, DirectoryTarget
 from consensus.model.copy_record import CopyName, DumpLoad, copy_id
@@ -28,6 +29,7 @@ from consensus.model.stack_contents import StackContents, seal_contents
 from consensus.model.stack_deploy import DeploySource, StackDeploy, StackDeployStatus
 from consensus.model.strategy import RollingUpdate
 from consensus.outcomes import Refusal
+from consensus.queries.alerts import Problem, match_alert
 from consensus.queries.drain import measure_drain_progress
 from consensus.queries.operations import list_node_conflicts
 from consensus.queries.restore_progress import SYSTEM
@@ -35,7 +37,7 @@ from consensus.queries.restores import find_newest_restore
 from consensus.queries.stack_backups import explain_delay
 from consensus.queries.stack_deploys import find_newest_deploy
 from consensus.replica.turns import make_operation
-from tests.consensus.apply.test_database import make_site
+from tests.consensus.apply.test_database import SPEC, make_site
 from tests.consensus.making import running, spec
 from tests.consensus.random_commands import _SEALED, _by_someone
 
@@ -62,7 +64,8 @@ def send(site, *commands):
 
 def make_cluster():
     """A replicated managed PostgreSQL runs on n1, and its volume has a backup schedule."""
-    site = make_site()
+    # The reference lets an alert hold it.
+    site = make_site(app=replace(SPEC, env={"PGDATA": "/var/lib/$(HIVEMIND_SECRET_USER)ql/data"}))
     target = DirectoryTarget(path="/backups")
     for name in ("nightly", "weekly"):
         site.accepted(c.CreateBackupSchedule(BackupSpec(name=name, volume="data", schedule="0 0 * * *", target=target)))
@@ -247,6 +250,11 @@ def stop_for_move(site):
     stop_tasks(site)
 
 
+def hold_data(site):
+    problem = Problem(Severity.CRITICAL, "app/db", "")
+    send(site, *match_alert(site.state, AlertKind.DATA_OUTSIDE_VOLUME, "db", problem, 0.0))
+
+
 STAGES = {
     "volume backup": (lambda site: require(back_up(site, "weekly") == RUNS), {A.BACKUP}),
     "stack backup": (lambda site: send(site, c.BeginStackBackup(STACK, 1)), {A.BACKUP}),
@@ -287,6 +295,7 @@ STAGES = {
     "upgrade, starting": (start_converted, {A.UPGRADE_CONVERSION}),
     "move, copying": (begin_move, set()),
     "move, stopping": (stop_for_move, {A.MOVE}),
+    "data hold": (hold_data, {A.DATA_HOLD}),
     "reboot": (lambda site: send(site, c.BeginReboot(("n3",), False, 60.0)), {A.REBOOT}),
     "cluster upgrade": (
         lambda site: require(record(site, Step.CLUSTER_MAINTENANCE, A.CLUSTER_UPGRADE, "") == RUNS),

@@ -149,11 +149,11 @@ class Site(Feed):
         return copy_id(engine_name)
 
 
-def make_site(level=LEVEL):
+def make_site(level=LEVEL, app=SPEC):
     """A database of version 15 runs on n1, with current mirrors on n2 and n3, and without a stream."""
     site = Site(level=level)
     site.accepted(c.CreateVolume(Volume(name="data", created_at_s=1.0), policy=VolumePolicy(volume="", copies=3)))
-    [task_id] = site.accepted(c.DeployApp(SPEC)).task_ids
+    [task_id] = site.accepted(c.DeployApp(app)).task_ids
     site.accepted(c.PlaceTasks([c.Placement(task_id, "n1")]))
     site.accepted(c.ReportCopies("n1", present=(CopyName("data", site.live.engine_name),)))
     site.report(running(), task_id)

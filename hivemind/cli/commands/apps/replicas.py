@@ -111,12 +111,18 @@ def _choose_apps(session: Session, names: Sequence[str], every: bool) -> Sequenc
 
 @click.command()
 @_add_name_arguments
+@click.option(
+    "--have-dump", is_flag=True, help="Also stop a database that writes outside its volume, losing that data."
+)
 @_detach
 @_timeout
 @pass_session
-def stop(session: Session, name: Sequence[str], every: bool, detach: bool, timeout: float) -> None:
+def stop(session: Session, name: Sequence[str], every: bool, have_dump: bool, detach: bool, timeout: float) -> None:
     """Stop the containers of apps, until `app start`. Their settings are kept."""
-    _resize(session, _choose_apps(session, name, every), _stop, detach=detach, timeout_s=timeout, message="Stopped")
+    if have_dump and every:
+        raise click.UsageError("--have-dump: expected the name of the database that you have dumped, not --all")
+    send = _stop_after_dump if have_dump else _stop
+    _resize(session, _choose_apps(session, name, every), send, detach=detach, timeout_s=timeout, message="Stopped")
 
 
 @click.command()
@@ -131,6 +137,10 @@ def start(session: Session, name: Sequence[str], every: bool, detach: bool, time
 
 async def _stop(client: AsyncRequests, name: str) -> Any:
     return await _post_if_known(client, f"/apps/{path_part(name)}/stop") or await _scale(client, name, 0)
+
+
+async def _stop_after_dump(client: AsyncRequests, name: str) -> Any:
+    return (await client.request("POST", f"/apps/{path_part(name)}/stop", params={"have_dump": True})).data
 
 
 async def _start(client: AsyncRequests, name: str) -> Any:

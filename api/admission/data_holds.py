@@ -1,0 +1,39 @@
+"""Refuses requests that would replace the container of a held database (`consensus.queries.data_holds`).
+
+A command is judged by its effect, so that no route needs a check of its own. This also works during an upgrade, while
+the table of conflicts must still decide as the previous version does.
+"""
+
+from __future__ import annotations
+
+from api.http.errors import Conflict
+from consensus.apply import apply_command
+from consensus.apply.draft import Draft
+from consensus.commands import AnyCommand
+from consensus.log.entry import CommandId
+from consensus.outcomes import Refusal
+from consensus.queries.data_holds import explain_hold, list_held_apps, list_held_tasks
+from consensus.rights.reach import Reach
+from consensus.store.state import State
+
+
+def admit_holds(state: State, reach: Reach, command: AnyCommand, now_s: float) -> None:
+    """Raise Conflict if `command` stops, restarts, updates or deletes a held app."""
+    # The cluster refuses commands for other namespaces, and a refusal here would reveal what is in them.
+    if not (held := [key for key in list_held_apps(state) if reach.holds(state.apps[key].spec.namespace)]):
+        return
+    draft = Draft(state, index=0, time_s=now_s, command_id=CommandId("data-holds", 1))
+    if isinstance(apply_command(draft, command), Refusal):
+        return
+    for key in held:
+        if _is_replaced(state, draft.state, key):
+            raise Conflict(explain_hold(key))
+
+
+def _is_replaced(before: State, after: State, key: str) -> bool:
+    old, new = before.apps[key], after.apps.get(key)
+    if new is None or new.spec.replicas < old.spec.replicas or new.rollout not in ("", old.rollout):
+        return True
+    kept = {task.id for task in list_held_tasks(after, key)}
+    is_ended = any(task.id not in kept for task in list_held_tasks(before, key))
+    return is_ended or (new.revision, new.generation) != (old.revision, old.generation)

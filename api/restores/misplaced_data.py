@@ -1,0 +1,37 @@
+"""Returns the databases of a recovery point to their volumes, if they wrote elsewhere when it was made."""
+
+from __future__ import annotations
+
+from typing import TypeVar
+
+from msgspec.structs import replace
+
+from consensus.model.app_spec import AppSpec
+from consensus.model.misplaced_data import find_misplaced, has_referring_directory, move_back
+from consensus.model.mounts import DataMount
+from consensus.model.side_container import SideContainer
+from consensus.model.stack_contents import StackContents
+
+C = TypeVar("C", AppSpec, SideContainer)
+
+
+def repair_directories(contents: StackContents) -> tuple[StackContents, list[str]]:
+    """Return `contents` with the original data directories, and a warning for each one that was misplaced."""
+    warnings: list[str] = []
+
+    def read(mount: DataMount) -> bytes:
+        saved = contents.secrets.get(mount.name)
+        return b"" if saved is None else saved.get_value(mount.used_version)
+
+    def repair(container: C) -> C:
+        if (found := find_misplaced(container, read)) is None:
+            return container
+        warnings.append(
+            f"{container.name} wrote outside its volume when this data was saved, so its writes since a secret variable"
+            f" moved it may be missing; it uses {found.original} again"
+        )
+        return move_back(container, found)
+
+    damaged = {name: spec for name, spec in contents.apps.items() if has_referring_directory(spec)}
+    apps = {name: repair(spec).with_sides(repair) for name, spec in damaged.items()}
+    return replace(contents, apps={**contents.apps, **apps}), warnings
