@@ -36,7 +36,8 @@ def save_git_variables(
         is_stored = version == 0 or (store.row is not None and version in store.row.versions)
         settings = store.read(version) if version is not None and is_stored else store.read_newest()
         if saved is not None or settings != StackSettings():
-            return put_settings(contents, settings, "namespaces" if pipeline is None else pipeline.author_rights)
+            rights = "namespaces" if pipeline is None else pipeline.author_rights
+            return _put_data(contents, _encode_whole(settings), rights)
     return contents
 
 
@@ -63,8 +64,13 @@ def plan_saved_settings(call: Call, stack: str, contents: StackContents) -> tupl
 
 
 def put_settings(contents: StackContents, settings: StackSettings, rights: AuthorRights) -> StackContents:
-    """Return `contents` with these settings in place of the saved ones. `rights` are as for `_put_data`."""
-    return _put_data(contents, encode_settings(replace(settings, has_all_variables=True)), rights)
+    """Return `contents` with these settings of the stack in place of the saved ones."""
+    others = {name: each for name, each in contents.secrets.items() if name != SETTINGS_SECRET}
+    return _put_data(replace(contents, secrets=others), _encode_whole(settings), rights)
+
+
+def _encode_whole(settings: StackSettings) -> bytes:
+    return encode_settings(replace(settings, has_all_variables=True))
 
 
 def _is_omitted(contents: StackContents) -> bool:
