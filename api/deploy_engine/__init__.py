@@ -4,6 +4,8 @@ changes.py    the operations that turn the current stack into the desired one
 checkpoints.py  the state that a stack deploy replaces; restoring.py: plans the rollback to it
 ciphertext.py finds values that SOPS has encrypted
 decrypted.py  the values that a client has decrypted, which a deploy treats as secret variables
+render/       the pure function from a source and the settings to the objects; rendering.py: its inputs from the cluster
+equivalence.py  keeps running containers whose wanted spec is only written differently
 deploying.py  plans the changes for a stack or manifests; execution.py: commits a plan as one change
 deploy_rows.py  the rows that record stack deploys
 digests.py    chooses the image digests of a deploy
@@ -22,7 +24,7 @@ second_writers.py  refuses plans that leave a volume with two writers by acciden
 secret_rows.py the secrets in which stacks and releases keep their own data
 reverts.py    warnings about the domains, guards and manual changes that a deploy removes
 route_guards.py  finds the route that serves a path, and compares guards
-settings_merge.py  merges a stack's settings into its specs; settings_store.py: reads and writes them
+settings_store.py  reads and writes a stack's settings
 added_databases.py the password, volume and image of added databases; database_specs.py: their specs and URLs
 settings_patch.py  the request that changes the settings
 pipeline_variables.py  stores the variables that a client writes into a stack's pipeline

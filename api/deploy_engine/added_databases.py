@@ -107,10 +107,9 @@ def _find_data_image(state: State, stack: str, name: str) -> str:
     return "" if volume is None else volume.labels.get(IMAGE_LABEL, "")
 
 
-def list_missing_databases(state: State, stack: str, wanted: Wanted) -> list[str]:
-    """Return the added databases that neither run nor are wanted, as for a one-off command after `stack rm`."""
-    names = () if wanted.settings is None else wanted.settings.databases
-    return [name for name in names if name not in wanted.apps and find_row(state, "apps", stack, name) is None]
+def list_absent_databases(state: State, stack: str, settings: StackSettings) -> list[str]:
+    """Return the added databases that do not run, as for a one-off command after `stack rm`."""
+    return [name for name in settings.databases if find_row(state, "apps", stack, name) is None]
 
 
 def provide_databases(state: State, stack: str, wanted: Wanted) -> Wanted:
@@ -119,12 +118,9 @@ def provide_databases(state: State, stack: str, wanted: Wanted) -> Wanted:
         return wanted
     apps, volumes, contents = dict(wanted.apps), dict(wanted.volumes), dict(wanted.secrets)
     policies = dict(wanted.volume_policies)
-    settings = keep_database_images(state, stack, settings) if wanted.from_files else settings
     for name in names:
-        app, own = find_row(state, "apps", stack, name), settings.services[name]
+        app = find_row(state, "apps", stack, name)
         running = None if app is None else app.spec
-        if wanted.from_files and own.spec is not None:
-            apps[name] = replace(apps[name], image=own.spec.image)
         clients = (spec for spec in wanted.workloads if name in settings.list_connections(spec.name))
         networks = _choose_networks(stack, () if running is None else running.networks, clients)
         apps[name] = replace(apps[name], networks=networks)
@@ -143,7 +139,7 @@ def provide_databases(state: State, stack: str, wanted: Wanted) -> Wanted:
                     f" again with `hivemind secret create {in_command(password, stack)}`, or choose another name"
                 )
             contents[password] = ComposeContent(content=secrets.token_hex(_PASSWORD_BYTES), labels={STACK_LABEL: stack})
-    return replace(wanted, apps=apps, volumes=volumes, secrets=contents, volume_policies=policies, settings=settings)
+    return replace(wanted, apps=apps, volumes=volumes, secrets=contents, volume_policies=policies)
 
 
 def _choose_networks(stack: str, present: Iterable[str], clients: Iterable[WorkloadSpec]) -> list[str]:

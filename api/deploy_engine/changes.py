@@ -26,6 +26,7 @@ from consensus.model.job import JobSpec
 from consensus.model.mount_passwords import hide_passwords
 from consensus.model.mounts import DataMount
 from consensus.model.namespace import short
+from consensus.model.spec_merge import sort_keyed_lists
 from consensus.model.versions import version_id, written
 from consensus.model.volume import Volume
 from consensus.model.volume_group import PolicyRequest
@@ -223,6 +224,8 @@ def _plan_app(state: State, app: App, wanted: Wanted, *, is_renewed: bool) -> Pl
     start = _make_operation("POST", f"/apps/{name}/start", namespace)
 
     def is_wanted(present: AppSpec) -> bool:
+        if name in wanted.kept:
+            return is_unsized or present.replicas == spec.replicas
         if wanted.pins:
             sized = replace(spec, replicas=present.replicas) if is_unsized else spec
             return not is_renewed and _is_same(as_request(state, present), sized)
@@ -492,7 +495,12 @@ def _is_same(present: WorkloadSpec, wanted: WorkloadSpec) -> bool:
     Digests count only where `wanted` has them, because the cluster adds the others.
     """
     digests = zip(_list_digests(present), _list_digests(wanted), strict=False)
-    return unpin(present) == unpin(wanted) and all(new in ("", old) for old, new in digests)
+    return _sort(unpin(present)) == _sort(unpin(wanted)) and all(new in ("", old) for old, new in digests)
+
+
+def _sort(spec: WorkloadSpec) -> WorkloadSpec:
+    """Another order of mounts or ports is no reason to replace a container."""
+    return sort_keyed_lists(spec).with_sides(sort_keyed_lists)
 
 
 def _list_digests(spec: WorkloadSpec) -> list[str]:

@@ -17,6 +17,7 @@ from consensus.commands import SetStackCheckpoint
 from consensus.model.stack_checkpoint import ReplacedObjects, StackCheckpoint
 from consensus.queries.stack_deploys import find_row, find_settings_version, is_broken
 from consensus.queries.stack_drift import list_members
+from consensus.queries.stack_rendering import find_rendering
 from consensus.queries.stack_state import find_current_deploy
 from consensus.store.state import State
 
@@ -95,6 +96,7 @@ def note_objects(state: State, stack: str, names: Names) -> ReplacedObjects:
         settings_version=find_settings_version(state, stack),
         completed=sorted({*list_succeeded(state, stack), *_list_current_one_shots(state, stack)}),
         stopped=map_stopped(state, stack),
+        rendering=find_rendering(state, stack),
     )
 
 

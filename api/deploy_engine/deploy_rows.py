@@ -9,9 +9,10 @@ from msgspec.structs import replace
 
 from api.admission.host_access.programs import Author
 from api.deploy_engine.changes import Planned
-from api.deploy_engine.stages import Plan
+from api.deploy_engine.stages import FirstStage, Plan
 from consensus.apply.naming import as_written
-from consensus.commands import BeginStackDeploy
+from consensus.commands import BeginStackDeploy, SetStackRendering
+from consensus.log.features import STORED_SOURCES
 from consensus.model.namespace import short
 from consensus.model.ownership import Person
 from consensus.model.stack_checkpoint import ReplacedObjects
@@ -60,9 +61,26 @@ def plan_begin(plan: Plan, row: StackDeploy, pending: Sequence[Planned] = ()) ->
             jobs=objects["jobs"],
             policies=objects["policies"],
             completed=sorted(plan.wanted.completed),
+            rendering=plan.wanted.rendering if plan.state.feature_level >= STORED_SOURCES else None,
         ),
         previous_version=0 if newest is None else newest.version,
     )
+
+
+def plan_rendering(plan: Plan, first: FirstStage | None = None) -> list[SetStackRendering]:
+    """Return the command that records the plan's rendering, or the part that its `first` stage applies."""
+    state, rendering = plan.state, plan.wanted.rendering
+    if state.feature_level < STORED_SOURCES:
+        return []
+    if rendering is not None and first is not None:
+        early = {name: spec for name, spec in first.wanted.apps.items() if spec is not plan.wanted.apps[name]}
+        apps = {
+            name: replace(spec, routes=early[name].routes, ports=early[name].ports) if name in early else spec
+            for name, spec in rendering.apps.items()
+        }
+        obsolete = sorted({each.name for each in first.deferred if each.verb == "delete"})
+        rendering = replace(rendering, apps=apps, obsolete=tuple(obsolete))
+    return [SetStackRendering(plan.stack, rendering)]
 
 
 def describe_changes(

@@ -1,48 +1,44 @@
-"""Carries out what a stack or manifests ask for, as one change."""
+"""Deploys a stack or manifests as one change: render, plan and commit."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 
 import trio
 from msgspec.structs import replace
 
-from api.deploy_engine.added_databases import list_missing_databases, provide_databases
 from api.deploy_engine.changes import DISMISS, Misplaced, Planned, note_volume_differences, plan_changes, plan_deletions
-from api.deploy_engine.ciphertext import note_ciphertext
-from api.deploy_engine.clones import adapt_to_clone
 from api.deploy_engine.digests import plan_with_digests
 from api.deploy_engine.endpoints import adapt_endpoints, adapt_port_modes
+from api.deploy_engine.equivalence import keep_equivalent
 from api.deploy_engine.execution import Deployed, DeployedObject, describe_object, execute, rehearse_plan
 from api.deploy_engine.fields import PlanFields
-from api.deploy_engine.free_ports import assign_free_ports
 from api.deploy_engine.notes import Note
 from api.deploy_engine.older_mounts import downgrade_mounts
 from api.deploy_engine.outdated_jobs import note_outdated_jobs
-from api.deploy_engine.previews import adapt_to_preview
-from api.deploy_engine.reverts import warn_of_reverts
+from api.deploy_engine.rendering import Provenance, record_digests, render_files
+from api.deploy_engine.reverts import warn_of_lost_routes, warn_of_manual_changes
 from api.deploy_engine.second_writers import check_writers
 from api.deploy_engine.secret_rows import find_secret
-from api.deploy_engine.settings_merge import merge_services_and_routes, merge_values
-from api.deploy_engine.settings_store import load_settings, plan_settings, rely_on_settings
+from api.deploy_engine.settings_store import plan_settings
 from api.deploy_engine.stages import Plan
 from api.deploy_engine.submission import UNRECORDED, Submission, must_queue, predict_stops, submit
-from api.deploy_engine.substitutions import Variables, conceal
+from api.deploy_engine.substitutions import Variables
 from api.deploy_engine.takeovers import note_takeovers
-from api.deploy_engine.unresolved import find_unresolved, refuse_unresolved
+from api.deploy_engine.unresolved import refuse_unresolved
 from api.deploy_engine.volume_policies import note_policies
 from api.deploy_engine.wanted import Owner, Wanted
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
-from api.http.errors import Conflict, InvalidRequest, Overtaken, PermissionDenied, translate_refusal
+from api.http.errors import Conflict, Overtaken, translate_refusal
 from api.resources.names import get_read_need
-from api.specs import data_body, image_pins
+from api.specs import data_body
 from api.specs.anonymous_data import warn_of_loss
 from api.specs.engine_warnings import warn_of_domain_ports, warn_of_ignored_settings
 from api.specs.port_warnings import warn_of_host_mode
 from api.specs.secret_values import has_value
-from api.specs.stored_inputs import rely_on
 from api.views.guard_warnings import warn_of_placement
 from consensus.log.features import (
     ANONYMOUS_VOLUMES,
@@ -50,18 +46,14 @@ from consensus.log.features import (
     ENDING_APPS,
     NAMES_PER_NAMESPACE,
     PROJECT_MOUNTS,
-    SECRET_REFERENCES,
-    STACK_SETTINGS,
     WHOLE_DEPLOYS,
 )
 from consensus.model.anonymous_volume import downgraded
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.secret import SecretUnavailable
-from consensus.model.secret_references import VARIABLES_SECRET
 from consensus.outcomes import refuse_level
 from consensus.queries.namespaces import map_namespaces
 from consensus.queries.stack_deploys import find_newest_deploy, find_settings_version
-from consensus.queries.unresolved_references import describe
 from consensus.rights.access import SEE_ENV, Access, Need
 from consensus.store.names import find_or_make_key
 from consensus.store.state import State
@@ -69,6 +61,7 @@ from consensus.store.state import State
 _CHANGE_POLICIES = Need(Access.OPERATE, "network-policies:update")
 """Network policies belong to no namespace, so a role for a namespace lacks it."""
 _READ_FILES = Need(Access.VIEW, "config-files:read")
+_UNKNOWN = Provenance()
 _TABLES = {"secret": "secrets", "config-file": "config_files"}
 
 
@@ -78,6 +71,7 @@ async def deploy(
     wanted: Wanted,
     *,
     secret_variables: Variables,
+    provenance: Provenance = _UNKNOWN,
     owner: Owner | None = None,
     prune: bool = False,
     dry_run: bool = False,
@@ -85,27 +79,45 @@ async def deploy(
     submission: Submission = UNRECORDED,
     more: Mapping[str, Operation] = {},
 ) -> Deployed:
-    """Create, update and delete objects of `namespace`: all of them, or none. See `changes` for `owner` and `prune`.
+    """Render the objects of files with the stack's settings, and create, update and delete: all of them, or none.
 
-    `more` are further operations of the same change, by their names for messages. `follows_hooks`: whether
-    hooks, which a dry run leaves out, may first create what the objects need. `submission`: how a stack is deployed.
-    `secret_variables`: those of the namespace's stack, whose values no spec may hold.
+    See `changes` for `owner` and `prune`. `more` are further operations of the same change, by their names for
+    messages. `follows_hooks`: whether hooks, which a dry run leaves out, may first create what the objects need.
+    `submission`: how a stack is deployed. `secret_variables`: those of the namespace's stack.
 
     Raises:
         ApiError: something that is wanted cannot be, or a change was refused. Nothing was done.
     """
+    seen = check_request(call, namespace, submission)
+    # Hooks and manifests that are applied manually are only a part of a stack.
+    is_whole = owner is not None and (prune or (owner.label == STACK_LABEL and submission.is_recorded))
+    labels = {owner.label: owner.name} if owner is not None and is_whole else None
+    wanted = await render_files(call, namespace, wanted, secret_variables, provenance, labels=labels, prune=prune)
     whole, image_warnings = await prepare(
-        call,
-        namespace,
-        wanted,
-        secret_variables=secret_variables,
-        owner=owner,
-        prune=prune,
-        dry_run=dry_run,
-        submission=submission,
+        call, namespace, wanted, seen, owner=owner, prune=prune, dry_run=dry_run, submission=submission
     )
-    state, wanted, planned = whole.state, whole.wanted, whole.changes
     more = {**_plan_stored_settings(call, namespace, wanted), **more}
+    options = {"dry_run": dry_run, "follows_hooks": follows_hooks}
+    done = await commit(call, whole, image_warnings, more, owner=owner, submission=submission, **options)
+    if not _is_of_stack(call, owner) or provenance.previous is None:
+        return done
+    reverts = await trio.to_thread.run_sync(warn_of_manual_changes, whole.state, provenance.previous, whole.changes)
+    return replace(done, warnings=[*reverts, *done.warnings])
+
+
+async def commit(
+    call: Call,
+    whole: Plan,
+    image_warnings: Sequence[str],
+    more: Mapping[str, Operation],
+    *,
+    owner: Owner | None,
+    submission: Submission,
+    dry_run: bool,
+    follows_hooks: bool = False,
+) -> Deployed:
+    """Commit or rehearse the result of `prepare`, with the arguments of `deploy`. Raises ApiError."""
+    state, namespace, wanted, planned = whole.state, whole.stack, whole.wanted, whole.changes
     if dry_run:
         # First, because a caller may only want to know whether the user has the permissions.
         await rehearse_plan(call, planned, more, applied=not (follows_hooks or must_queue(whole, submission)))
@@ -131,16 +143,16 @@ async def deploy(
     of_images = [*image_warnings, *call.image_warnings]
     outdated = note_outdated_jobs(state, namespace, planned, call.identity.reach(get_read_need("jobs")).holds)
     notes = [*note_takeovers(namespace, planned), *wanted.notes, *outdated]
-    is_of_stack = _is_of_stack(call, owner)
-    reverts = await trio.to_thread.run_sync(warn_of_reverts, state, namespace, planned, wanted) if is_of_stack else []
+    lost = warn_of_lost_routes(state, namespace, planned) if _is_of_stack(call, owner) else ()
+    reverts = await trio.to_thread.run_sync(list, lost)
     return replace(done, warnings=[*reverts, *map(str, notes), *of_writers, *done.warnings, *of_images, *ignored])
 
 
 def _plan_stored_settings(call: Call, namespace: str, wanted: Wanted) -> dict[str, Operation]:
-    """Files change only the record of hidden values, which a user who may not write secrets can leave as it is."""
+    """Files change only what the settings record of a deploy, which a user who may not write secrets can leave."""
     needs = (Need(Access.OPERATE, f"secrets:{verb}") for verb in ("create", "update"))
     may_write = all(call.identity.reach(need).holds(namespace) for need in needs)
-    if wanted.settings is None or namespace in call.state.previews or (wanted.from_files and not may_write):
+    if wanted.settings is None or namespace in call.state.previews or not may_write:
         return {}
     return plan_settings(call, namespace, wanted.settings)
 
@@ -149,46 +161,32 @@ def _is_of_stack(call: Call, owner: Owner | None) -> bool:
     return owner is not None and (owner.label == STACK_LABEL or call.identity.run is not None)
 
 
+def check_request(call: Call, namespace: str, submission: Submission = UNRECORDED) -> State:
+    """Raise ApiError if the cluster or the user cannot deploy. Return the state from which the render starts."""
+    if call.state.feature_level < NAMES_PER_NAMESPACE:
+        raise translate_refusal(refuse_level(call.state.feature_level, NAMES_PER_NAMESPACE))
+    # The plan tells which apps there are, and whether their variables have the given values.
+    call.identity.authorise_in(SEE_ENV, namespace)
+    submission.check(call.state)
+    return call.state
+
+
 async def prepare(
     call: Call,
     namespace: str,
     wanted: Wanted,
+    seen: State,
     *,
-    secret_variables: Variables,
     owner: Owner | None,
     prune: bool = False,
     dry_run: bool = False,
     submission: Submission = UNRECORDED,
 ) -> tuple[Plan, list[str]]:
-    """Return the plan that `deploy` carries out, and the warnings about its images. Raises ApiError."""
-    if call.state.feature_level < NAMES_PER_NAMESPACE:
-        raise translate_refusal(refuse_level(call.state.feature_level, NAMES_PER_NAMESPACE))
-    # The plan tells which apps there are, and whether their variables have the given values.
-    call.identity.authorise_in(SEE_ENV, namespace)
-    stage = submission.stage
-    submission.check(call.state)
-    settings_version = find_settings_version(call.state, namespace)
-    if wanted.from_files and call.state.feature_level >= STACK_SETTINGS:
-        settings = wanted.settings or load_settings(call, namespace)
-        rely_on_settings(call, namespace, settings)
-        # Hooks, one-off containers and manifests that are applied manually are only a part of a stack.
-        is_whole = owner is not None and (prune or (owner.label == STACK_LABEL and submission.is_recorded))
-        labels = {owner.label: owner.name} if owner is not None and is_whole else None
-        wanted = replace(wanted, settings=settings)
-        wanted = await trio.to_thread.run_sync(merge_services_and_routes, namespace, wanted, labels)
-    wanted = adapt_to_clone(call.state, namespace, adapt_to_preview(call.state, namespace, wanted))
-    if wanted.unnumbered_ports:
-        wanted = await trio.to_thread.run_sync(assign_free_ports, call.state, namespace, wanted)
-    if refusals := [*wanted.refusals, *await trio.to_thread.run_sync(note_ciphertext, wanted)]:
-        raise InvalidRequest("; ".join(map(str, refusals)))
+    """Return the plan that leads to rendered objects, and the warnings about its images. Raises ApiError.
 
-    wanted = await conceal_variables(call, namespace, wanted, secret_variables)
-    if wanted.from_files:
-        missing = list_missing_databases(call.state, namespace, wanted)
-        wanted = await trio.to_thread.run_sync(merge_values, namespace, wanted, missing)
-        if wanted.refusals:
-            raise InvalidRequest("; ".join(map(str, wanted.refusals)))
-    wanted = await trio.to_thread.run_sync(provide_databases, call.state, namespace, wanted)
+    `seen`: the result of `check_request`.
+    """
+    stage = submission.stage
     if _is_of_stack(call, owner):
         wanted = wanted.label_contents({STACK_LABEL: namespace})
     await trio.to_thread.run_sync(refuse_unresolved, call.state, namespace, wanted)
@@ -204,9 +202,6 @@ async def prepare(
     suggests = dry_run and submission.mode == "immediate" and call.state.feature_level >= DATABASES
     suggestions = wanted.suggestions if suggests else ()
     wanted = replace(wanted, notes=(*wanted.notes, *on_volumes, *suggestions))
-    if not wanted.pins_jobs:
-        jobs = {name: image_pins.follow_tag(call.state, spec) for name, spec in wanted.jobs.items()}
-        wanted = replace(wanted, jobs=jobs)
     if stage == "last":
         # What the first stage has begun must not begin again.
         wanted = replace(wanted, starts=False, restarts=frozenset(), repeated=frozenset())
@@ -220,7 +215,7 @@ async def prepare(
     state = call.state
     newest = find_newest_deploy(state, namespace)
     is_outdated = submission.follows not in (None, 0 if newest is None else newest.number)
-    if is_outdated or find_settings_version(state, namespace) != settings_version:
+    if is_outdated or find_settings_version(state, namespace) != find_settings_version(seen, namespace):
         raise Overtaken(f"another deploy of stack {namespace!r} has changed it meanwhile")
 
     def plan(wanted: Wanted) -> list[Planned]:
@@ -233,7 +228,10 @@ async def prepare(
             raise Conflict(str(error)) from None
 
     pinned = await plan_with_digests(call, namespace, wanted, plan, owner=owner, stage=stage)
-    wanted, planned = pinned.wanted, pinned.planned
+    wanted, planned = record_digests(pinned.wanted), pinned.planned
+    read = partial(_read_secret, call, state, namespace)
+    if (kept := await trio.to_thread.run_sync(keep_equivalent, state, namespace, wanted, planned, read)) is not wanted:
+        wanted, planned = kept, await trio.to_thread.run_sync(plan, kept)
 
     def complete(planned: Sequence[Planned]) -> list[Planned]:
         return [each.complete_body(lambda spec: spec) for each in planned]
@@ -242,22 +240,14 @@ async def prepare(
     return Plan(state, namespace, wanted, planned, lambda wanted: complete(plan(wanted))), pinned.warnings
 
 
-async def conceal_variables(call: Call, namespace: str, wanted: Wanted, variables: Variables) -> Wanted:
-    """Return `wanted` without the values of secret variables, or with a note on why it keeps them."""
-    if not variables:
-        return wanted
-    found = await trio.to_thread.run_sync(lambda: list(find_unresolved(wanted)))
-    if found:
-        rely_on(call, find_secret(call.state, namespace, VARIABLES_SECRET), namespace)
-    needs = [Need(Access.OPERATE, "secrets:create"), Need(Access.OPERATE, "secrets:update"), get_read_need("secrets")]
-    lacked = [need.permission for need in needs if not call.identity.reach(need).holds(namespace)]
-    if not lacked and call.state.feature_level >= SECRET_REFERENCES:
-        return await trio.to_thread.run_sync(conceal, wanted, variables)
-    why = f"without the permission {lacked[0]}" if lacked else "until all nodes are upgraded"
-    if found:
-        error = PermissionDenied if lacked else Conflict
-        raise error(f"{describe(found)}: the files refer to secret variables, which cannot be filled in {why}")
-    return replace(wanted, notes=(*wanted.notes, Note("secret variables", f"are stored as plain text {why}")))
+def _read_secret(call: Call, state: State, namespace: str, name: str, version: int) -> bytes | None:
+    row = find_secret(state, namespace, name)
+    if row is None or version not in (0, *row.versions):
+        return None
+    try:
+        return call.deps.secret_values.open(state, row.name, version or row.version)
+    except SecretUnavailable:
+        return None
 
 
 async def _find_same_secrets(call: Call, namespace: str, wanted: Wanted) -> set[str]:

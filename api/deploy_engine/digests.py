@@ -57,7 +57,7 @@ async def plan_with_digests(
     running = await trio.to_thread.run_sync(RunningImages, state, stored)
 
     def keeps(spec: WorkloadSpec) -> bool:
-        return stage == "last" or not requested.from_files or (not pulls and is_from_catalog(state, spec))
+        return stage == "last" or requested.pins or (not pulls and is_from_catalog(state, spec))
 
     def pin_known(spec: W) -> W:
         held = image_pins.pin_held_images(state, [spec], namespace).resolved

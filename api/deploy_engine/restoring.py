@@ -43,7 +43,11 @@ def plan_objects(
     wanted = _want(*({name: row for name, row in rows.items() if row is not None} for rows in tables))
     unwanted = _want(*({name: None for name in rows if rows[name] is None} for rows in tables))
     autoscaled = {name for name, spec in wanted.apps.items() if spec.autoscale is not None}
-    wanted = replace(wanted, **options | {"unsized": frozenset({*autoscaled, *options.get("unsized", ())})})
+    wanted = replace(
+        wanted,
+        rendering=objects.rendering,
+        **options | {"unsized": frozenset({*autoscaled, *options.get("unsized", ())})},
+    )
 
     def replan(wanted: Wanted) -> list[Planned]:
         deletions = (

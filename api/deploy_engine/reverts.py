@@ -4,27 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from msgspec.structs import replace
-
 from api.deploy_engine.changes import Planned
 from api.deploy_engine.route_guards import find_serving, list_missing_guards, name_route
-from api.deploy_engine.wanted import Wanted
-from api.specs.image_pins import unpin
+from consensus.apply.manual_changes import has_fixed_replicas, normalize
 from consensus.apply.naming import as_written
 from consensus.model.app_spec import AppSpec
 from consensus.model.http_route import wildcard_of
 from consensus.model.namespace import short
-from consensus.model.stack_deploy import StackDeployStatus
-from consensus.queries import data_uses
-from consensus.queries.stack_deploys import find_newest_deploy, find_row, list_deploys
-from consensus.queries.stack_state import find_current_deploy
+from consensus.model.spec_merge import list_differences, name_field
+from consensus.model.stack_rendering import Rendering
+from consensus.model.workload import WorkloadSpec
+from consensus.queries.stack_deploys import find_row
 from consensus.store.state import State
-
-
-def warn_of_reverts(state: State, stack: str, planned: Sequence[Planned], wanted: Wanted) -> list[str]:
-    # A change of settings reverts only what it names.
-    manual = _warn_of_manual_changes(state, stack, planned) if wanted.from_files else ()
-    return [*warn_of_lost_routes(state, stack, planned), *manual]
 
 
 def warn_of_lost_routes(state: State, stack: str, planned: Sequence[Planned], noun: str = "deploy") -> Iterator[str]:
@@ -47,54 +38,20 @@ def warn_of_lost_routes(state: State, stack: str, planned: Sequence[Planned], no
             yield f"this {noun} removes guards from {name_route(route)}: {', '.join(missing)}"
 
 
-def map_deployed_apps(state: State, stack: str) -> dict[str, AppSpec]:
-    """Return the apps of the current deploy without manual changes.
-
-    A change of settings deploys what runs, including such changes. So only the fields that it changed count.
-    """
-    current, newest = find_current_deploy(state, stack), find_newest_deploy(state, stack)
-    settled = (StackDeployStatus.SUCCEEDED, StackDeployStatus.ROLLED_BACK)
-    if current is None or (newest is not None and newest.status not in settled):
-        # The apps also differ by what that deploy has changed, so nothing is known to be manual.
-        return {}
-    apps = {name: spec for name, spec in current.objects.apps.items() if spec is not None}
-    rows = [] if current.restore else [row for row in list_deploys(state, stack) if row.number <= current.number]
-    changed: dict[str, set[str]] = {}
-    for row in (row for row in reversed(rows) if row.status is not StackDeployStatus.ROLLED_BACK):
-        if not row.source.settings:
-            for name, spec in apps.items():
-                if row.status is StackDeployStatus.SUCCEEDED and (earlier := row.objects.apps.get(name)) is not None:
-                    apps[name] = replace(earlier, **{field: getattr(spec, field) for field in changed.get(name, ())})
-            break
-        for each in (each for each in row.changes if each.kind == "app"):
-            changed.setdefault(each.name, set()).update(each.fields)
-    return apps
-
-
-def _warn_of_manual_changes(state: State, stack: str, planned: Sequence[Planned]) -> Iterator[str]:
-    apps = map_deployed_apps(state, stack)
-    for each in planned:
-        deployed = apps.get(each.name) if each.kind == "app" else None
-        if deployed is None or not (isinstance(each.before, AppSpec) and isinstance(each.after, AppSpec)):
+def warn_of_manual_changes(state: State, previous: Rendering, planned: Sequence[Planned]) -> list[str]:
+    """Return a warning for each service whose manual changes a deploy of files reverts."""
+    applied, warnings = previous.apps | previous.jobs, []
+    for each in (each for each in planned if each.kind in ("app", "job") and each.name in applied):
+        if not (isinstance(each.before, WorkloadSpec) and isinstance(each.after, WorkloadSpec)):
             continue
-        specs = [_normalize(spec) for spec in (deployed, as_written(state, each.before), each.after)]
-        if fields := list(_list_reverted(*specs)):
-            yield (
+        old, live, new = map(normalize, (applied[each.name], as_written(state, each.before, pins=True), each.after))
+        paths = set(list_differences(old, live)).intersection(list_differences(live, new))
+        if isinstance(live, AppSpec) and not has_fixed_replicas(live):
+            paths.discard(("replicas",))
+        paths.discard(("suspended",))
+        if fields := sorted(set(map(name_field, paths))):
+            warnings.append(
                 f"{each.name}: this deploy reverts manual changes of {', '.join(fields)}; to keep a change, put it in"
                 " the files, or use `hivemind env set`, `hivemind domain add --save` or the dashboard"
             )
-
-
-def _normalize(spec: AppSpec) -> AppSpec:
-    return data_uses.map_data_mounts(unpin(spec), lambda _, mount: replace(mount, pinned=0, version=None, skipped=0))
-
-
-def _list_reverted(deployed: AppSpec, running: AppSpec, wanted: AppSpec) -> Iterator[str]:
-    for name in running.__struct_fields__:
-        old, now, new = (getattr(spec, name) for spec in (deployed, running, wanted))
-        if name == "env":
-            yield from (f"env.{key}" for key in sorted({*old, *now}) if old.get(key) != now.get(key) != new.get(key))
-        elif name == "replicas" and (not now or running.autoscale is not None or running.is_global):
-            continue
-        elif old != now != new:
-            yield name
+    return warnings

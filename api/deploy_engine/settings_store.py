@@ -173,6 +173,14 @@ def load_first(call: Call, stack: str) -> StackSettings:
         return resolve_variables(call.state, call.deps.secret_values.open, stack, open_store(call, stack).read(0))
 
 
+def load_version(call: Call, stack: str, version: int) -> StackSettings | None:
+    """Return the settings of a deploy that names `version`; None if they are no longer stored. Raises ApiError."""
+    if not version:
+        return load_first(call, stack)
+    row = find_secret(call.state, stack, SETTINGS_SECRET)
+    return load_deployed(call, stack, version) if row is not None and version in row.versions else None
+
+
 def load_settings(call: Call, stack: str) -> StackSettings:
     """Return the settings that the next deploy gets. Raises ApiError."""
     if call.state.feature_level < SECRET_REFERENCES:

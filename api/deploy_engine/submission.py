@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from api.deploy_engine.changes import Planned
 from api.deploy_engine.checkpoints import make_adoption_checkpoint, make_checkpoint, make_id, plan_checkpoint
-from api.deploy_engine.deploy_rows import MEMBER_KINDS, make_row, plan_begin
+from api.deploy_engine.deploy_rows import MEMBER_KINDS, make_row, plan_begin, plan_rendering
 from api.deploy_engine.execution import Deployed, DeployedObject, describe_object, execute, rehearse_plan
 from api.deploy_engine.stages import FirstStage, Plan, Stage, hold_back
 from api.deploy_engine.successors import check_successors, explain_no_successor
@@ -48,6 +48,7 @@ from consensus.queries.stack_deploys import (
     find_row,
     list_deploys,
 )
+from consensus.queries.stack_rendering import find_rendering
 from consensus.store import lookups
 from consensus.store.state import State
 
@@ -225,13 +226,16 @@ async def submit(call: Call, plan: Plan, submission: Submission, more: Mapping[s
     checkpoint = await trio.to_thread.run_sync(record)
     records: list[AnyCommand] = [*plan_checkpoint(state, stack, checkpoint)]
     deferred, number = [] if first is None else first.deferred, None
+    needs_row = _needs_row(plan, submission, more)
+    if is_recorded and not is_queued and (needs_row or plan.wanted.rendering != find_rendering(state, stack)):
+        records += plan_rendering(plan, first)
     resumed = find_open_deploy(state, stack) if submission.stage == "last" else None
     if is_recorded and resumed is not None and resumed.fingerprint == _fingerprint(call, submission):
         row = await trio.to_thread.run_sync(make_row, plan, call.author, submission.source)
         step = partial(AdvanceStackDeploy, stack=stack, number=resumed.number, version=resumed.version)
         records.append(step(status=StackDeployStatus.FINISHING, applied=row.changes))
         number = resumed.number
-    elif is_recorded and _needs_row(plan, submission, more):
+    elif is_recorded and needs_row:
         describe = partial(
             make_row,
             plan,

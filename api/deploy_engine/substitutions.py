@@ -1,7 +1,8 @@
 """Keeps the values of secret variables out of specs, where viewers, histories, the log and backups would have them.
 
-The files have got the values before the API sees them. Each value moves into a secret, and a reference takes its place:
-see `consensus.model.secret_references`. Pure.
+Specs have a reference in place of each value, and mount a secret with it: see `consensus.model.secret_references`.
+Stack variables reach files as references. Only values that arrive in plain text, as in a chart, are searched for, once,
+and never in specs that Hivemind generates. Pure.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from __future__ import annotations
 import base64
 import hashlib
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Any, TypeVar
 
 import msgspec
@@ -22,7 +23,6 @@ from api.deploy_engine.wanted import ComposeContent, Wanted
 from consensus.model.app_spec import AppSpec
 from consensus.model.container_settings import ContainerSettings
 from consensus.model.expansion import limit_document, spend
-from consensus.model.job import JobSpec
 from consensus.model.mounts import DataMount
 from consensus.model.secret_references import EXPANDED_FIELDS, GROWTH, PREFIX, REFERENCE, expand, list_references
 from consensus.model.workload import WorkloadSpec
@@ -30,8 +30,10 @@ from consensus.model.workload import WorkloadSpec
 _SHORTEST_NOTED = 8
 """Files of variables also hold names, tags and ports, about which nobody needs a warning."""
 _OWN_LABELS = "hivemind."
+_MATCH = "_AS_TEXT"
+_DATA_DIRECTORY = "PGDATA"
+"""Nodes read this variable from the spec to find the files of a database."""
 C = TypeVar("C", bound=ContainerSettings)
-W = TypeVar("W", AppSpec, JobSpec)
 Variables = Sequence[tuple[str, str]]
 
 
@@ -40,74 +42,141 @@ def name_references(variables: Variables) -> dict[str, str]:
     return {reference: value for reference, _, value in list_references(variables)}
 
 
-@limit_document(GROWTH)
 def conceal(wanted: Wanted, variables: Variables) -> Wanted:
-    """Return `wanted` with references for the values of `variables`, and with the secrets that hold them.
-
-    A config file with such a value becomes a secret. Notes name the fields that cannot hide one.
-    """
+    """Return `wanted` with references for the values of `variables`, and with the secrets that hold them."""
     values = name_references(variables)
+    wanted, found = replace_values(wanted, values)
+    return bind_references(move_configs(wanted, values.values()), values | found)
+
+
+@limit_document(GROWTH)
+def replace_values(wanted: Wanted, values: Mapping[str, str]) -> tuple[Wanted, dict[str, str]]:
+    """Return `wanted` with a reference wherever one of `values` occurs, and the values found, by their references.
+
+    A match may be a coincidence, so it must not follow its variable. It therefore gets a reference of its own if the
+    files use the variable's.
+    """
     if not values:
-        return wanted
+        return wanted, {}
     decrypted = {name: value for name, value in values.items() if name.startswith(PREFIX + NAME_PREFIX)}
     visible = _join_visible_texts(wanted) if decrypted else ""
     # SOPS encrypts names and paths, too. Hiding those elsewhere protects nothing, and breaks selectors of labels.
     public = {name: value for name, value in decrypted.items() if value in visible}
-    names = {value: name for name, value in reversed(values.items()) if name not in public}
+    taken = list_used_references(wanted) - decrypted.keys()
+    names = {
+        value: name + _MATCH * (name in taken) for name, value in reversed([*values.items()]) if name not in public
+    }
     # A reference in the files stays whole, although its name may contain a value.
     pattern = re.compile("|".join([REFERENCE.pattern, *map(re.escape, sorted(names, key=len, reverse=True))]))
+    found: dict[str, str] = {}
 
-    def make_reference(found: re.Match[str]) -> str:
-        name = found[1] or names[found[0]]
-        # The spec gets the name, and the container the value.
-        spend(size=max(len(name), len(values.get(name, ""))))
+    def make_reference(match: re.Match[str]) -> str:
+        if match[1]:
+            return match[0]
+        found[name := names[match[0]]] = match[0]
+        spend(size=len(name))
         return f"$({name})"
 
-    def fill(content: ComposeContent) -> ComposeContent:
-        content = decode_text(content)
-        is_text = content.content is not None and content.encoding == "text"
-        return replace(content, content=expand(content.content or "", values)) if is_text else content
+    def convert(container: Any) -> Any:
+        hidden = map_texts(container, lambda text: pattern.sub(make_reference, expand(text, public)))
+        if _DATA_DIRECTORY in container.env:
+            directory = expand(container.env[_DATA_DIRECTORY], public)
+            hidden = replace(hidden, env=hidden.env | {_DATA_DIRECTORY: directory})
+        return hidden
 
-    configs = {name: fill(content) for name, content in wanted.configs.items()}
-    moved = {name: name_secret("config", name) for name, each in configs.items() if _holds(each, names)}
-    used: set[str] = set()
+    return _map_containers(wanted, convert), found
+
+
+def move_configs(wanted: Wanted, values: Collection[str]) -> Wanted:
+    """Return `wanted` with a secret in place of each config file that has a reference or one of `values`."""
+
+    def is_secret(content: ComposeContent) -> bool:
+        is_text = content.encoding == "text"
+        return has_reference(content) or (is_text and any(value in (content.content or "") for value in values))
+
+    moved = {name: name_secret("config", name) for name, each in wanted.configs.items() if is_secret(each)}
 
     def convert(container: C) -> C:
-        referred: set[str] = set()
-
-        def refer(text: str) -> str:
-            hidden = pattern.sub(make_reference, expand(text, public))
-            referred.update(name for name in REFERENCE.findall(hidden) if name in values)
-            return hidden
-
-        container = _map_texts(container, refer)
-        used.update(referred)
-        mounts = [DataMount(name=name_secret("variable", name), env=name) for name in sorted(referred)]
-        mounts += [_move(mount, moved[mount.name]) for mount in container.configs if mount.name in moved]
+        mounts = [_move(mount, moved[mount.name]) for mount in container.configs if mount.name in moved]
         left = [mount for mount in container.configs if mount.name not in moved]
         return replace(container, secrets=[*container.secrets, *mounts], configs=left) if mounts else container
 
-    def convert_all(specs: Mapping[str, W]) -> dict[str, W]:
-        return {name: convert(spec).with_sides(convert) for name, spec in specs.items()}
+    secrets = {**wanted.secrets, **{secret: replace(wanted.configs[name], name=None) for name, secret in moved.items()}}
+    configs = {name: content for name, content in wanted.configs.items() if name not in moved}
+    return replace(_map_containers(wanted, convert), secrets=secrets, configs=configs) if moved else wanted
 
-    apps, jobs = convert_all(wanted.apps), convert_all(wanted.jobs)
-    secrets = {
-        **{name: fill(content) for name, content in wanted.secrets.items()},
-        **{name_secret("variable", name): ComposeContent(content=values[name]) for name in sorted(used)},
-        **{secret: replace(configs[name], name=None) for name, secret in moved.items()},
-    }
-    notes = [note for spec in (*apps.values(), *jobs.values()) for note in _note_shown(spec, values)]
-    kept = {name: content for name, content in configs.items() if name not in moved}
-    return replace(wanted, apps=apps, jobs=jobs, secrets=secrets, configs=kept, notes=(*wanted.notes, *notes))
+
+@limit_document(GROWTH)
+def bind_references(
+    wanted: Wanted, values: Mapping[str, str], *, existing: Collection[str] = (), frozen: Collection[str] = ()
+) -> Wanted:
+    """Return `wanted` with a mounted secret for each reference of a container, and with the values in its secrets.
+
+    `existing` references have a secret already, and need no value. The secrets of `frozen` ones keep their values.
+    """
+    if not (values or existing):
+        return wanted
+    used: set[str] = set()
+
+    def convert(container: C) -> C:
+        referred = [name for name in list_references_of(container) if name in values or name in existing]
+        # The container gets each value in place of its name.
+        spend(size=sum(len(values.get(name, "")) for name in referred))
+        names = sorted(set(referred) - {mount.env for mount in (*container.secrets, *container.configs)})
+        used.update(names)
+        return replace(container, secrets=[*container.secrets, *map(mount_variable, names)]) if names else container
+
+    def fill(content: ComposeContent) -> ComposeContent:
+        content = decode_text(content)
+        return replace(content, content=expand(content.content or "", values)) if has_reference(content) else content
+
+    wanted = _map_containers(wanted, convert)
+    secrets = {name: fill(content) for name, content in wanted.secrets.items()}
+    for name in sorted(used.intersection(values).difference(frozen)):
+        secrets[mount_variable(name).name] = ComposeContent(content=values[name])
+    return replace(wanted, secrets=secrets)
+
+
+def mount_variable(reference: str) -> DataMount:
+    """Return the mount that gives a container the value of a reference."""
+    return DataMount(name=name_secret("variable", reference), env=reference)
+
+
+def is_variable_mount(mount: DataMount) -> bool:
+    return mount.env is not None and mount.env.startswith(PREFIX) and mount.name == mount_variable(mount.env).name
+
+
+def list_used_references(wanted: Wanted) -> set[str]:
+    """Return the references in the fields in which nodes expand them."""
+    return {name for spec in wanted.workloads for _, each in spec.containers for name in list_references_of(each)}
+
+
+def list_references_of(container: ContainerSettings) -> list[str]:
+    """Return each occurrence of a reference that nodes expand."""
+    found: list[str] = []
+
+    def collect(text: str) -> str:
+        found.extend(REFERENCE.findall(text))
+        return text
+
+    map_texts(container, collect)
+    return found
+
+
+def _map_containers(wanted: Wanted, convert: Callable[[Any], Any]) -> Wanted:
+    apps = {name: convert(spec).with_sides(convert) for name, spec in wanted.apps.items()}
+    return replace(
+        wanted, apps=apps, jobs={name: convert(spec).with_sides(convert) for name, spec in wanted.jobs.items()}
+    )
 
 
 def _join_visible_texts(wanted: Wanted) -> str:
     """Return the texts of all fields that cannot have references."""
 
     def clear(container: C) -> C:
-        cleared: C = _map_texts(container, lambda _: "")
+        cleared: C = map_texts(container, lambda _: "")
         if isinstance(cleared, AppSpec):
-            # A token in a header is no name. It stays hidden elsewhere, and `_note_shown` warns about the route.
+            # A token in a header is no name. It stays hidden elsewhere, and `note_shown` warns about the route.
             return replace(cleared, routes=[replace(route, headers=None) for route in cleared.routes])
         return cleared
 
@@ -119,8 +188,7 @@ def _join_visible_texts(wanted: Wanted) -> str:
                 yield from list_texts(item)
 
     specs = [clear(spec).with_sides(clear) for spec in wanted.workloads]
-    # Nodes read this variable from the spec to find the files of a database.
-    directories = [spec.env.get("PGDATA") for spec in wanted.workloads]
+    directories = [spec.env.get(_DATA_DIRECTORY) for spec in wanted.workloads]
     return "\0".join(set(list_texts(msgspec.to_builtins([specs, directories, list(wanted.policies.values())]))))
 
 
@@ -136,9 +204,10 @@ def decode_text(content: ComposeContent) -> ComposeContent:
     return replace(content, content=text, encoding="text") if REFERENCE.search(text) else content
 
 
-def _holds(content: ComposeContent, names: Mapping[str, str]) -> bool:
-    """Return whether a config file has a secret value. Only texts get variables."""
-    return content.encoding == "text" and any(value in (content.content or "") for value in names)
+def has_reference(content: ComposeContent) -> bool:
+    """Return whether a secret or config file refers to a secret variable. Only texts get variables."""
+    content = decode_text(content)
+    return content.encoding == "text" and REFERENCE.search(content.content or "") is not None
 
 
 def name_secret(kind: str, name: str) -> str:
@@ -152,24 +221,25 @@ def _move(mount: DataMount, secret: str) -> DataMount:
     return replace(mount, name=secret, target=None if mount.env else mount.path("config"))
 
 
-def _map_texts(value: Any, change: Callable[[str], str]) -> Any:
+def map_texts(value: Any, change: Callable[[str], str]) -> Any:
     """Return `value` with the result of `change` for each text in which nodes expand references."""
     match value:
         case str():
             return change(value)
         case list():
-            return [_map_texts(item, change) for item in value]
+            return [map_texts(item, change) for item in value]
         case dict():
             return {
-                key: item if key.startswith(_OWN_LABELS) else _map_texts(item, change) for key, item in value.items()
+                key: item if key.startswith(_OWN_LABELS) else map_texts(item, change) for key, item in value.items()
             }
         case Struct():
             names = EXPANDED_FIELDS.intersection(value.__struct_fields__)
-            return replace(value, **{name: _map_texts(getattr(value, name), change) for name in names})
+            return replace(value, **{name: map_texts(getattr(value, name), change) for name in names})
     return value
 
 
-def _note_shown(spec: WorkloadSpec, values: Mapping[str, str]) -> Iterator[Note]:
+def note_shown(spec: WorkloadSpec, values: Mapping[str, str]) -> Iterator[Note]:
+    """Yield a warning for each field that has the value of a secret variable in plain text."""
     for field, content in msgspec.to_builtins(spec).items():
         text = msgspec.json.encode(content).decode() if field not in ("name", "namespace", "secrets", "labels") else ""
         for name, value in values.items():

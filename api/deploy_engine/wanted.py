@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Literal, TypeVar
 
 import msgspec
@@ -16,6 +16,7 @@ from consensus.model.certificate import PemBundle
 from consensus.model.job import JobSpec
 from consensus.model.network_policy import NetworkPolicy
 from consensus.model.pattern_words import reword_pattern
+from consensus.model.stack_rendering import Rendering
 from consensus.model.stack_settings import StackSettings
 from consensus.model.volume import Volume
 from consensus.model.volume_group import PolicyRequest
@@ -80,7 +81,7 @@ class Wanted(Struct, frozen=True, kw_only=True):
         restarts: the apps that get new replicas even if they are unchanged.
         completed: the one-shots whose wanted versions have succeeded before, and do not run again.
         pulls: whether the deploy looks up all tags again, and not only those with `pull_policy: always`.
-        pins: whether the apps name their older versions of secrets and configs, as for a return to them.
+        pins: whether the apps name their older versions of secrets and configs, and keep their running images.
         pins_jobs: whether scheduled jobs get the deploy's digests even with `pull_policy: always`, as apps do.
         unsized: the apps whose number of replicas the file leaves open.
         unnumbered_ports: by app, the ports that the deploy publishes on free ports of the nodes. The app has them
@@ -88,8 +89,9 @@ class Wanted(Struct, frozen=True, kw_only=True):
         spared: the kinds and names of apps, jobs and network policies that are not wanted, but must not be deleted.
         project: all services of a compose project, also those that the deploy leaves alone; None for other formats.
         suggestions: what the file could add. Only a dry run tells them, since each deploy would repeat them.
-        from_files: false if the specs derive from the running ones, which have the stack's settings and their images.
         settings: those of the stack, to be stored with the deploy. By default, files get the stored ones.
+        rendering: what the deploy records of its source and its render; None if it deploys only a part of a stack.
+        kept: the apps whose running replicas are as good as the wanted ones, so that they stay.
     """
 
     apps: Mapping[str, AppSpec]
@@ -114,8 +116,9 @@ class Wanted(Struct, frozen=True, kw_only=True):
     project: MountPaths | None = None
     notes: tuple[Note, ...]
     suggestions: tuple[Note, ...] = ()
-    from_files: bool = True
     settings: StackSettings | None = None
+    rendering: Rendering | None = None
+    kept: frozenset[str] = frozenset()
 
     def set_owner(self, owner: Owner) -> Wanted:
         """Return a copy with the label of `owner` on all apps, jobs and network policies."""
@@ -139,6 +142,16 @@ class Wanted(Struct, frozen=True, kw_only=True):
 
     def has_service(self, name: str) -> bool:
         return any(each.name == name for spec in self.workloads for each in (spec, *spec.sidecars))
+
+    def select(self, names: Collection[str]) -> Wanted:
+        """Return a copy with only these apps and jobs."""
+        apps = {name: spec for name, spec in self.apps.items() if name in names}
+        return replace(self, apps=apps, jobs={name: spec for name, spec in self.jobs.items() if name in names})
+
+    @property
+    def specs(self) -> dict[str, Any]:
+        """The apps and jobs, by name."""
+        return {**self.apps, **self.jobs}
 
     @property
     def workloads(self) -> list[AppSpec | JobSpec]:

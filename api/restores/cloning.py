@@ -20,6 +20,7 @@ from consensus.model.operation import Step
 from consensus.model.restore import Restore, RestoreSource, VolumeRestore
 from consensus.model.service import Service
 from consensus.model.stack_contents import SavedData, StackContents
+from consensus.model.stack_rendering import Rendering, StoredSource
 from consensus.model.stack_settings import SETTINGS_SECRET, decode_settings, encode_settings
 from consensus.model.volume import Volume
 from consensus.model.volume_group import VolumePolicy
@@ -33,6 +34,7 @@ from consensus.queries.volume_groups import is_in_pool
 from consensus.store.state import State
 
 W = TypeVar("W", bound=WorkloadSpec)
+R = TypeVar("R", StackContents, Rendering, StoredSource)
 
 
 async def prepare_clone(call: Call, clone: Clone, point: str | None) -> Restore:
@@ -70,6 +72,17 @@ def isolate_contents(contents: StackContents, target: str) -> tuple[StackContent
         networks = [f"{target}_{each[len(prefix) :]}" if each.startswith(prefix) else each for each in spec.networks]
         return replace(spec, namespace=target, labels=relabel(spec.labels), networks=networks)
 
+    def isolate(saved: R) -> R:
+        apps = {name: move(clones.isolate_app(spec, production)) for name, spec in saved.apps.items()}
+        return replace(
+            saved, apps=apps, jobs={name: move(clones.isolate_job(spec)) for name, spec in saved.jobs.items()}
+        )
+
+    rendering = contents.rendering
+    if rendering is not None:
+        unapplied = tuple(each for each in rendering.unapplied if each.kind != "domain")
+        rendering = replace(isolate(rendering), source=isolate(rendering.source), unapplied=unapplied)
+    workloads = isolate(contents)
     volumes = {
         name: replace(clones.isolate_volume(volume), namespace=target, labels=relabel(volume.labels))
         for name, volume in contents.volumes.items()
@@ -77,8 +90,8 @@ def isolate_contents(contents: StackContents, target: str) -> tuple[StackContent
     pooled = {name for name, policy in contents.volume_policies.items() if policy.needs_pool}
     isolated = StackContents(
         namespace=target,
-        apps={name: move(clones.isolate_app(spec, production)) for name, spec in contents.apps.items()},
-        jobs={name: move(clones.isolate_job(spec)) for name, spec in contents.jobs.items()},
+        apps=workloads.apps,
+        jobs=workloads.jobs,
         volumes=volumes,
         volume_policies={
             name: VolumePolicy(volume=name, pooled=name in pooled)
@@ -100,6 +113,7 @@ def isolate_contents(contents: StackContents, target: str) -> tuple[StackContent
         deploy=contents.deploy,
         completed=contents.completed,
         interrupted=contents.interrupted,
+        rendering=rendering,
     )
     notes = [
         note for pair in zip(contents.workloads, isolated.workloads, strict=True) for note in clones.note_changes(*pair)

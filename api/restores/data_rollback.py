@@ -85,7 +85,7 @@ async def prepare_from_backup(call: Call, stack: str, point: str) -> Restore:
 async def _prepare_local(call: Call, stack: str, local: LocalPoint) -> Restore:
     objects = add_deletions(call.state, stack, local.objects)
     rely_on_mounted_data(call, stack, objects)
-    restored = await restore_settings(call, stack, objects, is_requested=True)
+    restored = await restore_settings(call, stack, objects)
     contents = await read_local_contents(call, stack, restored.objects)
     if restored.settings is not None:
         contents = put_settings(contents, restored.settings, call.author.rights)

@@ -16,6 +16,7 @@ from consensus.model.stack_contents import StackContents
 from consensus.model.stack_deploy import MigrationStatus, SavedDeploy, StackDeployStatus
 from consensus.queries.migrations import list_running_migrations
 from consensus.queries.stack_deploys import find_open_deploy, list_deploys, list_replicas
+from consensus.queries.stack_rendering import list_unapplied
 from consensus.store.state import State
 
 
@@ -56,6 +57,8 @@ def add_deploy(state: State, contents: StackContents, objects: ReplacedObjects |
         last = {name: each.status for name, each in runs if each.status is not MigrationStatus.PENDING}
         interrupted.update(name for name, status in last.items() if status is MigrationStatus.UNKNOWN)
     outdated = _list_outdated(state, contents, set(() if objects is None else objects.completed))
+    applied = row.rendering and replace(row.rendering, unapplied=list_unapplied(state, stack))
+    contents = replace(contents, rendering=applied if objects is None else objects.rendering)
     return replace(contents, deploy=saved, completed=tuple(sorted(outdated)), interrupted=tuple(sorted(interrupted)))
 
 

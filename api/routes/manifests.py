@@ -12,12 +12,16 @@ from msgspec.structs import asdict
 
 from api.deploy_engine.deploying import delete, deploy
 from api.deploy_engine.execution import DeployedObject
+from api.deploy_engine.rendering import Provenance
+from api.deploy_engine.settings_store import load_settings
 from api.deploy_engine.stages import Stage
 from api.deploy_engine.submission import Submission, Timeout, find_own_deploy, replanning
 from api.deploy_engine.variable_access import select_secret_values
 from api.deploy_engine.wanted import Owner, Wanted
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
+from api.formats.compose.renderings import load_rendering
+from api.formats.compose.secret_fields import map_shown_values
 from api.formats.compose.stored_variables import list_secret_variables
 from api.formats.kubernetes.earlier import drop_contributions, list_earlier_apps
 from api.formats.kubernetes.manifests import flatten_lists, is_named, read_metadata, translate_manifests
@@ -28,6 +32,7 @@ from api.http.responses import Response
 from api.resources.route import Route
 from api.views.stack import LABEL
 from consensus.model.namespace import DEFAULT, Name
+from consensus.model.stack_rendering import StoredSource
 from consensus.rights.access import Access
 
 
@@ -100,11 +105,18 @@ async def _apply_once(call: Call, namespace: str, body: ManifestsBody, submissio
         expected = "objects: expected at least one Deployment, Job or other object with a counterpart"
         raise InvalidRequest("; ".join([expected, *map(str, wanted.notes)]))
     wanted = wanted if owner is None else wanted.set_owner(owner)
+    provenance = Provenance()
+    if owner is not None:
+        settings, revealed = load_settings(call, namespace), map_shown_values(wanted, values)
+        source = StoredSource(method="kubernetes", variables=settings.file_variables, revealed=revealed)
+        previous = await load_rendering(call, namespace)
+        provenance = Provenance(source=source, referenced=settings.secret_variables, previous=previous)
     done = await deploy(
         call,
         namespace,
         wanted,
         secret_variables=list_secret_variables(call, namespace),
+        provenance=provenance,
         owner=owner,
         prune=owner is not None,
         dry_run=body.dry_run,

@@ -23,14 +23,15 @@ from api.deps import Deps
 from api.dispatch.batch import Operation, RecordWrite, run_atomically
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import list_page
-from api.formats.compose.deploying import StackAnswer, StackBody, authorise_source, deploy_project, list_present
+from api.formats.compose.deploying import StackAnswer, StackBody, authorise_source, deploy_project
 from api.formats.compose.files import ComposeAnswer, ComposeFiles
 from api.formats.compose.reading import read_project
+from api.formats.compose.renderings import describe_running, render_running
 from api.formats.compose.rollbacks import undo_last_deploy
-from api.formats.compose.settings_change import describe_running
 from api.formats.compose.settings_export import add_settings
 from api.formats.compose.stored_files import load_files, plan_storage
 from api.formats.compose.stored_variables import list_secret_variables
+from api.formats.compose.translation import list_present
 from api.formats.helm.releases import find_release_secret
 from api.formats.helm.secrets import plan_deletion
 from api.http.errors import Conflict, InvalidRequest, NotFound
@@ -213,7 +214,8 @@ async def get_stack_file(call: Call) -> Response:
     files = replace(files, environment=environment)
     if call.query.boolean("settings"):
         running = await trio.to_thread.run_sync(describe_running, call.state, name)
-        files = await trio.to_thread.run_sync(add_settings, files, load_settings(call, name), running)
+        settings, _ = await render_running(call, name)
+        files = await trio.to_thread.run_sync(add_settings, files, settings, running)
     return Response(files)
 
 
@@ -228,7 +230,7 @@ async def delete_stack(call: Call) -> Response:
         require_visible_apps(call)
     detachment = plan_detachment(call.state, name)
     removal = Removal(call, name, volumes=call.query.boolean("volumes"), secrets=call.query.boolean("secrets"))
-    more, _ = await plan_storage(call, name, None)
+    more = (await plan_storage(call, name, None)).operations
     if detachment:
         # As a record, the deletion does not store the pipeline's variables in settings that may be deleted, too.
         detachment = {title: RecordWrite(each.method, each.path) for title, each in detachment.items()}

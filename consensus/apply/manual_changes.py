@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from consensus.apply.naming import as_written
 from consensus.apply.stack_rollouts import find_coming_spec
+from consensus.model.added_database import find_added_volume
 from consensus.model.anonymous_volume import upgraded
 from consensus.model.app_spec import AppSpec
 from consensus.model.mounts import DataMount
@@ -41,6 +42,11 @@ def normalize(spec: W) -> W:
     return upgraded(spec) if isinstance(spec, AppSpec) else spec  # type: ignore[return-value]
 
 
+def has_fixed_replicas(spec: AppSpec) -> bool:
+    """Return whether a user has chosen the replica count, and has not merely stopped the app."""
+    return bool(spec.replicas) and not spec.is_global and spec.autoscale is None
+
+
 def list_changed_fields(old: W, new: W) -> list[str]:
     """Return the names of the fields in which two specs differ after `normalize`."""
     return sorted(set(map(name_field, list_differences(normalize(old), normalize(new)))))
@@ -61,9 +67,10 @@ def _compare(state: State, stack: str, rendering: Rendering) -> Iterator[tuple[s
             yield name, [DELETED]
             continue
         live = as_written(state, find_coming_spec(state, app), pins=True)
-        if name in rendering.unsized or not live.replicas or live.is_global or live.autoscale is not None:
+        if name in rendering.unsized or not has_fixed_replicas(live):
             live = replace(live, replicas=spec.replicas)
-        yield name, list_changed_fields(spec, live)
+        # Deploys keep the image that an added database's data needs, as after an upgrade.
+        yield name, list_changed_fields(spec, replace(live, image=spec.image) if find_added_volume(spec) else live)
     for name, job_spec in sorted(rendering.jobs.items()):
         job = find_row(state, "jobs", stack, name)
         yield name, [DELETED] if job is None else list_changed_fields(job_spec, as_written(state, job.unpaused_spec))

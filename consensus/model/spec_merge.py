@@ -37,7 +37,10 @@ _UNORDERED_KEYS: Mapping[str, Callable[[Any], Hashable]] = {
     "routes": attrgetter("key"),
     "depends_on": attrgetter("app"),
 }
-_LIST_KEYS = {**_UNORDERED_KEYS, **dict.fromkeys(("sidecars", "init_containers"), attrgetter("name"))}
+_LIST_KEYS: Mapping[str, Callable[[Any], Hashable]] = {
+    **_UNORDERED_KEYS,
+    **dict.fromkeys(("sidecars", "init_containers"), attrgetter("name")),
+}
 
 
 def _split(path: Path, value: Any) -> dict[Hashable, Any] | None:
@@ -45,7 +48,7 @@ def _split(path: Path, value: Any) -> dict[Hashable, Any] | None:
     if isinstance(value, ContainerSettings | Resources):
         return dict[Hashable, Any](asdict(value))
     if isinstance(value, dict):
-        return value
+        return dict[Hashable, Any](value)
     if isinstance(value, list) and path and (identify := _LIST_KEYS.get(str(path[-1]))) is not None:
         seen, items = Counter[Hashable](), dict[Hashable, Any]()
         for item in value:
@@ -75,19 +78,19 @@ def list_differences(old: object, new: object, path: Path = ()) -> Iterator[Path
         yield from list_differences(before.get(key, _ABSENT), after.get(key, _ABSENT), (*path, key))
 
 
-def apply_changes(target: T, old: T, new: T, overrides: Callable[[Path], bool], path: Path = ()) -> T:
+def apply_changes(target: T, old: T, new: T, accepts: Callable[[Path, bool], bool], path: Path = ()) -> T:
     """Return `target` with the changes that lead from `old` to `new`.
 
-    `overrides` is called for each conflict, where `target` has a third value. It returns whether `new` wins there.
+    `accepts` decides on each change. It gets the path, and whether `target` has a third value there.
     """
     if old == new or target == new:
         return target
     if (parts := _split_all(path, target, old, new)) is None:
-        return new if target == old or overrides(path) else target
+        return new if accepts(path, target != old) else target
     own, before, after = parts
     merged = {
         key: apply_changes(
-            own.get(key, _ABSENT), before.get(key, _ABSENT), after.get(key, _ABSENT), overrides, (*path, key)
+            own.get(key, _ABSENT), before.get(key, _ABSENT), after.get(key, _ABSENT), accepts, (*path, key)
         )
         for key in own | after | before
     }

@@ -18,14 +18,16 @@ BuildMethod = Literal["", "compose", "dockerfile", "kubernetes", "helm"]
 
 
 class StoredSource(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The services that a deploy of files has described, before the stack's settings. It contains no secret value.
+    """The services that a deploy of files has described, before the stack's settings.
 
     Attributes:
         commit, template: where the files came from, if from git or the catalogue.
         apps, jobs: by bare name, with their image digests.
         unsized: the apps whose replica count the files leave open.
         variables: the stack variables with which the files were read. Secret ones are references.
+        revealed: the values of the secret variables that the specs show, in fields that cannot have a reference.
         frozen: the references that replace values which were found by their text. They never follow a variable.
+        deferred: further variables that have changed since, and that only a new deploy of the files can apply.
         has_files: whether the stack's stored files belong to this source, so that they can be read again.
     """
 
@@ -36,7 +38,9 @@ class StoredSource(Struct, frozen=True, kw_only=True, omit_defaults=True):
     jobs: dict[str, JobSpec] = field(default_factory=dict)
     unsized: tuple[str, ...] = ()
     variables: dict[str, str] = field(default_factory=dict)
+    revealed: dict[str, str] = field(default_factory=dict)
     frozen: tuple[str, ...] = ()
+    deferred: tuple[str, ...] = ()
     has_files: bool = False
 
 

@@ -79,7 +79,7 @@ class Connection(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class FileValues(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The values of a service that settings replace. Removing a setting restores them, without reading the files.
+    """The values in a service's files that its settings replace.
 
     Attributes:
         secrets, configs: the mounts that set one of the replaced variables.
@@ -108,7 +108,7 @@ class StackSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
         unreadable: the errors in reading the named secrets, by the path of their field. They are not stored.
         has_all_variables: false in the format of 0.7.0, which left some variables of a git stack in its pipeline.
         git_import: completes the stored versions in that format.
-        hidden: by service.
+        hidden: by service. Each render computes it. It is stored only for version 0.7.0, and to import its deploys.
         first_git_variables: those of a git stack when it got its first settings. Earlier deploys name no version.
         retained_images: those of removed databases, whose data may need them again.
     """
@@ -127,6 +127,11 @@ class StackSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
     @property
     def databases(self) -> dict[str, AddedDatabase]:
         return {name: each.database for name, each in sorted(self.services.items()) if each.database is not None}
+
+    @property
+    def added_services(self) -> frozenset[str]:
+        """The names of the services that settings add, including databases."""
+        return frozenset(name for name, each in self.services.items() if each.spec is not None)
 
     @property
     def plain_variables(self) -> dict[str, str]:

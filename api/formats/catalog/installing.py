@@ -47,11 +47,12 @@ from api.formats.catalog.templates import Template, list_templates
 from api.formats.catalog.upgrading import find_newer_images
 from api.formats.catalog.values import Values, is_within
 from api.formats.catalog.wishes import list_logins, list_wants
-from api.formats.compose.deploying import StackBody, deploy_project, list_present, translate_stack
+from api.formats.compose.deploying import StackBody, deploy_project
 from api.formats.compose.files import ComposeAnswer, ComposeFiles
 from api.formats.compose.reading import read_project
 from api.formats.compose.stored_files import load_files
 from api.formats.compose.stored_variables import load_variables, plan_variables
+from api.formats.compose.translation import list_present, translate_stack
 from api.formats.helm.releases import SEE_VALUES
 from api.http.errors import ApiError, Conflict, InvalidRequest, translate, translate_refusal
 from api.specs.side_by_side import run_for_each

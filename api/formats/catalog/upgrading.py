@@ -3,19 +3,20 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 import msgspec
 from msgspec import Struct
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from api.deploy_engine.changes import as_request
-from api.deploy_engine.deploying import deploy
+from api.deploy_engine.deploying import check_request, commit, prepare
 from api.deploy_engine.submission import Submission, replanning
 from api.deploy_engine.wanted import Owner, Wanted
 from api.deps import Deps, ImageUnresolved
 from api.dispatch.call import Call
 from api.formats.catalog.model import NewerImage, TemplateUpgradeAnswer, TemplateUpgradeBody
+from api.formats.compose.renderings import load_rendering
 from api.http.errors import Conflict, NotFound
 from api.specs.identical_images import is_identical
 from api.specs.image_pins import list_unresolved_images, unpin
@@ -126,14 +127,18 @@ async def _upgrade_once(call: Call, body: TemplateUpgradeBody) -> TemplateUpgrad
     found, services = {each.image: lookup.found[each.image] for each in images}, {each.service for each in images}
     written = (as_request(call.state, spec) for spec in specs)
     apps = {spec.name: replace_digests(spec, found) for spec in written if spec.name in services}
-    wanted = Wanted(
-        apps=apps, volumes={}, secrets={}, configs={}, unsized=frozenset(apps), notes=(), pins=True, from_files=False
-    )
-    owner = Owner(STACK_LABEL, stack)
     submission = Submission(atomic=body.atomic, timeout_s=body.timeout or 0.0, source=DeploySource(kind="upgrade"))
-    done = await deploy(
-        call, stack, wanted, secret_variables=[], owner=owner, dry_run=body.dry_run, submission=submission
-    )
+    seen, owner = check_request(call, stack, submission), Owner(STACK_LABEL, stack)
+    rendering = await load_rendering(call, stack)
+
+    def renew(specs: Mapping[str, AppSpec]) -> dict[str, AppSpec]:
+        return {name: replace_digests(spec, found) if name in services else spec for name, spec in specs.items()}
+
+    source = replace(rendering.source, apps=renew(rendering.source.apps))
+    wanted = Wanted(apps=apps, volumes={}, secrets={}, configs={}, unsized=frozenset(apps), notes=(), pins=True)
+    wanted = replace(wanted, rendering=replace(rendering, source=source, apps=renew(rendering.apps)))
+    plan, of_images = await prepare(call, stack, wanted, seen, owner=owner, dry_run=body.dry_run, submission=submission)
+    done = await commit(call, plan, of_images, {}, owner=owner, submission=submission, dry_run=body.dry_run)
     return TemplateUpgradeAnswer(**asdict(done) | fields | {"warnings": [*warnings, *done.warnings]})
 
 

@@ -13,6 +13,7 @@ deploy_steps.py      the later steps of an atomic deploy, which the leader execu
 deploying.py         deploys a compose project as a stack
 devices.py           reads the devices and GPUs of a service
 files.py             a compose file as text, with the files beside it
+import_0_7.py        derives the source of a stack that version 0.7.0 has deployed
 image_updates.py     `image_updates` of services, and at the top of a compose file for all of them
 model.py             the project as ``docker compose config --format json`` prints it
 networks.py          a project's networks and their members
@@ -24,19 +25,22 @@ reading.py           reads a compose file that a client sent as text, with the f
 redirect_regex.py    reads the middleware RedirectRegex of Traefik as redirects of routes
 durable_responses.py  `durable_responses` in `x-hivemind`, as the default of routes
 progress_deadline.py  `progress_deadline` in `x-hivemind` of services
-rereading.py         applies changed stack variables to a project that is already interpolated
+readings.py          reads a stack's files with two sets of variables
+renderings.py        the source and the rendered specs from which a deploy starts
 rollbacks.py         rolls a stack back, with its stored files
 routes.py            the routes of services: those in `x-hivemind`, or else what labels of Traefik ask for
 schedules.py         services with a schedule, which become jobs
 secret_fields.py     fills secret variables into the fields that cannot hide them
 service.py           turns a service of a compose file into an app
-settings_change.py   changes a stack's settings by a deploy of what runs
+settings_change.py   changes a stack's settings by a deploy of its stored source
 settings_export.py   adds the settings to the exported files
+settings_render.py   renders a stack for such a change, and reapplies its manual changes
 settings_rollback.py  what a rollback does with the settings
 settings_view.py     the settings as the API shows them, each with its source
 shared_network.py    joins services that share one network
 shared_volumes.py    warnings about volumes that projects would share under docker compose
 stored_files.py      the files that a stack was deployed from
+stored_stack.py      renders a stack's stored source
 stored_variables.py  the secret variables that a stack keeps for its files
 strangers.py         detects different projects that accidentally share a stack
 traefik.py           reads the labels of Traefik on services of compose files as routes
@@ -49,6 +53,7 @@ traefik_patterns.py  reads its middlewares that change paths and URLs as regular
 traefik_rules.py     reads the rules of Traefik's routers as domains and paths
 traefik_service.py   recognises the service that runs Traefik
 traefik_static.py    reads the static configuration of a compose file's Traefik: its file, flags or variables
+translation.py       translates a project with what the cluster knows about its stack
 unselected.py        what a deploy of some services needs to know of the others
 url_patterns.py      applies the regular expressions in labels of Traefik to URLs
 volume_names.py      finds the volume that `name:` means, whatever its key is today

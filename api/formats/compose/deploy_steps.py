@@ -17,14 +17,14 @@ from api.auth.deploy_identity import identify_author, identify_recovery
 from api.auth.identity import Identity
 from api.deploy_engine.changes import DISMISS, Planned, as_request, name_old_versions
 from api.deploy_engine.checkpoints import make_checkpoint, plan_checkpoint
-from api.deploy_engine.deploy_rows import MEMBER_KINDS, describe_changes
+from api.deploy_engine.deploy_rows import MEMBER_KINDS, describe_changes, plan_rendering
 from api.deploy_engine.execution import execute
 from api.deploy_engine.restoring import omit_objects, plan_objects
 from api.deploy_engine.stages import FirstStage, Plan, hold_back_traffic
 from api.deploy_engine.submission import plan_first_changes
 from api.dispatch.call import Call, Services
 from api.formats.compose.rollbacks import add_deletions, prepare_rollback
-from api.formats.compose.settings_rollback import restore_settings
+from api.formats.compose.settings_rollback import restore_all_settings, restore_settings
 from api.formats.compose.stored_files import plan_earlier_files
 from api.http.errors import Conflict
 from api.http.query import Query
@@ -63,7 +63,7 @@ async def _start_after_restore(call: Call, row: StackDeploy) -> None:
     state, stack = call.state, row.stack
     objects = omit_objects(add_deletions(state, stack, row.objects), row.overridden)
     # A deploy that knew no settings keeps the domains and the added services that the restore has brought.
-    settings = await restore_settings(call, stack, objects, is_requested=not objects.settings_version)
+    settings = await (restore_all_settings if objects.settings_version else restore_settings)(call, stack, objects)
     objects = settings.objects
     apps = {name: spec and name_old_versions(state, spec) for name, spec in objects.apps.items()}
     repeated = frozenset(each.name for each in row.changes if (each.kind, each.change) == ("job", "create"))
@@ -77,6 +77,7 @@ async def _start_after_restore(call: Call, row: StackDeploy) -> None:
     records: list[AnyCommand] = [*plan_checkpoint(state, stack, checkpoint and replace(checkpoint, id=row.checkpoint))]
     applied = await trio.to_thread.run_sync(describe_changes, state, plan.changes, first.deferred if first else ())
     files = {**await plan_earlier_files(call, stack, row.objects.files_version), **settings.operations}
+    records += plan_rendering(plan, first)
     await execute(call, now, files, [*records, _advance(row, StackDeployStatus.APPLYING, plan, applied)])
 
 
@@ -101,7 +102,7 @@ async def _return_to_checkpoint(call: Call, row: StackDeploy, status: StackDeplo
     rollback = await prepare_rollback(call, known, [each.name for each in row.failures], row)
     applied = await trio.to_thread.run_sync(describe_changes, rollback.plan.state, rollback.plan.changes)
     step = _advance(row, status, rollback.plan, applied, rollback.warnings)
-    await execute(call, rollback.plan.changes, rollback.files, [rollback.record, step])
+    await execute(call, rollback.plan.changes, rollback.files, [rollback.record, *plan_rendering(rollback.plan), step])
 
 
 def _select(row: StackDeploy, changes: Iterable[ObjectChange]) -> ReplacedObjects:
@@ -171,7 +172,7 @@ async def _commit(
         extend = partial(make_checkpoint, state, row.stack, now, first=first, is_of_run=known.is_of_run, extends=True)
         records += plan_checkpoint(state, row.stack, await trio.to_thread.run_sync(extend))
     applied = await trio.to_thread.run_sync(describe_changes, state, plan.changes, first.deferred if first else ())
-    await execute(call, now, {}, [*records, _advance(row, status, plan, applied)])
+    await execute(call, now, {}, [*records, *plan_rendering(plan, first), _advance(row, status, plan, applied)])
 
 
 def _advance(

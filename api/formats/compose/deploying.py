@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
-import msgspec
 import structlog
 import trio
 from msgspec import Struct
@@ -16,52 +16,49 @@ from msgspec.structs import asdict, replace
 from api.deploy_engine.decrypted import DecryptedValues
 from api.deploy_engine.deploying import deploy
 from api.deploy_engine.execution import DeployedObject
+from api.deploy_engine.notes import Note
+from api.deploy_engine.render.variables import apply_variables
+from api.deploy_engine.rendering import Provenance
 from api.deploy_engine.settings_store import load_settings
 from api.deploy_engine.stages import Stage
 from api.deploy_engine.submission import Submission, Timeout, find_own_deploy, replanning
 from api.deploy_engine.substitutions import Variables
 from api.deploy_engine.variable_access import select_secret_values
-from api.deploy_engine.wanted import MountPaths, Owner, Wanted
+from api.deploy_engine.wanted import Owner, Wanted
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.formats.compose.adoption import AdoptionPlan, describe_plan, plan_adoption, warn_of_project
 from api.formats.compose.backup_settings import plan_backup_settings
 from api.formats.compose.decrypted_files import separate_decrypted
 from api.formats.compose.files import ComposeFiles
-from api.formats.compose.model import ComposeProject
+from api.formats.compose.loader.built_images import MARKER
 from api.formats.compose.networks import check_isolation
 from api.formats.compose.node_paths import warn_of_node_paths
-from api.formats.compose.project import translate_project
 from api.formats.compose.reading import read_project
-from api.formats.compose.rereading import apply_difference, reread
+from api.formats.compose.readings import compare_readings, read_files
+from api.formats.compose.renderings import load_rendering, update_source
 from api.formats.compose.routes import EXTENSION
-from api.formats.compose.schedules import check_level
-from api.formats.compose.secret_fields import fill_secret_fields
+from api.formats.compose.secret_fields import fill_secret_fields, map_shown_values
 from api.formats.compose.shared_volumes import note_namesakes
 from api.formats.compose.stored_files import plan_storage
 from api.formats.compose.strangers import spare_strangers
-from api.formats.compose.traefik_service import runs_traefik
-from api.formats.compose.volume_names import apply_volume_names
-from api.http.errors import ApiError, Conflict, InvalidRequest, PermissionDenied, UnresolvedReference, translate
+from api.formats.compose.translation import list_present, translate_stack
+from api.http.errors import ApiError, Conflict, InvalidRequest, PermissionDenied, translate
 from api.resources.names import get_read_need
 from api.views.stack import (
-    FOLDER_LABEL,
     LABEL,
 )
-from consensus.apply.stack_rollouts import find_coming_spec
-from consensus.log.features import ROUTE_RULES
 from consensus.model.namespace import short
-from consensus.model.published_port import PublishedPort
 from consensus.model.stack_deploy import DeploySource
+from consensus.model.stack_rendering import StoredSource
 from consensus.model.stack_settings import StackSettings
 from consensus.queries.adoptions import explain_adopting
 from consensus.queries.data_uses import list_data_mounts
 from consensus.queries.git_stacks import find_stack_pipeline
 from consensus.queries.stack_property import name_entry
-from consensus.queries.unresolved_references import advise_for_files, describe
 from consensus.rights.access import SEE_ENV
 from consensus.store.state import State
-from consensus.store.tables import list_keys, list_labelled
+from consensus.store.tables import list_labelled
 
 log = structlog.get_logger()
 
@@ -169,12 +166,7 @@ async def _deploy_once(
     call.identity.authorise_in(SEE_ENV, name)
     settings = settings or load_settings(call, name)
     secret_variables = list(dict.fromkeys([*settings.secret_variables, *secret_variables]))
-    body, of_variables = await _apply_stack_variables(call.state, name, body, settings.file_variables)
-    values = select_secret_values(call, name, body.compose, secret_variables)
-    # In a thread, because hundreds of services take longer than the event loop may be held.
-    objects = await trio.to_thread.run_sync(
-        partial(translate_stack, call.state, body.compose, name, secret_values=values)
-    )
+    objects, stored = await _translate_request(call, name, body, settings, secret_variables)
     if not (objects.workloads or objects.refusals):
         raise InvalidRequest("compose.services: expected at least one service")
     namesakes = note_namesakes(call.state, name, objects, call.identity.reach(get_read_need("volumes")).holds)
@@ -184,6 +176,7 @@ async def _deploy_once(
         raise InvalidRequest(f"restart: expected services of the project, got {unknown[0][:80]!r}")
     objects = replace(objects, starts=True, restarts=restarts, pulls=body.pull, settings=settings)
     objects, strangers = spare_strangers(call.state, name, objects, is_asked=body.prune is None)
+    values = select_secret_values(call, name, body.compose.get(EXTENSION), secret_variables)
     extension = fill_secret_fields({EXTENSION: body.compose.get(EXTENSION)}, values).document
     backups = plan_backup_settings(
         call.state, name, extension, [key.lower() for key in body.compose.get("volumes") or ()]
@@ -195,7 +188,12 @@ async def _deploy_once(
     else:
         rivals = await warn_of_project(call, name)
     decrypted, source = await separate_decrypted(call, name, body.compose, body.source, body.decrypted)
-    storage, warnings = await plan_storage(call, name, source, external=_list_external(objects))
+    storage = await plan_storage(call, name, source, external=_list_external(objects))
+    previous = await load_rendering(call, name)
+    if (objects.spared or not prune) and (previous.source.apps | previous.source.jobs).keys() - objects.specs.keys():
+        previous = await update_source(call, name, previous)
+    stored = replace(stored, template=submission.source.template, has_files=storage.has_files)
+    provenance = Provenance(source=stored, referenced=list_referenced(settings, stored, body.source), previous=previous)
     advice = (
         f"stack {name} has services that may be another project's ({', '.join(strangers[:5])}), and they stay: deploy"
         " with --prune to delete them, or give this project a name of its own"
@@ -207,17 +205,18 @@ async def _deploy_once(
             name,
             objects,
             secret_variables=[*decrypted.items(), *secret_variables],
+            provenance=provenance,
             owner=owner,
             prune=prune,
             dry_run=body.dry_run,
             submission=submission,
-            more={**storage, **backups, **more},
+            more={**storage.operations, **backups, **more},
         )
     except* Conflict as errors:
         if not strangers:
             raise
         raise Conflict(f"{translate(errors).message}; {advice}") from None
-    warnings += [advice] if strangers else []
+    warnings = [*storage.warnings, *([advice] if strangers else [])]
     # Only now: the deploy has checked that the user may mount paths of nodes.
     warnings += await warn_of_node_paths(call, objects.workloads)
     if call.identity.run is None and find_stack_pipeline(call.state, name) is not None:
@@ -227,7 +226,7 @@ async def _deploy_once(
         )
     message = "Stack deploy started" if body.atomic else "Stack deployed successfully"
     message = "Nothing was changed" if body.dry_run else message
-    done = replace(done, warnings=[*of_variables, *rivals, *done.warnings, *warnings])
+    done = replace(done, warnings=[*rivals, *done.warnings, *warnings])
     plan = None if submission.adoption is None else describe_plan(objects, submission.adoption)
     return StackAnswer(name=name, message=message, adoption=plan, **asdict(done))
 
@@ -243,25 +242,39 @@ def _list_external(wanted: Wanted) -> set[str]:
     }
 
 
-async def _apply_stack_variables(
-    state: State, stack: str, body: StackBody, variables: Mapping[str, str]
-) -> tuple[StackBody, list[str]]:
-    """Return the request of a client that has not filled in the stack's variables as if it had, and warnings."""
-    if body.variables == variables:
-        return body, []
-    found, present = None, list_present(state, stack)
-    if body.source is not None:
-        found = await trio.to_thread.run_sync(
-            reread, stack, present, (body.source, body.variables), (body.source, variables)
-        )
-    if found is not None:
-        warnings = [f"{name} was built without the stack's variables" for name in found.rebuilt]
-        return replace(body, compose=apply_difference(body.compose, found.old, found.new)), warnings
-    if body.source is not None and await trio.to_thread.run_sync(_is_read_with, stack, body, present, variables):
-        return body, []
-    names = ", ".join(sorted(name for name, text in variables.items() if body.variables.get(name) != text))
-    advice = "deploy with version 0.7.0 or later of the command line, or send `source`"
-    return body, [f"the files were read without the stack variables {names}; {advice}"] * bool(names)
+async def _translate_request(
+    call: Call, stack: str, body: StackBody, settings: StackSettings, secret_variables: Variables
+) -> tuple[Wanted, StoredSource]:
+    """Return the project's objects with the present stack variables, and what their source records of the files."""
+    values = select_secret_values(call, stack, body.compose, secret_variables)
+    # In a thread, because hundreds of services take longer than the event loop may be held.
+    translate = partial(translate_stack, call.state, body.compose, stack, secret_values=values)
+    present, files = settings.file_variables, body.source
+    is_generated = files is not None and files.file.startswith(MARKER)
+    source = StoredSource(method="dockerfile" if is_generated else "compose", variables=present)
+    objects = await trio.to_thread.run_sync(translate)
+    source = replace(source, revealed=map_shown_values(objects, values))
+    if body.variables == present or (
+        files is not None
+        and await trio.to_thread.run_sync(_is_read_with, stack, body, list_present(call.state, stack), present)
+    ):
+        return objects, source
+    # The client is older than stack variables, or one has changed while it was building.
+    original = None
+    with suppress(InvalidRequest):
+        original = files and await read_files(call, stack, files, body.variables, secret_variables)
+    if files is None or not original:
+        names = ", ".join(sorted(name for name, text in present.items() if body.variables.get(name) != text))
+        advice = "deploy with version 0.7.0 or later of the command line, or send `source`"
+        warning = Note("variables", f"the files were read without the stack variables {names}; {advice}")
+        objects = replace(objects, notes=(*objects.notes, warning)) if names else objects
+        return objects, replace(source, variables=body.variables)
+    reading = await read_files(call, stack, files, present, secret_variables)
+    readings = compare_readings(original, reading)
+    objects, _ = await trio.to_thread.run_sync(apply_variables, objects, readings)
+    notes = (Note(name, f"takes effect at the next deploy: {why}") for name, why in readings.deferred.items())
+    source = replace(source, revealed=reading.revealed, deferred=tuple(sorted(readings.deferred)))
+    return replace(objects, notes=(*objects.notes, *notes)), source
 
 
 def _is_read_with(stack: str, body: StackBody, present: Mapping[str, set[str]], variables: Mapping[str, str]) -> bool:
@@ -273,78 +286,14 @@ def _is_read_with(stack: str, body: StackBody, present: Mapping[str, set[str]], 
         return False
 
 
-def _traefik(state: State, stack: str) -> str:
-    """The app outside of `stack` that runs Traefik for the cluster; "" if none does."""
-    for port in (80, 443):
-        owner = state.find_publisher(PublishedPort(port, "tcp"))
-        spec = None if owner is None else state.apps[owner].spec
-        if spec is not None and spec.namespace != stack and runs_traefik(spec.image):
-            return spec.name
-    return ""
-
-
-def translate_stack(
-    state: State, compose: Mapping[str, Any], stack: str, *, secret_values: Mapping[str, str] = {}
-) -> Wanted:
-    """Return the objects of a project. This blocks. Raises InvalidRequest.
-
-    `secret_values`, by variable name, replace the references in the fields in which nodes expand none.
-    """
-    proxy = _traefik(state, stack)
-    filled = fill_secret_fields(compose, secret_values, labels_make_routes=not proxy)
-    wanted = filled.hide_values(_translate_filled(state, filled.document, stack, proxy))
-    # A refusal would only say that a reference is no number, port or name. Builds come later, but would fail.
-    if filled.missing and (wanted.refusals or any(".build." in each.place for each in filled.missing)):
-        raise UnresolvedReference(f"{describe(filled.missing)}. {advise_for_files(state, stack, filled.missing)}")
-    return wanted
-
-
-def _translate_filled(state: State, compose: Mapping[str, Any], stack: str, proxy: str) -> Wanted:
-    try:
-        project = msgspec.convert(compose, ComposeProject, strict=False)
-    except msgspec.ValidationError as error:
-        raise InvalidRequest(f"compose: {error}") from None
-    project, notes = apply_volume_names(state, project, stack)
-    wanted = translate_project(project, stack, proxy=proxy, has_route_rules=state.feature_level >= ROUTE_RULES)
-    notes += check_level(state, wanted.jobs)
-    inactive = {(kind, service.lower()) for kind in ("app", "job") for service in project.inactive}
-    return replace(
-        wanted, notes=(*wanted.notes, *notes), spared=wanted.spared | inactive, project=_map_mounts(project, wanted)
-    )
-
-
-def _map_mounts(project: ComposeProject, wanted: Wanted) -> MountPaths:
-    sent = project.inactive_mounts
-    paths = {name.lower(): frozenset(sent[name]) if name in sent else None for name in project.inactive}
-    for spec in wanted.workloads:
-        volumes = (each.mount_path for each in spec.all_volumes if not each.read_only)
-        binds = (each.mount_path for _, container in spec.containers for each in container.binds if not each.read_only)
-        paths[spec.name] = frozenset((*volumes, *binds))
-    return paths
-
-
-def list_present(state: State, stack: str) -> dict[str, set[str]]:
-    """Return what the stack has, for `reading.read_project`."""
-    volumes = list_keys(state, "volumes", stack)
-    images = (state.cluster_images[key] for key in list_keys(state, "cluster_images", stack))
-    return {
-        "secrets": set(map(short, list_keys(state, "secrets", stack))),
-        "volumes": set(map(short, volumes)),
-        "folders": {short(key) for key in volumes if FOLDER_LABEL in state.volumes[key].labels},
-        "images": {row.name for row in images if row.digest},
-        "builds": set(_list_builds(state, stack)),
-    }
-
-
-def _list_builds(state: State, stack: str) -> Iterator[str]:
-    """Yield ``SERVICE=IMAGE`` for the images that only the cluster has, with the digest if the name has moved on."""
-    for table in ("apps", "jobs"):
-        for row in list_labelled(state, table, stack, LABEL, stack):
-            spec = find_coming_spec(state, row) if table == "apps" else row.spec
-            if (version := state.find_held_image(spec.pinned_image, stack)) is not None:
-                named = state.find_held_image(spec.image, stack)
-                is_named = named is not None and named.digest == version.digest
-                yield f"{short(row.name)}={spec.image if is_named else spec.pinned_image}"
+def list_referenced(settings: StackSettings, source: StoredSource, files: ComposeFiles | None) -> Variables:
+    """Return the secret settings that the files have got as references, and not also from the client's environment."""
+    plain = () if files is None else files.environment.values()
+    return [
+        (name, value)
+        for name, value in settings.secret_variables
+        if source.variables.get(name) == settings.file_variables.get(name) and value not in plain
+    ]
 
 
 async def authorise_source(call: Call, name: str, body: StackBody, secret_variables: Variables) -> None:

@@ -13,8 +13,9 @@ from msgspec import Struct, to_builtins
 from msgspec.structs import replace
 
 from api.deploy_engine.decrypted import DecryptedValues
-from api.deploy_engine.deploying import prepare
+from api.deploy_engine.deploying import check_request, prepare
 from api.deploy_engine.execution import DeployedObject, execute
+from api.deploy_engine.rendering import Provenance, render_files
 from api.deploy_engine.second_writers import check_writers
 from api.deploy_engine.settings_store import load_settings
 from api.deploy_engine.stages import Plan
@@ -23,8 +24,8 @@ from api.deploy_engine.variable_access import select_secret_values
 from api.deploy_engine.wanted import Owner, Wanted
 from api.dispatch.call import Call
 from api.formats.compose.decrypted_files import separate_decrypted
-from api.formats.compose.deploying import translate_stack
 from api.formats.compose.strangers import spare_strangers
+from api.formats.compose.translation import translate_stack
 from api.http.errors import InvalidRequest
 from api.repeatable import RANDOM
 from api.specs.kept_images import RunningImages
@@ -95,17 +96,21 @@ async def prepare_one_off(call: Call, stack: str, body: OneOffBody, secret_varia
     )
     if whole.refusals:
         raise InvalidRequest("; ".join(map(str, whole.refusals)))
-    whole, _ = spare_strangers(call.state, stack, replace(whole, settings=load_settings(call, stack)), is_asked=True)
+    settings = load_settings(call, stack)
+    whole, _ = spare_strangers(call.state, stack, replace(whole, settings=settings), is_asked=True)
     service = body.service.lower()
     own = next((spec for spec in whole.workloads if service in (each.name for _, each in spec.containers)), None)
     if own is None:
         raise InvalidRequest(f"service: expected one that the project runs, got {body.service[:80]!r}")
     needed = _list_dependencies(whole, own) if body.dependencies else set()
-    # The service is planned, too, so that it gets the image that a deploy would give it.
-    chosen = replace(_select(whole, {own.name, *needed}), starts=True, pulls=body.pull, notes=())
     decrypted, _ = await separate_decrypted(call, stack, body.compose, None, body.decrypted)
-    variables = [*decrypted.items(), *secret_variables]
-    plan, warnings = await prepare(call, stack, chosen, secret_variables=variables, owner=Owner(LABEL, stack))
+    variables, seen = [*decrypted.items(), *secret_variables], check_request(call, stack)
+    # The request does not say which variables it has used, but all clients since 0.7.0 use the references.
+    provenance = Provenance(referenced=settings.secret_variables)
+    whole = await render_files(call, stack, replace(whole, notes=()), variables, provenance, labels=None, prune=False)
+    # The service is planned, too, so that it gets the image that a deploy would give it.
+    chosen = replace(_select(whole, {own.name, *needed}), starts=True, pulls=body.pull)
+    plan, warnings = await prepare(call, stack, chosen, seen, owner=Owner(LABEL, stack))
 
     spec = _extract_service(plan, own.name, service)
     if own.sidecars:

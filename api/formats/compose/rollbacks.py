@@ -10,7 +10,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.deploy_engine.checkpoints import list_names, make_id, note_objects
-from api.deploy_engine.deploy_rows import MEMBER_KINDS, make_row, plan_begin
+from api.deploy_engine.deploy_rows import MEMBER_KINDS, make_row, plan_begin, plan_rendering
 from api.deploy_engine.execution import Deployed, describe_object, execute, rehearse_plan
 from api.deploy_engine.outdated_jobs import note_outdated_jobs
 from api.deploy_engine.restoring import keep_rotations, omit_objects, omit_stops, plan_rollback
@@ -20,7 +20,7 @@ from api.deploy_engine.submission import Submission, awaits_restore, is_migratin
 from api.deploy_engine.successors import check_successors
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
-from api.formats.compose.settings_rollback import restore_settings
+from api.formats.compose.settings_rollback import restore_all_settings, restore_settings, revert_own_settings
 from api.formats.compose.stored_files import plan_earlier_files
 from api.http.errors import Conflict
 from api.resources.names import get_read_need
@@ -28,7 +28,7 @@ from api.specs.stored_inputs import rely_on
 from api.views.stack import find_files_secret
 from consensus.apply.stack_objects import map_stopped
 from consensus.commands import AnyCommand, SetStackCheckpoint
-from consensus.log.features import STACK_DEPLOYS
+from consensus.log.features import STACK_DEPLOYS, STORED_SOURCES
 from consensus.model.app_spec import HOOK_LABEL
 from consensus.model.namespace import short
 from consensus.model.stack_checkpoint import FailedDeploy, ReplacedObjects, StackCheckpoint
@@ -73,7 +73,12 @@ async def prepare_rollback(
         replaced = await trio.to_thread.run_sync(keep_rotations, state, stack, replaced, undone)
     if is_by_person := failed is None or (row is not None and row.is_queued_rollback):
         replaced = omit_stops(state, stack, replaced)
-    settings = await restore_settings(call, stack, replaced, is_requested=failed is None)
+    if failed is None:
+        settings = await restore_settings(call, stack, replaced)
+    elif is_by_person or state.feature_level < STORED_SOURCES or not isinstance(undone := row or undone, StackDeploy):
+        settings = await restore_all_settings(call, stack, replaced)
+    else:
+        settings = await revert_own_settings(call, replaced, undone)
     plan, warnings = await trio.to_thread.run_sync(
         partial(
             plan_rollback,
@@ -130,7 +135,7 @@ async def undo_last_deploy(call: Call, stack: str, checkpoint: str | None, faile
     plan, row, record = rollback.plan, None, rollback.record
     if is_migrating(plan) or (failed is None and awaits_restore(plan)):
         return await _queue_rollback(call, known, plan)
-    records: list[AnyCommand] = [record]
+    records: list[AnyCommand] = [record, *plan_rendering(plan)]
     if plan.state.feature_level >= STACK_DEPLOYS:
         row = make_row(plan, call.author, DeploySource(), mode="immediate", warnings=tuple(rollback.warnings))
         # Only a requested rollback can be undone.
@@ -160,7 +165,7 @@ async def return_to_deploy(call: Call, row: StackDeploy, timeout_s: float) -> De
     submission = Submission(atomic=True, timeout_s=timeout_s, source=source)
     rely_on_mounted_data(call, stack, row.objects)
     objects = omit_stops(state, stack, add_deletions(state, stack, row.objects))
-    settings = await restore_settings(call, stack, objects, is_requested=True)
+    settings = await restore_settings(call, stack, objects, row)
     plan, warnings = await trio.to_thread.run_sync(
         partial(
             plan_rollback,

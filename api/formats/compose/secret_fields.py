@@ -112,6 +112,12 @@ def fill_secret_fields(
     return FilledProject(document=document, notes=list(dict.fromkeys(notes)), missing=missing, used=used, labels=labels)
 
 
+def map_shown_values(wanted: Wanted, secret_values: Mapping[str, str]) -> dict[str, str]:
+    """Return those of `secret_values` that the translated objects show in a field."""
+    messages = {note.message for note in wanted.notes}
+    return {name: value for name, value in secret_values.items() if describe_shown(name) in messages}
+
+
 def _find_label(path: FieldPath) -> str:
     """Return the name of the service's label at `path`; "" for other fields."""
     match path:

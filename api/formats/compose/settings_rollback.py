@@ -3,32 +3,46 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from typing import Any
 
 import trio
 from msgspec import Struct
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
+from api.deploy_engine.added_databases import keep_database_images
+from api.deploy_engine.render.manual import keep_manual_changes, keep_versions
+from api.deploy_engine.render.settings import UNUSED
+from api.deploy_engine.rendering import choose_hidden, complete_render, describe_render
+from api.deploy_engine.route_guards import name_route
 from api.deploy_engine.secret_rows import find_secret
-from api.deploy_engine.settings_merge import SettingsMerge
 from api.deploy_engine.settings_store import (
     find_git_config,
     load_deployed,
     load_first,
     load_settings,
+    load_version,
     plan_settings,
     rely_on_settings,
 )
+from api.deploy_engine.wanted import Wanted
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
-from api.formats.compose.settings_change import describe_running
+from api.formats.compose.import_0_7 import import_target
+from api.formats.compose.renderings import describe_running, load_rendering
 from api.formats.compose.stored_files import load_files
+from api.formats.compose.stored_stack import StoredStack
 from api.views.stack import find_files_secret
-from consensus.log.features import STACK_SETTINGS
+from consensus.log.features import STACK_SETTINGS, STORED_SOURCES
+from consensus.model.spec_merge import apply_changes
 from consensus.model.stack_checkpoint import ReplacedObjects
+from consensus.model.stack_deploy import StackDeploy
+from consensus.model.stack_rendering import Rendering, Unapplied
 from consensus.model.stack_settings import SETTINGS_SECRET, StackSettings, Variable
 from consensus.queries.authors import find_author_rights
-from consensus.queries.stack_deploys import find_newest_deploy
+from consensus.queries.stack_deploys import find_newest_deploy, find_settings_version
 from consensus.store.state import State
+
+_NOT_STORED = "the earlier settings are no longer stored, so today's are kept"
 
 
 class RestoredSettings(Struct, frozen=True):
@@ -46,30 +60,93 @@ class RestoredSettings(Struct, frozen=True):
     settings: StackSettings | None = None
 
 
-async def restore_settings(call: Call, stack: str, objects: ReplacedObjects, *, is_requested: bool) -> RestoredSettings:
-    """Plan the settings for a rollback to `objects`. Raises ApiError.
+async def restore_settings(
+    call: Call, stack: str, objects: ReplacedObjects, row: StackDeploy | None = None
+) -> RestoredSettings:
+    """Render the target of a rollback that a person requests. `row` is its deploy, if it has one. Raises ApiError.
 
-    The rollback of a failed deploy restores all settings. One that a person requests restores the variables, limits and
-    replica counts, and keeps today's domains, guards and added services.
+    It has the source, variables, limits, replica counts and manual changes of `objects`, with today's domains, guards
+    and added services.
     """
-    state, version = call.state, objects.settings_version
-    row = find_secret(state, stack, SETTINGS_SECRET)
-    if state.feature_level < STACK_SETTINGS or stack in state.previews or not (row or find_git_config(state, stack)):
+    if not _has_settings(call.state, stack):
         return RestoredSettings(objects)
     if (earlier := await _load_earlier(call, stack, objects)) is None:
-        return RestoredSettings(objects, warnings=["the earlier settings are no longer stored, so today's are kept"])
-    applied = load_deployed(call, stack)
-    if not is_requested:
-        return await _restore_all(call, stack, objects, applied, earlier)
-    rely_on_settings(call, stack, earlier, version)
-    rely_on_settings(call, stack, applied)
-    objects, settings, notes = await trio.to_thread.run_sync(_keep_additions, state, stack, objects, applied, earlier)
-    present = load_settings(call, stack)
-    operations = plan_settings(call, stack, settings)
-    changed = ", ".join(_describe_variables(present, settings))
-    sized = {name for each in (applied, settings) for name, own in each.services.items() if own.replicas is not None}
+        return RestoredSettings(objects, warnings=[_NOT_STORED])
+    today = keep_database_images(call.state, stack, load_deployed(call, stack))
+    rely_on_settings(call, stack, earlier, objects.settings_version)
+    rely_on_settings(call, stack, today)
+    settings = _keep_additions(earlier, today)
+    target = objects.rendering or await import_target(call.follow_up(), stack, objects, row)
+    previous = await load_rendering(call, stack)
+    rendered = await StoredStack(call.follow_up(), stack, target.source, objects.files_version).render(settings)
+    # A rollback returns to earlier versions of secrets, and writes none.
+    specs = await complete_render(call, stack, replace(rendered.objects, notes=()))
+    objects = await trio.to_thread.run_sync(
+        _merge_target, call.state, stack, objects, (target, previous), specs, earlier
+    )
+    objects = replace(objects, rendering=describe_render(target.source, rendered, specs, Rendering()))
+    settings = choose_hidden(call.state, settings, specs)
+    changed = ", ".join(_describe_variables(today, settings))
+    sized = {name for each in (today, settings) for name, own in each.services.items() if own.replicas is not None}
     warnings = [f"the rollback changes these variables: {changed}"] * bool(changed)
-    return RestoredSettings(objects, operations, [*warnings, *notes], frozenset(sized), settings)
+    warnings += (str(note) for note in rendered.objects.notes if note.message.startswith(UNUSED))
+    return RestoredSettings(objects, plan_settings(call, stack, settings), warnings, frozenset(sized), settings)
+
+
+async def restore_all_settings(call: Call, stack: str, objects: ReplacedObjects) -> RestoredSettings:
+    """Plan the return to exactly the settings of `objects`, which need no render. Raises ApiError."""
+    state, version = call.state, objects.settings_version
+    if not _has_settings(state, stack) or find_secret(state, stack, SETTINGS_SECRET) is None:
+        return RestoredSettings(objects)
+    if (earlier := await _load_earlier(call, stack, objects)) is None:
+        return RestoredSettings(objects, warnings=[_NOT_STORED])
+    failed = find_newest_deploy(state, stack)
+    if state.feature_level < STORED_SOURCES and not (failed and failed.source.settings):
+        # A failed deploy of files has changed no variable.
+        today = load_deployed(call, stack)
+        earlier = replace(earlier, variables=today.variables, variables_secret=today.variables_secret)
+    return RestoredSettings(objects, _plan_version(call, stack, earlier, version))
+
+
+async def revert_own_settings(call: Call, objects: ReplacedObjects, failed: StackDeploy) -> RestoredSettings:
+    """Plan the settings for the automatic rollback of a deploy to `objects`. Raises ApiError.
+
+    Only what that deploy has changed is reverted. The settings of the deploys that it has superseded stay, unapplied.
+    """
+    stack, version = failed.stack, failed.previous_settings
+    if not _has_settings(call.state, stack):
+        return RestoredSettings(objects)
+    settings, operations = load_deployed(call, stack), {}
+    if version is not None:
+        before, after = (load_version(call, stack, each) for each in (version, failed.objects.settings_version))
+        if before is None or after is None:
+            return RestoredSettings(objects, warnings=[_NOT_STORED])
+        # The variables of a git stack can change without a deploy. Such a later change stays.
+        fields = apply_changes(asdict(settings), asdict(after), asdict(before), lambda _, is_conflict: not is_conflict)
+        is_newest = failed.objects.settings_version == find_settings_version(call.state, stack)
+        settings = StackSettings(**fields)
+        operations = _plan_version(call, stack, settings, version if is_newest else 0)
+    earlier = await _load_earlier(call, stack, objects)
+    kept = [Unapplied(kind="setting")] if earlier is None else list(_list_differences(earlier, settings))
+    if objects.rendering is not None:
+        unapplied = tuple(sorted({*objects.rendering.unapplied, *kept}))
+        objects = replace(objects, rendering=replace(objects.rendering, unapplied=unapplied))
+    names = ", ".join(f"{each.name} of {each.service}" if each.service else each.name for each in kept if each.name)
+    warnings = [f"these settings are kept, and take effect with the next deploy: {names}"] * bool(names)
+    return RestoredSettings(objects, operations, warnings)
+
+
+def _has_settings(state: State, stack: str) -> bool:
+    has_store = find_secret(state, stack, SETTINGS_SECRET) is not None or find_git_config(state, stack) is not None
+    return has_store and state.feature_level >= STACK_SETTINGS and stack not in state.previews
+
+
+def _plan_version(call: Call, stack: str, settings: StackSettings, version: int) -> dict[str, Operation]:
+    """Return the operations that store the settings of `version` again, with the permissions of its author."""
+    row = find_secret(call.state, stack, SETTINGS_SECRET)
+    return plan_settings(
+        call, stack, settings, find_author_rights(call.state, row, version) if row and version else None
+    )
 
 
 async def list_changed_variables(call: Call, stack: str, objects: ReplacedObjects) -> list[str]:
@@ -80,11 +157,10 @@ async def list_changed_variables(call: Call, stack: str, objects: ReplacedObject
 
 async def _load_earlier(call: Call, stack: str, objects: ReplacedObjects) -> StackSettings | None:
     """Return the settings of the deploy with `objects`; None if they are unknown."""
-    row, version = find_secret(call.state, stack, SETTINGS_SECRET), objects.settings_version
-    if call.state.feature_level < STACK_SETTINGS or (version and (row is None or version not in row.versions)):
+    if call.state.feature_level < STACK_SETTINGS:
         return None
-    if version:
-        return load_deployed(call, stack, version)
+    if objects.settings_version or objects.rendering is not None:
+        return load_version(call, stack, objects.settings_version)
     return await _recall_first(call, stack, load_deployed(call, stack), objects)
 
 
@@ -98,53 +174,61 @@ async def _recall_first(call: Call, stack: str, applied: StackSettings, objects:
     return replace(first, variables=first.variables | {name: Variable(text) for name, text in variables.items()})
 
 
-async def _restore_all(
-    call: Call, stack: str, objects: ReplacedObjects, applied: StackSettings, earlier: StackSettings
-) -> RestoredSettings:
-    row = find_secret(call.state, stack, SETTINGS_SECRET)
-    if row is None:
-        return RestoredSettings(objects)
-    version = objects.settings_version
-    failed = find_newest_deploy(call.state, stack)
-    if not (failed and failed.source.settings):
-        # A failed deploy of files has changed no variable.
-        earlier = replace(earlier, variables=applied.variables, variables_secret=applied.variables_secret)
-    rights = find_author_rights(call.state, row, version) if version else None
-    return RestoredSettings(objects, plan_settings(call, stack, earlier, rights))
-
-
-def _keep_additions(
-    state: State, stack: str, objects: ReplacedObjects, applied: StackSettings, earlier: StackSettings
-) -> tuple[ReplacedObjects, StackSettings, list[str]]:
-    """Return `objects` and the `earlier` settings with today's routes, added services and databases, and warnings."""
-    added = {name for name, each in applied.services.items() if each.spec is not None}
-    removed = {name for name, each in earlier.services.items() if each.spec is not None} - added
+def _keep_additions(earlier: StackSettings, today: StackSettings) -> StackSettings:
+    """Return the `earlier` settings with today's routes, added services and databases."""
     services = {
-        name: applied.services[name]
-        if name in added
-        else replace(earlier.get_service(name), routes=applied.get_service(name).routes)
-        for name in sorted({*earlier.services, *applied.services} - removed)
+        name: today.services[name]
+        if name in today.added_services
+        else replace(earlier.get_service(name), routes=today.get_service(name).routes)
+        for name in sorted({*earlier.services, *today.services} - (earlier.added_services - today.added_services))
     }
-    hidden = earlier.hidden | {name: each for name, each in applied.hidden.items() if name in added}
-    settings = replace(earlier, services=services, hidden=hidden, retained_images=applied.retained_images)
-    running = describe_running(state, stack)
-    restored = {name: spec for name, spec in objects.apps.items() if name not in added | removed}
-    apps = {name: spec for name, spec in {**running.apps, **restored}.items() if spec is not None}
-    jobs = {name: spec for name, spec in {**running.jobs, **objects.jobs}.items() if spec is not None}
-    merge = SettingsMerge(stack, replace(running, apps=apps, jobs=jobs), settings)
-    for name in apps:
-        merge.remove_routes(name, earlier if name in restored else applied)
-    merge.add_routes()
-    for name in list(merge.specs):
-        merge.remove_connections(name, earlier if name in restored or name in objects.jobs else applied)
-    merge.add_connections(list(merge.specs))
-    merge.note_unused()
-    wanted = merge.finish()
-    assert wanted.settings is not None
-    rerouted = {name: spec for name, spec in wanted.apps.items() if spec != apps[name]}
-    reconnected = {name: spec for name, spec in wanted.jobs.items() if spec != jobs[name]}
-    objects = replace(objects, apps=restored | rerouted, jobs=objects.jobs | reconnected)
-    return objects, wanted.settings, list(map(str, merge.notes))
+    return replace(earlier, services=services, retained_images=today.retained_images).compact()
+
+
+def _merge_target(
+    state: State,
+    stack: str,
+    objects: ReplacedObjects,
+    renderings: tuple[Rendering, Rendering],
+    rendered: Wanted,
+    earlier: StackSettings,
+) -> ReplacedObjects:
+    """Return the rendered services with their manual changes: those in `objects`, or else the running ones.
+
+    `renderings`: of `objects`, and of the running stack.
+    """
+    assert rendered.settings is not None
+    running, added = describe_running(state, stack), rendered.settings.added_services
+    named = {("routes", (route.key, 0)) for each in rendered.settings.services.values() for route in each.routes}
+
+    def merge(field: str) -> dict[str, Any]:
+        own: dict[str, Any] = getattr(objects, field)
+        # Added services stay as they are today, including those that were removed.
+        specs = {name: spec for name, spec in own.items() if name not in added | earlier.added_services}
+        for name, spec in getattr(rendered, field).items():
+            live = specs.get(name, getattr(running, field).get(name))
+            applied = getattr(renderings[name not in specs], field).get(name)
+            if live is not None and applied is not None:
+                merged = keep_versions(keep_manual_changes(spec, applied, live, named), live)
+                specs |= {name: merged} if name in specs or merged != live else {}
+        return specs
+
+    return replace(objects, apps=merge("apps"), jobs=merge("jobs"))
+
+
+def _list_differences(old: StackSettings, new: StackSettings) -> Iterator[Unapplied]:
+    """Yield the settings in which `new` differs, without their values."""
+    yield from (Unapplied(kind="setting", name=name) for name in _list_changed(old.all_variables, new.all_variables))
+    for service in sorted({*old.services, *new.services}):
+        before, after = old.get_service(service), new.get_service(service)
+        names = _list_changed(before.variables, after.variables)
+        names += (name_route(each) for each in {*before.routes} ^ {*after.routes})
+        names += (
+            name
+            for name in ("resources", "replicas", "spec", "database")
+            if getattr(before, name) != getattr(after, name)
+        )
+        yield from (Unapplied(kind="setting", service=service, name=name) for name in sorted(set(names)))
 
 
 def _list_changed(old: Mapping[str, Variable], new: Mapping[str, Variable]) -> list[str]:

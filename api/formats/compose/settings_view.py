@@ -11,16 +11,14 @@ import trio
 from msgspec import Struct
 
 from api.deploy_engine.database_specs import mount_password, name_volume
-from api.deploy_engine.reverts import map_deployed_apps
-from api.deploy_engine.settings_merge import SettingsMerge
-from api.deploy_engine.settings_store import find_git_config, load_settings
+from api.deploy_engine.settings_store import find_git_config
 from api.deploy_engine.wanted import Wanted
 from api.dispatch.call import Call
 from api.formats.compose.files import ComposeFiles
 from api.formats.compose.loader.env_file import parse_env_variables
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.sources import find_names
-from api.formats.compose.settings_change import describe_running
+from api.formats.compose.renderings import describe_running, render_running
 from api.formats.compose.stored_files import load_files
 from api.formats.compose.stored_variables import list_secret_variables
 from consensus.model.app_spec import AppSpec
@@ -110,15 +108,14 @@ class StackSettingsAnswer(Struct, frozen=True, kw_only=True):
 
 async def describe_settings(call: Call, stack: str) -> StackSettingsAnswer:
     """Raises ApiError."""
-    state, settings, files = call.state, load_settings(call, stack), await load_files(call, stack)
+    (settings, rendering), files = await render_running(call, stack), await load_files(call, stack)
+    state, deployed = call.state, rendering.apps
     hidden = {value for _, value in list_secret_variables(call, stack) if len(value) >= SHORTEST}
     config = find_git_config(state, stack)
     origin: Source = "files" if find_row(state, "secrets", stack, TEMPLATE_SECRET) is None else "template"
-    deployed = map_deployed_apps(state, stack)
 
     def describe() -> StackSettingsAnswer:
         running = describe_running(state, stack)
-        has_service = SettingsMerge(stack, running, settings).has_service
         variables = _describe_stack_variables(settings, files, origin, hidden)
         for name in config.secret_variables if config else ():
             variables[name] = StackVariable(name=name, value=None, secret=True, source="secret")
@@ -135,7 +132,7 @@ async def describe_settings(call: Call, stack: str) -> StackSettingsAnswer:
                     replicas=each.replicas,
                     resources=each.resources,
                     spec=msgspec.to_builtins(each.spec),
-                    unused=not has_service(name),
+                    unused=not running.has_service(name),
                 )
                 for name, each in sorted(settings.services.items())
             ],

@@ -76,6 +76,14 @@ async def _load_stored(call: Call, stack: str, version: int) -> ComposeFiles | N
     return await trio.to_thread.run_sync(_unpack, value)
 
 
+class Storage(msgspec.Struct, frozen=True):
+    """The operations that store a stack's files, by their titles. `has_files`: whether it then has these files."""
+
+    operations: Mapping[str, Operation]
+    warnings: list[str]
+    has_files: bool
+
+
 async def plan_storage(
     call: Call,
     stack: str,
@@ -83,8 +91,8 @@ async def plan_storage(
     *,
     external: Collection[str] = (),
     rights: AuthorRights | None = None,
-) -> tuple[Mapping[str, Operation], list[str]]:
-    """Return the operations that store `files`, or forget those of an earlier deploy, by their titles; and warnings.
+) -> Storage:
+    """Plan to store `files`, or to forget those of an earlier deploy.
 
     `external`: what the files declare external, as by `name_entry`. `rights`: see `RecordWrite`.
     """
@@ -123,7 +131,7 @@ async def plan_storage(
             f"{name}: the stack created it, so `stack rm --volumes` deletes it in spite of `external`"
             for name in declared.values()
         ]
-    return {f"secret {NAME}": operation} if needed else {}, warnings
+    return Storage({f"secret {NAME}": operation} if needed else {}, warnings, has_files=bool(data) and not problem)
 
 
 async def plan_earlier_files(call: Call, stack: str, version: int) -> Mapping[str, Operation]:
@@ -133,7 +141,7 @@ async def plan_earlier_files(call: Call, stack: str, version: int) -> Mapping[st
         return {}
     files = await _load_stored(call, stack, version)
     external, rights = row.labels.get(EXTERNAL_LABEL, "").split(), find_author_rights(call.state, row, version)
-    return (await plan_storage(call, stack, files, external=external, rights=rights))[0]
+    return (await plan_storage(call, stack, files, external=external, rights=rights)).operations
 
 
 def is_generated(value: bytes) -> bool:

@@ -22,10 +22,13 @@ from api.deploy_engine.decrypted import name_variables
 from api.deploy_engine.deploying import delete, deploy
 from api.deploy_engine.execution import Deployed, DeployedObject
 from api.deploy_engine.notes import Note
+from api.deploy_engine.rendering import Provenance
+from api.deploy_engine.settings_store import load_settings
 from api.deploy_engine.submission import CHART, replanning
 from api.deploy_engine.wanted import HOOK, OWNER, Owner, Wanted
 from api.dispatch.batch import Operation, run_atomically
 from api.dispatch.call import Call
+from api.formats.compose.renderings import load_rendering
 from api.formats.compose.stored_variables import list_secret_variables
 from api.formats.helm.decrypted import add_derived_secrets, translate_step
 from api.formats.helm.hooks import Hook, group_hooks, is_hook
@@ -62,6 +65,7 @@ from consensus.model.namespace import short
 from consensus.model.origin import Guard
 from consensus.model.quantity import duration_s
 from consensus.model.secret import Secret
+from consensus.model.stack_rendering import StoredSource
 from consensus.model.workload import WorkloadSpec
 from consensus.queries import data_uses
 from consensus.queries.git_stacks import find_stack_pipeline
@@ -425,6 +429,9 @@ class Change:
     async def _deploy(self, call: Call, wanted: Wanted, **options: Any) -> Deployed:
         decrypted = name_variables(self.revision.decrypted, self.name)
         variables = [*decrypted.items(), *list_secret_variables(call, self.namespace)]
+        if call.identity.run is not None and options.get("prune"):
+            source = StoredSource(method="helm", variables=load_settings(call, self.namespace).file_variables)
+            options["provenance"] = Provenance(source=source, previous=await load_rendering(call, self.namespace))
         return await deploy(call, self.namespace, wanted, secret_variables=variables, owner=self._owner, **options)
 
     def _plan_record(self, progress: Progress) -> dict[str, Operation]:

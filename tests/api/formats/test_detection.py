@@ -10,8 +10,9 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from api.formats.compose import reading
 from api.formats.compose.files import ComposeFiles
-from api.formats.compose.rereading import reread
+from api.formats.compose.readings import take_builds
 from api.formats.detection.folder import DetectionError, Folder
 from api.formats.detection.generation import generate_project
 from consensus.model.build_settings import BuildSettings
@@ -259,9 +260,10 @@ def test_builds_get_plain_variables_after_the_installation_and_no_secret_ones(ma
     assert generated.recipe.dockerfile.index("ARG") > generated.recipe.dockerfile.index("npm install")
     assert "VITE_KEY is secret, so the build does not get it" in generated.warnings
     files = ComposeFiles(file=generate(folder).compose)
-    for name, rebuilt in (("VITE_NEW", ["web"]), ("OTHER", [])):
-        found = reread("shop", {}, (files, {}), (files, {name: "1"}))
-        assert (found.rebuilt, found.new["services"]["web"]["environment"][name]) == (rebuilt, "1")
+    for name, arguments in (("VITE_NEW", {"VITE_NEW": "1"}), ("OTHER", {})):
+        document = reading.read_project("shop", files, stack_variables={name: "1"}).compose
+        assert take_builds("shop", document, {name: "1"}) == {"web": arguments}
+        assert document["services"]["web"]["environment"][name] == "1"
 
 
 def test_git_data_and_variables_stay_out_of_the_image(make):

@@ -14,12 +14,12 @@ import yaml
 
 from api.deploy_engine.unresolved import find_unresolved
 from api.deploy_engine.wanted import Wanted
-from api.formats.compose.deploying import translate_stack
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.loading import Project, load
 from api.formats.compose.loader.local_files import embed_local_files
 from api.formats.compose.loader.references import FieldPath, format_path
 from api.formats.compose.model import ComposeService
+from api.formats.compose.translation import translate_stack
 from api.http.errors import UnresolvedReference
 from consensus.store.state import State
 from tests.consensus.making import CLUSTER

@@ -1,7 +1,4 @@
-"""Merges the settings of a stack into its specs, and removes them again. Pure.
-
-This works on specs, so it is the same for compose files, templates, manifests and charts, and for the specs that run.
-"""
+"""Applies the settings of services to specs, whichever format has described them."""
 
 from __future__ import annotations
 
@@ -16,29 +13,32 @@ from api.deploy_engine.notes import Note
 from api.deploy_engine.route_guards import find_serving, inherit_guards, list_missing_guards, name_route
 from api.deploy_engine.substitutions import name_secret
 from api.deploy_engine.wanted import ComposeContent, Wanted
+from api.specs.image_pins import Pins
 from consensus.model.app_spec import STACK_LABEL, AppSpec, Port
 from consensus.model.database import POSTGRES_IMAGES
 from consensus.model.dependency import Dependency
 from consensus.model.image import repository
+from consensus.model.image_pin import map_tags
 from consensus.model.job import JobSpec
 from consensus.model.mounts import DataMount
+from consensus.model.stack_rendering import Unapplied
 from consensus.model.stack_settings import AddedDatabase, Connection, FileValues, ServiceSettings, StackSettings
 from consensus.model.volume import Volume
 
+UNUSED = "the stack has no such service, so its settings are unused"
 _PLAIN_NAME = re.compile(r"[\w.-]+")
 _SERVER_IMAGES = re.compile(f"{POSTGRES_IMAGES.pattern}|mysql|mariadb|redis|valkey|mongo(db)?|memcached")
 
 
-class SettingsMerge:
-    """The specs of `wanted`, to which `settings` are applied part by part.
+class ServiceSpecs:
+    """The specs of `wanted`, to which `settings` are applied in steps. Each step records in `hidden` what it replaces.
 
-    Each `add_…` expects specs without that part, and records in `hidden` what it replaces. Each `remove_…` is its
-    inverse, and takes the settings that were applied.
+    `keeps_hidden`: whether `settings` have the record of earlier steps.
     """
 
-    def __init__(self, stack: str, wanted: Wanted, settings: StackSettings) -> None:
+    def __init__(self, stack: str, wanted: Wanted, settings: StackSettings, *, keeps_hidden: bool = False) -> None:
         self.specs: dict[str, AppSpec | JobSpec] = {**wanted.apps, **wanted.jobs}
-        self.hidden = dict(settings.hidden)
+        self.hidden = dict(settings.hidden) if keeps_hidden else {}
         self.notes: list[Note] = []
         self._stack, self._wanted, self._settings = stack, wanted, settings
         self._secrets, self._volumes, self._unsized = dict(wanted.secrets), dict(wanted.volumes), set(wanted.unsized)
@@ -49,11 +49,16 @@ class SettingsMerge:
     def apps(self) -> dict[str, AppSpec]:
         return {name: spec for name, spec in self.specs.items() if isinstance(spec, AppSpec)}
 
+    @property
+    def settings(self) -> StackSettings:
+        """The settings with the record of what they have replaced so far."""
+        return replace(self._settings, hidden=self.hidden).compact()
+
     def has_service(self, name: str) -> bool:
         return name in self.specs or name in self._owners
 
     def finish(self) -> Wanted:
-        """Return the objects, with the settings to store for them."""
+        """Return the objects, with `settings`."""
         return replace(
             self._wanted,
             apps=self.apps,
@@ -62,14 +67,20 @@ class SettingsMerge:
             volumes=self._volumes,
             unsized=frozenset(self._unsized),
             notes=(*self._wanted.notes, *self.notes),
-            settings=replace(self._settings, hidden=self.hidden).compact(),
+            settings=self.settings,
         )
 
-    def add_service(self, name: str, labels: Mapping[str, str]) -> None:
-        """Create the added service `name`, with its volumes."""
-        spec = self._settings.services[name].spec
-        assert spec is not None
-        if isinstance(own := self.specs.get(name), AppSpec) and self._wanted.from_files:
+    def add_services(self, labels: Mapping[str, str]) -> None:
+        """Create the added services with their volumes, and warn about the settings of services that are gone."""
+        # An added service that names a built image runs the same build as the source's service.
+        digests = {tag: found for spec in self.specs.values() for tag, found in map_tags(spec).items() if found.digest}
+        for name, each in sorted(self._settings.services.items()):
+            if each.spec is not None:
+                self._add_service(name, Pins({} if each.database else digests, []).pin_spec(each.spec), labels)
+        self._note_unused({name for _, name in self._wanted.spared})
+
+    def _add_service(self, name: str, spec: AppSpec, labels: Mapping[str, str]) -> None:
+        if isinstance(own := self.specs.get(name), AppSpec):
             self._note_hidden(name, "the added service")
             # The files' routes may have guards.
             known = {port.container_port for port in spec.ports}
@@ -115,19 +126,22 @@ class SettingsMerge:
                 self.specs[name] = replace(spec, routes=routes, ports=[*spec.ports, *map(Port, ports)])
             self._hide(name, routes=tuple(replaced), added_ports=tuple(ports))
 
-    def remove_routes(self, name: str, applied: StackSettings) -> None:
-        spec, hidden = self.specs.get(name), applied.hidden.get(name, FileValues())
-        if not isinstance(spec, AppSpec):
-            return
-        saved = {route.key for route in applied.get_service(name).routes}
-        routes = {route.key: route for route in spec.routes if route.key not in saved}
-        routes |= {route.key: route for route in hidden.routes}
-        added = set(map(Port, set(hidden.added_ports) - {route.port for route in routes.values()}))
-        ports = [port for port in spec.ports if port not in added]
-        # A manually added route may rely on the only port.
-        self.specs[name] = replace(spec, routes=list(routes.values()), ports=ports or (spec.ports if routes else []))
+    def list_unserved_domains(self) -> Iterator[Unapplied]:
+        """Yield the saved domains that no service serves."""
+        served = {route.key for spec in self.apps.values() for route in spec.routes}
+        for name, each in self._settings.services.items():
+            lost = (route for route in each.routes if route.key not in served)
+            yield from (Unapplied(kind="domain", service=name, name=name_route(route)) for route in lost)
 
-    def add_variables(self, name: str) -> None:
+    def add_values(self, absent_databases: Collection[str]) -> None:
+        """Add the variables, limits and replica counts, and the URLs of the added databases that are not absent."""
+        for name in filter(self.has_service, sorted(self._settings.services)):
+            self._add_variables(name)
+            self._add_resources(name)
+            self._add_replicas(name)
+        self._add_connections(absent_databases)
+
+    def _add_variables(self, name: str) -> None:
         variables, container = self._settings.get_service(name).variables, self._get(name)
         mounts = []
         for key, each in sorted(variables.items()):
@@ -145,22 +159,12 @@ class SettingsMerge:
             self._note_hidden(name, f"the setting of {key}")
         if variables:
             plain = {key: each.value for key, each in variables.items() if not (each.is_secret and each.value)}
-            self._set(name, _without_variables(container, variables), env=plain, secrets=mounts)
+            self._set(name, without_variables(container, variables), env=plain, secrets=mounts)
 
-    def remove_variables(self, name: str, applied: StackSettings) -> None:
-        hidden, rest = applied.hidden.get(name, FileValues()), self._get(name)
-        rest = _without_variables(rest, applied.get_service(name).variables)
-        self._set(name, rest, env=hidden.env, secrets=hidden.secrets, configs=hidden.configs)
-
-    def add_connections(self, names: Collection[str], missing: Collection[str] = ()) -> None:
-        """Give those of `names` that are clients the URLs of the added databases, except for the `missing` ones."""
-        for name in names:
-            self._hide(name, connections={})
+    def _add_connections(self, absent: Collection[str]) -> None:
         for database, added in self._settings.databases.items():
-            for name in (
-                sorted(self._find_clients(database, added).intersection(names)) if database not in missing else ()
-            ):
-                connections = self.hidden[name].connections
+            for name in () if database in absent else sorted(self._find_clients(added)):
+                connections = self.hidden.get(name, FileValues()).connections
                 if added.variable in self._settings.get_service(name).variables:
                     self.notes.append(Note(name, f"the setting of {added.variable} overrides the URL of {database}"))
                 elif other := next((key for key, each in connections.items() if each.variable == added.variable), ""):
@@ -170,19 +174,13 @@ class SettingsMerge:
                 else:
                     self._hide(name, connections={**connections, database: self._connect(name, database, added)})
 
-    def _find_clients(self, database: str, added: AddedDatabase) -> set[str]:
+    def _find_clients(self, added: AddedDatabase) -> set[str]:
         """Return the services that the database was added for, and the migrations that they wait for."""
         others, found = self.specs.keys() - self._settings.databases.keys(), set[str]()
         if added.services is None:
             unvisited = [name for name in others if not _is_database_server(self.specs[name])]
-        elif others.issuperset(added.services):
-            unvisited = list(added.services)
         else:
-            # A deploy of a migration alone does not show who waits for it.
-            unvisited = [
-                *added.services,
-                *(name for name in others if database in self._settings.list_connections(name)),
-            ]
+            unvisited = list(added.services)
         while unvisited:
             if (name := unvisited.pop()) in others and name not in found:
                 found.add(name)
@@ -205,34 +203,23 @@ class SettingsMerge:
         if connection.adds_dependency:
             spec = replace(spec, depends_on=[*spec.depends_on, Dependency(app=database)])
         self._set(
-            name, _without_variables(spec, (variable, password.env or "")), env={variable: url}, secrets=[password]
+            name, without_variables(spec, (variable, password.env or "")), env={variable: url}, secrets=[password]
         )
         return connection
 
-    def remove_connections(self, name: str, applied: StackSettings) -> None:
-        for database, each in applied.list_connections(name).items():
-            spec = _without_variables(self.specs[name], (each.variable, mount_password(database).env or ""))
-            if each.adds_dependency:
-                spec = replace(spec, depends_on=[one for one in spec.depends_on if one.app != database])
-            env = {} if each.text is None else {each.variable: each.text}
-            self._set(name, spec, env=env, secrets=each.secrets, configs=each.configs)
-
-    def add_resources(self, name: str) -> None:
+    def _add_resources(self, name: str) -> None:
         amounts, container = self._settings.get_service(name).resources, self._get(name)
         given = {key: getattr(container.resources, key) for key in amounts}
         self._hide(name, resources=given)
         for key in (key for key in amounts if given[key] and given[key] != amounts[key]):
             self._note_hidden(name, f"the setting of {key}")
-        self._set_resources(name, amounts)
+        self._put(name, replace(container, resources=replace(container.resources, **amounts)))
 
-    def remove_resources(self, name: str, applied: StackSettings) -> None:
-        self._set_resources(name, applied.hidden.get(name, FileValues()).resources)
-
-    def add_replicas(self, name: str) -> None:
+    def _add_replicas(self, name: str) -> None:
         replicas, spec = self._settings.get_service(name).replicas, self.specs.get(name)
         if replicas is None:
-            self._hide(name, replicas=None)
-        elif not isinstance(spec, AppSpec) or spec.is_global or spec.autoscale is not None:
+            return
+        if not isinstance(spec, AppSpec) or spec.is_global or spec.autoscale is not None:
             self.notes.append(Note(name, "the setting of replicas is unused: the service has no fixed number of them"))
         else:
             if name not in self._unsized and spec.replicas != replicas:
@@ -241,18 +228,11 @@ class SettingsMerge:
             self._unsized.discard(name)
             self.specs[name] = replace(spec, replicas=replicas)
 
-    def remove_replicas(self, name: str, applied: StackSettings) -> None:
-        replicas = applied.hidden.get(name, FileValues()).replicas
-        if replicas is not None and isinstance(spec := self.specs.get(name), AppSpec):
-            self._unsized.discard(name)
-            self.specs[name] = replace(spec, replicas=replicas)
-
-    def note_unused(self, spared: Collection[str] = ()) -> None:
-        """Warn about the settings of services that are gone."""
-        for name, each in self._settings.services.items():
+    def _note_unused(self, spared: Collection[str]) -> None:
+        for name, each in sorted(self._settings.services.items()):
             if not self.has_service(name) and name not in spared:
                 unused = ", ".join(describe_settings(each))
-                self.notes.append(Note(name, f"the stack has no such service, so its settings are unused: {unused}"))
+                self.notes.append(Note(name, f"{UNUSED}: {unused}"))
             for client in each.database.services or () if each.database else ():
                 if client not in self.specs and client not in spared:
                     self.notes.append(
@@ -272,36 +252,21 @@ class SettingsMerge:
         sidecars = [container if side.name == name else side for side in owner.sidecars]
         self.specs[self._owners[name]] = replace(owner, sidecars=sidecars)
 
-    def _set(
-        self,
-        name: str,
-        container: Any,
-        *,
-        env: Mapping[str, str],
-        secrets: Collection[DataMount],
-        configs: Collection[DataMount] = (),
-    ) -> None:
-        mounts = {"secrets": [*container.secrets, *secrets], "configs": [*container.configs, *configs]}
-        self._put(name, replace(container, env={**container.env, **env}, **mounts))
-
-    def _set_resources(self, name: str, amounts: Mapping[str, Any]) -> None:
-        if amounts:
-            container = self._get(name)
-            self._put(name, replace(container, resources=replace(container.resources, **amounts)))
+    def _set(self, name: str, container: Any, *, env: Mapping[str, str], secrets: Collection[DataMount]) -> None:
+        self._put(name, replace(container, env={**container.env, **env}, secrets=[*container.secrets, *secrets]))
 
     def _hide(self, name: str, **values: Any) -> None:
         self.hidden[name] = replace(self.hidden.get(name, FileValues()), **values)
 
     def _note_hidden(self, name: str, what: str) -> None:
-        if self._wanted.from_files:
-            self.notes.append(Note(name, f"{what} overrides the value in the files"))
+        self.notes.append(Note(name, f"{what} overrides the value in the files"))
 
 
 def _is_database_server(spec: AppSpec | JobSpec) -> bool:
     return isinstance(spec, AppSpec) and bool(_SERVER_IMAGES.fullmatch(repository(spec.image).rpartition("/")[2]))
 
 
-def _without_variables(container: Any, names: Collection[str]) -> Any:
+def without_variables(container: Any, names: Collection[str]) -> Any:
     return replace(
         container,
         env={key: text for key, text in container.env.items() if key not in names},
@@ -315,32 +280,3 @@ def describe_settings(settings: ServiceSettings) -> Iterator[str]:
     yield from (f"variable {name}" for name in settings.variables)
     yield from settings.resources
     yield from ["replicas"] * (settings.replicas is not None)
-
-
-def merge_services_and_routes(stack: str, wanted: Wanted, labels: Mapping[str, str] | None) -> Wanted:
-    """Merge the settings that previews and clones must adapt.
-
-    `labels`: those of the stack's members; None if `wanted` is only a part of the stack, such as a chart's hook.
-    """
-    if (settings := wanted.settings) is None or not (settings.services or settings.hidden):
-        return wanted
-    merge = SettingsMerge(stack, wanted, settings)
-    if labels is not None:
-        for name in (name for name, each in settings.services.items() if each.spec is not None):
-            merge.add_service(name, labels)
-        merge.note_unused({name for _, name in wanted.spared})
-    merge.add_routes()
-    return merge.finish()
-
-
-def merge_values(stack: str, wanted: Wanted, missing_databases: Collection[str]) -> Wanted:
-    """Merge the other settings. Secret variables must be concealed by now, so that no hidden value contains one."""
-    if (settings := wanted.settings) is None or not settings.services:
-        return wanted
-    merge = SettingsMerge(stack, wanted, settings)
-    for name in filter(merge.has_service, settings.services):
-        merge.add_variables(name)
-        merge.add_resources(name)
-        merge.add_replicas(name)
-    merge.add_connections(list(merge.specs), missing_databases)
-    return merge.finish()

@@ -1,0 +1,156 @@
+"""Keeps the running containers of a service whose wanted spec is only written differently.
+
+The spec may order its mounts differently, have plain text where an earlier version has put a reference to an equal
+secret value, or need a value that the service has as an older version of its secret, as after a rollback. The next
+real update gives the service the wanted form.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import Any
+
+from msgspec.structs import replace
+
+from api.deploy_engine.changes import Planned, as_request
+from api.deploy_engine.substitutions import is_variable_mount, list_references_of, map_texts
+from api.deploy_engine.wanted import Wanted
+from api.specs.image_pins import unpin
+from consensus.apply.manual_changes import follow_newest, normalize
+from consensus.model.app_spec import AppSpec
+from consensus.model.container_settings import ContainerSettings
+from consensus.model.image_pin import map_tags
+from consensus.model.mounts import DataMount
+from consensus.model.namespace import short
+from consensus.model.secret_references import EXPANDED_FIELDS, expand
+from consensus.model.spec_merge import apply_changes, list_differences
+from consensus.model.workload import WorkloadSpec
+from consensus.queries import data_uses
+from consensus.queries.stack_deploys import find_row
+from consensus.store.state import State
+
+ReadSecret = Callable[[str, int], bytes | None]
+"""`(name, version)` → the value; None if the node cannot decrypt it. Version 0 is the newest."""
+_GENERATED = ("variable.", "setting.", "config.")
+_IN_PLACE = ("routes", "ports", "replicas")
+"""A change of these fields alone needs no new containers."""
+_WITH_REFERENCES = EXPANDED_FIELDS | {"secrets", "sidecars", "init_containers"}
+
+
+def keep_equivalent(state: State, stack: str, wanted: Wanted, planned: Sequence[Planned], read: ReadSecret) -> Wanted:
+    """Return `wanted` with the running form of each equivalent service; `wanted` itself if there is none."""
+    updates = (each for each in planned if each.verb == "update" and each.spec is not None)
+    running = {each.name: as_request(state, each.before) for each in updates if isinstance(each.before, WorkloadSpec)}
+    specs = wanted.specs
+    same = {name for name, live in running.items() if _is_equivalent(live, specs[name], wanted, read)}
+    written = {(each.kind, each.name) for each in planned if each.kind in ("secret", "config-file") and each.operation}
+    while True:
+        # A new version of a secret would replace the containers, so it is written only if another service needs it.
+        needless = {
+            name for kind, name in written if kind == "secret" and _is_needless(state, stack, name, wanted, same)
+        }
+        renewed = written - {("secret", name) for name in needless}
+        if not (affected := {name for name in same if not renewed.isdisjoint(_list_data(running[name]))}):
+            break
+        same -= affected
+    if not same:
+        return wanted
+    forms = {name: replace(running[name], **_select_in_place(running[name], specs[name])) for name in same}
+    rendering = wanted.rendering
+    if rendering is not None:
+        apps, jobs = (_record(each, specs, forms) for each in (rendering.apps, rendering.jobs))
+        rendering = replace(rendering, apps=apps, jobs=jobs)
+    unchanged = (name for name in same & wanted.apps.keys() if _has_same_traffic(forms[name], running[name]))
+    return replace(
+        wanted,
+        apps={name: forms.get(name, spec) for name, spec in wanted.apps.items()},
+        jobs={name: forms.get(name, spec) for name, spec in wanted.jobs.items()},
+        secrets={name: each for name, each in wanted.secrets.items() if name not in needless},
+        kept=frozenset(unchanged),
+        rendering=rendering,
+    )
+
+
+def _select_in_place(live: WorkloadSpec, spec: WorkloadSpec) -> dict[str, Any]:
+    """Return the wanted values of the fields that need no new containers, with the items in their running order."""
+    if not (isinstance(live, AppSpec) and isinstance(spec, AppSpec)):
+        return {}
+    changed = apply_changes(live, live, spec, lambda path, _: path[0] in _IN_PLACE)
+    return {name: getattr(changed, name) for name in _IN_PLACE}
+
+
+def _has_same_traffic(form: Any, live: Any) -> bool:
+    return bool((form.routes, form.ports) == (live.routes, live.ports))
+
+
+def _record(rendered: Mapping[str, Any], specs: Mapping[str, Any], forms: Mapping[str, Any]) -> dict[str, Any]:
+    """The kept form must not count as a manual change."""
+    return {
+        name: apply_changes(spec, follow_newest(specs[name]), follow_newest(forms[name]), lambda *_: True)
+        if name in forms
+        else spec
+        for name, spec in rendered.items()
+    }
+
+
+def _list_data(spec: WorkloadSpec) -> set[tuple[str, str]]:
+    kinds = (("secret", "secrets"), ("config-file", "config_files"))
+    return {(kind, mount.name) for kind, table in kinds for mount in data_uses.list_data_mounts(spec, table)}
+
+
+def _is_needless(state: State, stack: str, secret: str, wanted: Wanted, same: Collection[str]) -> bool:
+    """Return whether only services that already have the wanted value use a secret that Hivemind generates."""
+    if not secret.startswith(_GENERATED) or (row := find_row(state, "secrets", stack, secret)) is None:
+        return False
+    users = {spec.name for spec in wanted.workloads if ("secret", secret) in _list_data(spec)}
+    return bool(users) and users.union(map(short, data_uses.list_users(state, "secrets", row.name))) <= set(same)
+
+
+def _is_equivalent(live: WorkloadSpec, spec: WorkloadSpec, wanted: Wanted, read: ReadSecret) -> bool:
+    running = map_tags(live)
+    if any(found.digest and running.get(tag) != found for tag, found in map_tags(spec).items()):
+        return False
+    old, new = replace(live, **_select_in_place(live, spec)), spec
+    if _count_references(old) < _count_references(new):
+        # A value is to become secret.
+        return False
+    if any(path[0] not in _WITH_REFERENCES for path in list_differences(normalize(old), normalize(new))):
+        return False
+
+    def read_running(mount: DataMount) -> bytes | None:
+        return read(mount.name, mount.version or 0)
+
+    def read_wanted(mount: DataMount) -> bytes | None:
+        content = wanted.secrets.get(mount.name)
+        is_new = mount.version is None and content is not None and content.encoding == "text"
+        return (content.content or "").encode() if content is not None and is_new else read_running(mount)
+
+    resolved = _resolve(old, read_running), _resolve(new, read_wanted)
+    return None not in resolved and not any(list_differences(*resolved))
+
+
+def _count_references(spec: WorkloadSpec) -> int:
+    return sum(len(list_references_of(container)) for _, container in spec.containers)
+
+
+def _resolve(spec: WorkloadSpec, read: Callable[[DataMount], bytes | None]) -> WorkloadSpec | None:
+    """Return what the containers get, for a comparison; None if a value is unknown."""
+    generated = (each for each in data_uses.list_data_mounts(spec, "secrets") if each.name.startswith(_GENERATED))
+    values = {mount.name: read(mount) for mount in generated}
+    if None in values.values():
+        return None
+    texts = {name: (value or b"").decode(errors="surrogateescape") for name, value in values.items()}
+
+    def resolve(container: ContainerSettings) -> Any:
+        variables = {each.env or "": texts[each.name] for each in container.secrets if is_variable_mount(each)}
+        mounts = [
+            replace(each, name=f"{each.name}={texts[each.name]}", version=None, skipped=0)
+            if each.name in texts
+            else each
+            for each in container.secrets
+            if not is_variable_mount(each)
+        ]
+        return replace(map_texts(container, lambda text: expand(text, variables)), secrets=mounts)
+
+    resolved: WorkloadSpec = resolve(spec).with_sides(resolve)
+    return unpin(resolved)

@@ -1,0 +1,74 @@
+"""Reapplies the manual changes of a service to its new render, as Helm's three-way merge does."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Any, TypeVar
+
+from msgspec.structs import replace
+
+from api.deploy_engine.route_guards import find_serving, inherit_guards
+from api.specs.image_pins import Pins
+from consensus.apply.manual_changes import normalize
+from consensus.model.app_spec import AppSpec
+from consensus.model.image_pin import map_tags
+from consensus.model.mounts import DataMount
+from consensus.model.spec_merge import Path, apply_changes
+from consensus.model.workload import WorkloadSpec
+from consensus.queries.data_uses import FIELDS, list_data_mounts, map_data_mounts
+
+W = TypeVar("W", bound=WorkloadSpec)
+
+
+def keep_manual_changes(rendered: W, applied: W, live: W, named: Collection[Path] = ()) -> W:
+    """Return `rendered` with the changes that lead from `applied`, the previous render, to `live`.
+
+    Manual changes of the `named` fields are dropped, because the user has just set these. The result follows the newest
+    versions of its secrets and config files.
+    """
+    present = normalize(live)
+    merged: Any = apply_changes(normalize(rendered), normalize(applied), present, lambda path, _: path not in named)
+    if isinstance(applied, AppSpec) and isinstance(live, AppSpec):
+        merged = _keep_routed_ports(_keep_manual_guards(merged, applied, live), live)
+    # In the running order of mounts and ports, because another order would replace the containers.
+    ordered: W = apply_changes(present, present, merged, lambda *_: True)
+    # A digest that has changed since the last render, as by an automatic image update, is a manual change, too.
+    running, previous = map_tags(live), map_tags(applied)
+    digests = running | {
+        tag: found
+        for tag, found in map_tags(rendered).items()
+        if found.digest and running.get(tag, previous.get(tag)) == previous.get(tag)
+    }
+    return Pins(digests, []).pin_spec(ordered)
+
+
+def keep_versions(spec: W, live: W, renewed: Collection[tuple[str, str]] = ()) -> W:
+    """Return `spec` with the versions of secrets and config files that `live` has, except for the `renewed` ones."""
+    running = {(table, mount.name): mount for table in FIELDS for mount in list_data_mounts(live, table)}
+
+    def pin(table: str, mount: DataMount) -> DataMount:
+        own = running.get((table, mount.name))
+        if own is None or own.is_fixed or mount.is_fixed or (table, mount.name) in renewed:
+            return mount
+        return replace(mount, version=own.version, pinned=own.pinned, skipped=own.skipped)
+
+    return map_data_mounts(spec, pin)
+
+
+def _keep_manual_guards(spec: AppSpec, applied: AppSpec, live: AppSpec) -> AppSpec:
+    """A new route must not expose the requests that a manually guarded route has served."""
+    manual = {route.key: route for route in live.routes if route not in applied.routes}
+    routes = [each if each in live.routes else inherit_guards(each, find_serving(manual, each)) for each in spec.routes]
+    return replace(spec, routes=routes)
+
+
+def _keep_routed_ports(spec: AppSpec, live: AppSpec) -> AppSpec:
+    """A manually added route may rely on a port that a setting has added, or on there being only one."""
+    kept = [route for route in spec.routes if route in live.routes and route.redirect is None]
+    needed = replace(live, routes=kept).routed_ports - {port.container_port for port in spec.ports}
+    spec = replace(spec, ports=[*spec.ports, *(port for port in live.ports if port.container_port in needed)])
+    before, after = ({port.container_port for port in each.ports if port.protocol == "tcp"} for each in (live, spec))
+    if len(before) != 1 or len(after) < 2 or not before <= after:
+        return spec
+    routes = [replace(each, port=min(before)) if each in kept and each.port is None else each for each in spec.routes]
+    return replace(spec, routes=routes)

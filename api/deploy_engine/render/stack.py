@@ -1,0 +1,137 @@
+"""Renders a stack from its source and its settings."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from api.deploy_engine.render.settings import ServiceSpecs
+from api.deploy_engine.render.variables import Readings, apply_variables
+from api.deploy_engine.substitutions import bind_references, has_reference, list_used_references
+from api.deploy_engine.wanted import OWNER, Wanted
+from consensus.model.app_spec import STACK_LABEL
+from consensus.model.stack_rendering import StoredSource, Unapplied
+from consensus.model.stack_settings import StackSettings
+
+NO_FILES = "the cluster cannot read the stack's files again; --service sets a variable immediately"
+
+
+class Source(Struct, frozen=True, kw_only=True):
+    """A stack's objects as its files describe them. Secret variables are references, and are not mounted yet.
+
+    Attributes:
+        variables: the stack variables that the files were read with.
+        labels: those of the stack's members; None for a part of a stack, such as a chart's hook, which gets no added
+            services.
+        bound: the references whose secrets exist, because an earlier deploy has stored the source.
+        frozen: those of them whose secrets keep their values.
+    """
+
+    objects: Wanted
+    variables: Mapping[str, str] = {}
+    labels: Mapping[str, str] | None = None
+    bound: frozenset[str] = frozenset()
+    frozen: frozenset[str] = frozenset()
+
+
+class Rendered(Struct, frozen=True, kw_only=True):
+    """The result of `render`.
+
+    Attributes:
+        settings: with the record of what each one has replaced, in `hidden`. The objects have them, too.
+        base: the source's objects with the present stack variables, and without the settings of services.
+        derived: the secrets and config files whose content depends on a variable.
+        deferred: by stack variable, why it takes full effect only with the next deploy of the files.
+    """
+
+    objects: Wanted
+    settings: StackSettings
+    base: Wanted
+    derived: frozenset[str]
+    deferred: Mapping[str, str]
+    unapplied: tuple[Unapplied, ...]
+
+
+def load_source(stack: str, stored: StoredSource) -> Source:
+    """Return a stored source as the input of `render`. It has no volumes, policies or contents, which exist already."""
+    objects = Wanted(
+        apps=stored.apps,
+        jobs=stored.jobs,
+        volumes={},
+        secrets={},
+        configs={},
+        unsized=frozenset(stored.unsized),
+        notes=(),
+    )
+    release = {key: text for spec in objects.workloads for key, text in spec.labels.items() if key == OWNER}
+    return Source(
+        objects=objects,
+        variables=stored.variables,
+        labels={STACK_LABEL: stack, **release},
+        bound=frozenset(list_used_references(objects)),
+        frozen=frozenset(stored.frozen),
+    )
+
+
+def render(
+    stack: str,
+    source: Source,
+    settings: StackSettings,
+    secret_values: Mapping[str, str],
+    *,
+    readings: Readings | None = None,
+    absent_databases: Collection[str] = (),
+) -> Rendered:
+    """Return the objects of a stack. Raises TooLarge.
+
+    Args:
+        secret_values: by the names of their references.
+        readings: of the stored files; None if they cannot be read, or if no stack variable has changed.
+        absent_databases: the added databases whose URL no service gets, because a partial deploy does not create them.
+    """
+    base, derived, deferred = _apply_stack_variables(source, settings, readings)
+    specs = ServiceSpecs(stack, base, settings)
+    if source.labels is not None:
+        specs.add_services(source.labels)
+    specs.add_routes()
+    bound = bind_references(specs.finish(), secret_values, existing=source.bound, frozen=source.frozen)
+    specs = ServiceSpecs(stack, bound, specs.settings, keeps_hidden=True)
+    specs.add_values(absent_databases)
+    objects = specs.finish()
+    generated = objects.secrets.keys() - base.secrets.keys()
+    unapplied = [*specs.list_unserved_domains(), *(Unapplied(kind="variable", name=name) for name in deferred)]
+    return Rendered(
+        objects=objects,
+        settings=specs.settings,
+        base=base,
+        derived=frozenset({*derived, *generated}),
+        deferred=deferred,
+        unapplied=tuple(sorted(unapplied)),
+    )
+
+
+def _apply_stack_variables(
+    source: Source, settings: StackSettings, readings: Readings | None
+) -> tuple[Wanted, set[str], dict[str, str]]:
+    """Return the fields `base`, `derived` and `deferred` of `Rendered`."""
+    old, new = source.variables, settings.file_variables
+    changed = sorted(name for name in {*old, *new} if old.get(name) != new.get(name))
+    if readings is None:
+        return source.objects, set(), dict.fromkeys(changed if source.objects.workloads else (), NO_FILES)
+    # A stored source has no contents of its own, and its volumes exist.
+    original = readings.original
+    base = replace(source.objects, secrets=original.secrets, configs=original.configs)
+    base, conflicts = apply_variables(
+        base, replace(readings, present=replace(readings.present, volumes=original.volumes))
+    )
+    reason = f"the last deploy has read the files of {', '.join(conflicts)} differently than the cluster does"
+    deferred = {**dict.fromkeys(changed if conflicts else (), reason), **readings.deferred}
+    return base, set(_list_derived(readings)), deferred
+
+
+def _list_derived(readings: Readings) -> Iterator[str]:
+    old, new = readings.original, readings.present
+    for before, after in ((old.secrets, new.secrets), (old.configs, new.configs)):
+        yield from (name for name, each in after.items() if each != before.get(name) or has_reference(each))

@@ -1,0 +1,77 @@
+"""Applies changed stack variables to objects that a client has already interpolated.
+
+Clients read more than they send, so the stored files alone do not reproduce a source. They are therefore read twice,
+with the original and the present variables. The difference is applied wherever the source agrees with the original
+reading. Whatever the client added stays: built images, folders, its own paths and its flags.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TypeVar
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from api.deploy_engine.wanted import Wanted
+from api.specs.image_pins import Pins, unpin
+from consensus.model.app_spec import AppSpec
+from consensus.model.image_pin import map_tags
+from consensus.model.job import JobSpec
+from consensus.model.spec_merge import Path, apply_changes
+
+T = TypeVar("T")
+W = TypeVar("W", AppSpec, JobSpec)
+
+
+class Readings(Struct, frozen=True, kw_only=True):
+    """The objects of a stack's files with the variables of their deploy, and with the present ones.
+
+    Attributes:
+        deferred: by variable, why it takes full effect only with the next deploy of the files.
+        in_builds: the secret variables that are build arguments, so that a new value needs a new image.
+        services: those that the files define with both sets of variables, even if a reading has refused them.
+    """
+
+    original: Wanted
+    present: Wanted
+    deferred: Mapping[str, str] = {}
+    in_builds: frozenset[str] = frozenset()
+    services: frozenset[str] = frozenset()
+
+
+def apply_variables(base: Wanted, readings: Readings) -> tuple[Wanted, list[str]]:
+    """Return `base` as if it had been read with the present variables, and the objects for which that is not known."""
+    old, new, conflicts = readings.original, readings.present, set[str]()
+
+    def accepts(path: Path, is_conflict: bool) -> bool:
+        if is_conflict:
+            conflicts.add(str(path[0]))
+        return not is_conflict
+
+    def merge(own: Mapping[str, T], before: Mapping[str, T], after: Mapping[str, T]) -> dict[str, T]:
+        return apply_changes(dict(own), dict(before), dict(after), accepts)
+
+    def merge_specs(own: Mapping[str, W], before: Mapping[str, W], after: Mapping[str, W]) -> dict[str, W]:
+        # A reading refuses a service whose image is an unset variable.
+        specs = {**own, **{name: after[name] for name in sorted(readings.services & after.keys() - {*own, *before})}}
+        for name in own.keys() & before.keys() & after.keys():
+            if before[name] != after[name]:
+                merged = apply_changes(unpin(own[name]), unpin(before[name]), unpin(after[name]), accepts, (name,))
+                specs[name] = Pins(map_tags(own[name]), []).pin_spec(merged)
+        return specs
+
+    merged = replace(
+        base,
+        apps=merge_specs(base.apps, old.apps, new.apps),
+        jobs=merge_specs(base.jobs, old.jobs, new.jobs),
+        volumes=merge(base.volumes, old.volumes, new.volumes),
+        secrets=merge(base.secrets, old.secrets, new.secrets),
+        configs=merge(base.configs, old.configs, new.configs),
+        unsized=(base.unsized | (new.unsized - old.unsized)) - (old.unsized - new.unsized),
+        notes=(
+            *(note for note in base.notes if note in new.notes or note not in old.notes),
+            *(note for note in new.notes if note not in old.notes),
+        ),
+    )
+    return merged, sorted(conflicts)

@@ -1,0 +1,253 @@
+"""Prepares the inputs of a render that depend on the cluster, and adapts its result to the cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from functools import partial
+from typing import TypeVar
+
+import trio
+from msgspec import Struct
+from msgspec.structs import replace
+
+from api.deploy_engine.added_databases import keep_database_images, list_absent_databases, provide_databases
+from api.deploy_engine.ciphertext import note_ciphertext
+from api.deploy_engine.clones import adapt_to_clone
+from api.deploy_engine.free_ports import assign_free_ports
+from api.deploy_engine.notes import Note
+from api.deploy_engine.previews import adapt_to_preview
+from api.deploy_engine.render.stack import Rendered, Source, render
+from api.deploy_engine.secret_rows import find_secret
+from api.deploy_engine.settings_store import load_settings, rely_on_settings
+from api.deploy_engine.substitutions import (
+    Variables,
+    list_used_references,
+    move_configs,
+    name_references,
+    note_shown,
+    replace_values,
+)
+from api.deploy_engine.unresolved import find_unresolved
+from api.deploy_engine.wanted import Wanted
+from api.dispatch.call import Call
+from api.http.errors import Conflict, InvalidRequest
+from api.resources.names import get_read_need
+from api.specs import image_pins
+from api.specs.stored_inputs import rely_on
+from consensus.log.features import SECRET_REFERENCES, STACK_SETTINGS, STORED_SOURCES
+from consensus.model.app_spec import AppSpec
+from consensus.model.image_pin import map_tags
+from consensus.model.job import JobSpec
+from consensus.model.secret_references import VARIABLES_SECRET
+from consensus.model.stack_rendering import Rendering, StoredSource, Unapplied
+from consensus.model.stack_settings import StackSettings
+from consensus.queries.data_uses import list_data_mounts
+from consensus.queries.stack_deploys import find_row
+from consensus.queries.unresolved_references import describe
+from consensus.rights.access import Access, Need
+from consensus.store.state import State
+
+W = TypeVar("W", AppSpec, JobSpec)
+_SEARCH = (Need(Access.OPERATE, "secrets:create"), Need(Access.OPERATE, "secrets:update"), get_read_need("secrets"))
+
+
+class Provenance(Struct, frozen=True, kw_only=True):
+    """How the objects of a deploy of files came about.
+
+    Attributes:
+        source: the fields of the source to store, apart from its specs. None if the files have the present variables.
+        referenced: the secret variables that have reached the files as references, and so are not searched for.
+        previous: the stack's rendering before the deploy. Services that the deploy spares are carried over from it.
+    """
+
+    source: StoredSource | None = None
+    referenced: Collection[tuple[str, str]] = ()
+    previous: Rendering | None = None
+
+
+def may_search(call: Call, namespace: str) -> bool:
+    """Return whether the request may look for secret values in its texts. A match would reveal a guessed value."""
+    return all(call.identity.reach(need).holds(namespace) for need in _SEARCH)
+
+
+async def render_files(
+    call: Call,
+    namespace: str,
+    wanted: Wanted,
+    secret_variables: Variables,
+    provenance: Provenance,
+    *,
+    labels: Mapping[str, str] | None,
+    prune: bool,
+) -> Wanted:
+    """Render the objects that a request's files describe, with the stack's settings. Raises ApiError.
+
+    `labels`: as in `Source`. The result of a whole stack has a `rendering`.
+    """
+    state, has_settings = call.state, call.state.feature_level >= STACK_SETTINGS
+    stored = (wanted.settings or load_settings(call, namespace)) if has_settings else StackSettings()
+    rely_on_settings(call, namespace, stored)
+    settings = keep_database_images(state, namespace, stored)
+    if wanted.unnumbered_ports and not _is_preview(state, namespace):
+        wanted = await trio.to_thread.run_sync(assign_free_ports, state, namespace, wanted)
+    if refusals := [*wanted.refusals, *await trio.to_thread.run_sync(note_ciphertext, wanted)]:
+        raise InvalidRequest("; ".join(map(str, refusals)))
+    wanted, values, found = await _hide_values(call, namespace, wanted, secret_variables, provenance)
+
+    previous = provenance.previous or Rendering()
+    carried = _select_carried(state, namespace, previous.source, wanted, prune=prune)
+    base = replace(
+        wanted,
+        apps={**carried.apps, **wanted.apps},
+        jobs={**carried.jobs, **wanted.jobs},
+        unsized=wanted.unsized | carried.unsized,
+    )
+    bound = frozenset(list_used_references(carried))
+    given = provenance.source or StoredSource(variables=settings.file_variables)
+    run = None if call.identity.run is None else state.pipeline_runs.get(call.identity.run.id)
+    frozen = bound.intersection(previous.source.frozen).difference(found)
+    source = Source(objects=base, variables=given.variables, labels=labels, bound=bound, frozen=frozen)
+    absent = list_absent_databases(state, namespace, settings) if labels is None else []
+    rendered = await trio.to_thread.run_sync(
+        partial(render, namespace, source, settings, values | found, absent_databases=absent)
+    )
+    objects = await complete_render(call, namespace, _omit(rendered, carried.specs.keys() - settings.added_services))
+    recorded = choose_hidden(state, settings, objects) if has_settings else None
+    if labels is None:
+        return replace(objects, settings=recorded)
+    kept = replace(
+        given,
+        commit=run.commit.hash if run is not None and run.commit is not None else "",
+        apps=dict(base.apps),
+        jobs=dict(base.jobs),
+        unsized=tuple(sorted(base.unsized)),
+        frozen=tuple(sorted({*frozen, *found})),
+    )
+    return replace(objects, settings=recorded, rendering=describe_render(kept, rendered, objects, previous))
+
+
+def _is_preview(state: State, namespace: str) -> bool:
+    return (preview := state.previews.get(namespace)) is not None and preview.has_namespace
+
+
+async def _hide_values(
+    call: Call, namespace: str, wanted: Wanted, variables: Variables, provenance: Provenance
+) -> tuple[Wanted, dict[str, str], dict[str, str]]:
+    """Replace the secret values that have arrived in plain text. Also return all values, and those found."""
+    if not (values := name_references(variables)):
+        return wanted, {}, {}
+    if references := await trio.to_thread.run_sync(lambda: list(find_unresolved(wanted))):
+        rely_on(call, find_secret(call.state, namespace, VARIABLES_SECRET), namespace)
+    if call.state.feature_level < SECRET_REFERENCES:
+        why = "until all nodes are upgraded"
+        if references:
+            raise Conflict(
+                f"{describe(references)}: the files refer to secret variables, which cannot be filled in {why}"
+            )
+        return _note_plain_text(wanted, why), {}, {}
+    referenced = {value for _, value in provenance.referenced}
+    plain = {name: value for name, value in values.items() if value not in referenced}
+    if not may_search(call, namespace):
+        lacked = next(need.permission for need in _SEARCH if not call.identity.reach(need).holds(namespace))
+        wanted = _note_plain_text(wanted, f"without the permission {lacked}") if plain else wanted
+        return await trio.to_thread.run_sync(move_configs, wanted, ()), values, {}
+
+    def hide() -> tuple[Wanted, dict[str, str]]:
+        hidden, found = replace_values(wanted, plain)
+        notes = (note for spec in hidden.workloads for note in note_shown(spec, values))
+        return move_configs(replace(hidden, notes=(*hidden.notes, *notes)), values.values()), found
+
+    wanted, found = await trio.to_thread.run_sync(hide)
+    return wanted, values, found
+
+
+def _note_plain_text(wanted: Wanted, why: str) -> Wanted:
+    return replace(wanted, notes=(*wanted.notes, Note("secret variables", f"are stored as plain text {why}")))
+
+
+def _select_carried(state: State, stack: str, source: StoredSource, wanted: Wanted, *, prune: bool) -> Wanted:
+    """Return the services of the previous source that a partial deploy leaves running."""
+    spared, deployed = {name for _, name in wanted.spared}, wanted.specs
+
+    def select(table: str, specs: Mapping[str, W]) -> dict[str, W]:
+        left = (name for name in specs if name not in deployed and (name in spared or not prune))
+        return {name: specs[name] for name in left if find_row(state, table, stack, name) is not None}
+
+    apps, jobs = select("apps", source.apps), select("jobs", source.jobs)
+    unsized = frozenset(apps.keys() & source.unsized)
+    return Wanted(apps=apps, jobs=jobs, volumes={}, secrets={}, configs={}, unsized=unsized, notes=())
+
+
+def _omit(rendered: Rendered, names: Collection[str]) -> Wanted:
+    """Return the rendered objects without some services, and without the generated secrets that only these use."""
+    if not names:
+        return rendered.objects
+    objects = rendered.objects.select(rendered.objects.specs.keys() - names)
+    used = {mount.name for spec in objects.workloads for mount in list_data_mounts(spec, "secrets")}
+    secrets = {name: each for name, each in objects.secrets.items() if name in used or name not in rendered.derived}
+    return replace(objects, secrets=secrets, unsized=objects.unsized.difference(names))
+
+
+async def complete_render(call: Call, namespace: str, wanted: Wanted) -> Wanted:
+    """Isolate the rendered objects of a preview or clone, and provide for added databases. Raises ApiError."""
+    state = call.state
+
+    def complete() -> Wanted:
+        isolated = adapt_to_clone(state, namespace, adapt_to_preview(state, namespace, wanted))
+        if isolated.refusals:
+            raise InvalidRequest("; ".join(map(str, isolated.refusals)))
+        jobs = {name: image_pins.follow_tag(state, spec) for name, spec in isolated.jobs.items()}
+        return provide_databases(state, namespace, isolated if isolated.pins_jobs else replace(isolated, jobs=jobs))
+
+    return await trio.to_thread.run_sync(complete)
+
+
+def choose_hidden(state: State, settings: StackSettings, objects: Wanted) -> StackSettings:
+    """Return the `settings` to store with a deploy of the rendered `objects`.
+
+    Nodes of version 0.7.0 need the record of hidden values to remove a setting. Later, the last record stays as it is,
+    because it belongs to the deploys from before the upgrade.
+    """
+    if state.feature_level >= STORED_SOURCES or objects.settings is None:
+        return settings
+    names = {*objects.specs, *(side.name for spec in objects.workloads for side in spec.sidecars)}
+    hidden = {name: each for name, each in settings.hidden.items() if name not in names}
+    return replace(
+        settings, hidden=hidden | {name: each for name, each in objects.settings.hidden.items() if name in names}
+    )
+
+
+def describe_render(source: StoredSource, rendered: Rendered, objects: Wanted, previous: Rendering) -> Rendering:
+    """Return the record of a deploy of `objects`. The other rendered services keep their entries in `previous`."""
+    others = rendered.objects.specs.keys() - objects.specs.keys()
+    earlier = (each for each in previous.unapplied if each.kind in ("update", "setting"))
+    unapplied = {
+        *rendered.unapplied,
+        *(Unapplied(kind="variable", name=name) for name in source.deferred),
+        *(each for each in earlier if each.service in others or (others and not each.service)),
+    }
+    return Rendering(
+        source=source,
+        apps={name: spec for name, spec in previous.apps.items() if name in others} | dict(objects.apps),
+        jobs={name: spec for name, spec in previous.jobs.items() if name in others} | dict(objects.jobs),
+        unsized=tuple(sorted(rendered.objects.unsized)),
+        unapplied=tuple(sorted(unapplied)),
+    )
+
+
+def record_digests(wanted: Wanted) -> Wanted:
+    """Return `wanted` with the digests that its services have got in its `rendering`, too."""
+    if (rendering := wanted.rendering) is None:
+        return wanted
+    deployed = wanted.specs
+
+    def pin(specs: Mapping[str, W]) -> dict[str, W]:
+        return {
+            name: image_pins.Pins(map_tags(deployed[name]), []).pin_spec(spec) if name in deployed else spec
+            for name, spec in specs.items()
+        }
+
+    source = replace(rendering.source, apps=pin(rendering.source.apps), jobs=pin(rendering.source.jobs))
+    return replace(
+        wanted, rendering=replace(rendering, source=source, apps=pin(rendering.apps), jobs=pin(rendering.jobs))
+    )

@@ -1,0 +1,97 @@
+"""Reads a stack's files with two sets of variables, so that a render can apply the difference."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import partial
+from typing import Any
+
+import msgspec
+import trio
+from msgspec import Struct
+
+from api.deploy_engine.render.variables import Readings
+from api.deploy_engine.substitutions import Variables
+from api.deploy_engine.variable_access import select_secret_values
+from api.deploy_engine.wanted import Wanted
+from api.dispatch.call import Call
+from api.formats.compose.files import ComposeFiles
+from api.formats.compose.loader.built_images import MARKER, PUBLIC_PREFIXES, name_image
+from api.formats.compose.reading import read_project
+from api.formats.compose.secret_fields import map_shown_values
+from api.formats.compose.translation import list_present, translate_stack
+from consensus.model.secret_references import list_variables
+
+BuildArguments = dict[str, dict[str, Any]]
+
+
+class Reading(Struct, frozen=True, kw_only=True):
+    """The result of reading the files with `variables`.
+
+    Attributes:
+        document: the project, with the name of its image in place of each build.
+        arguments: by built service.
+        revealed: the values of the secret variables that `objects` show.
+    """
+
+    variables: Mapping[str, str]
+    document: dict[str, Any]
+    arguments: BuildArguments
+    objects: Wanted
+    revealed: dict[str, str]
+
+
+async def read_files(
+    call: Call, stack: str, files: ComposeFiles, variables: Mapping[str, str], secret_variables: Variables
+) -> Reading:
+    """Read and translate files without building. Raises InvalidRequest if the node cannot, or if they are invalid."""
+    state = call.state
+    present = {**list_present(state, stack), "images": (), "builds": ()}
+    read = await trio.to_thread.run_sync(partial(read_project, stack, files, present, stack_variables=variables))
+    document, arguments = read.compose, take_builds(stack, read.compose, variables)
+    values = select_secret_values(call, stack, document, secret_variables)
+    objects = await trio.to_thread.run_sync(partial(translate_stack, state, document, stack, secret_values=values))
+    revealed = map_shown_values(objects, values)
+    return Reading(variables=variables, document=document, arguments=arguments, objects=objects, revealed=revealed)
+
+
+def take_builds(stack: str, document: dict[str, Any], variables: Mapping[str, str]) -> BuildArguments:
+    """Replace each build in `document` by the name of its image. Return the build arguments by service."""
+    arguments: BuildArguments = {}
+    for name, service in document["services"].items():
+        if service.get("build"):
+            service["image"] = name_image(stack, name, service)
+            build = service.pop("build")
+            arguments[name] = dict(build.get("args") or {})
+            if build.get("dockerfile_inline", "").startswith(MARKER):
+                # The next deploy generates the Dockerfile with these as arguments.
+                arguments[name] |= {key: text for key, text in variables.items() if key.startswith(PUBLIC_PREFIXES)}
+    return arguments
+
+
+def compare_readings(original: Reading, present: Reading) -> Readings:
+    """Return the input of a render, with the variables that need a build or a deploy of the files."""
+    old, new = original.variables, present.variables
+    changed = sorted(name for name in {*old, *new} if old.get(name) != new.get(name))
+    before, after = (each.document["services"].keys() for each in (original, present))
+    deferred: dict[str, str] = {}
+    if before != after or original.objects.volumes != present.objects.volumes:
+        chosen = [name for name in changed if name == "COMPOSE_PROFILES" and before != after]
+        deferred |= dict.fromkeys(chosen or changed, "that changes the set of services or volumes")
+    for service, arguments in present.arguments.items():
+        earlier = original.arguments.get(service, arguments)
+        keys = [key for key in {*earlier, *arguments} if earlier.get(key) != arguments.get(key)]
+        texts = [str(each.get(key) or "") for each in (earlier, arguments) for key in keys]
+        chosen = [
+            name
+            for name in changed
+            if name in keys or any(each.get(name) and each[name] in text for each in (old, new) for text in texts)
+        ]
+        deferred |= dict.fromkeys((chosen or changed) if keys else (), f"that changes the build arguments of {service}")
+    return Readings(
+        original=original.objects,
+        present=present.objects,
+        deferred=deferred,
+        in_builds=frozenset(list_variables(msgspec.json.encode(present.arguments).decode())),
+        services=frozenset(name.lower() for name in before & after),
+    )

@@ -1,0 +1,259 @@
+"""Renders a stack for a change of its settings, and reapplies its manual changes.
+
+The whole source is rendered with all settings, so a change also brings what earlier, failed ones have not. The running
+specs only contribute their manual changes, and the versions of secrets that they have.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import suppress
+from typing import Any
+
+import trio
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from api.deploy_engine.database_specs import name_volume
+from api.deploy_engine.render.manual import keep_manual_changes, keep_versions
+from api.deploy_engine.render.stack import Rendered
+from api.deploy_engine.rendering import choose_hidden, complete_render, describe_render
+from api.deploy_engine.route_guards import name_route
+from api.deploy_engine.settings_patch import StackSettingsChange
+from api.deploy_engine.substitutions import name_references
+from api.deploy_engine.wanted import Wanted
+from api.dispatch.call import Call
+from api.formats.compose.rollbacks import rely_on_mounted_data
+from api.formats.compose.stored_stack import StoredStack
+from api.http.errors import InvalidRequest
+from api.specs.stored_inputs import rely_on
+from api.views.stack import LABEL, find_files_secret
+from consensus.apply.manual_changes import follow_newest, normalize
+from consensus.model.app_spec import AppSpec
+from consensus.model.namespace import in_command
+from consensus.model.secret_references import PREFIX
+from consensus.model.spec_merge import Path, list_differences
+from consensus.model.stack_checkpoint import ReplacedObjects
+from consensus.model.stack_deploy import StackDeployStatus
+from consensus.model.stack_rendering import Rendering, StoredSource
+from consensus.model.stack_settings import StackSettings
+from consensus.queries.data_uses import FIELDS, list_data_mounts
+from consensus.queries.stack_deploys import find_newest_deploy
+from consensus.store.state import State
+from consensus.store.tables import list_labelled
+
+_Data = tuple[str, str]
+"""The table and the name of a secret or config file."""
+_FROZEN = "the services got its value as text, which only a deploy of the files replaces"
+
+
+async def render_change(
+    call: Call,
+    stack: str,
+    body: StackSettingsChange,
+    settings: tuple[StackSettings, StackSettings],
+    previous: Rendering,
+    running: Wanted,
+) -> tuple[Wanted, list[str]]:
+    """Return the objects that the change deploys, and warnings. `settings`: before and after it. Raises ApiError."""
+    present, changed = settings
+    previous = _adopt_named(previous, running, body, present)
+    stored = StoredStack(call, stack, previous.source)
+    is_pending = any(each.kind in ("update", "setting") for each in previous.unapplied)
+    if body.variables:
+        rely_on(call, find_files_secret(call.state, stack), stack)
+    has_contents = bool(body.variables) or is_pending
+    new = await stored.render(changed, has_contents=has_contents)
+    old = new
+    # The change may be the repair of variables with which the files are invalid.
+    with suppress(InvalidRequest):
+        old = await stored.render(present, has_contents=has_contents)
+    notes = tuple(note for note in new.objects.notes if note.refused or note not in old.objects.notes)
+    rendered = await complete_render(call, stack, replace(new.objects, notes=notes))
+    others = [old]
+    if body.variables and _has_manual_changes(previous, running):
+        # The fields that name a variable also count if it gets the same value again, or another secret one.
+        without = replace(
+            changed, variables={key: each for key, each in changed.variables.items() if key not in body.variables}
+        )
+        with suppress(InvalidRequest):
+            others.append(await stored.render(without))
+    merge = _Merge(call.state, stack, body, previous, running)
+    wanted = await trio.to_thread.run_sync(merge.select_changes, rendered, new, others)
+    unproven = {name: spec for name, spec in wanted.apps.items() if name in merge.unapplied or name not in running.apps}
+    rely_on_mounted_data(call, stack, ReplacedObjects(apps=dict(unproven)))
+
+    deferred = dict(new.deferred) | await _find_stale_secrets(stored, present, changed)
+    source = replace(
+        previous.source, deferred=tuple(sorted({*previous.source.deferred, *deferred.keys() - new.deferred.keys()}))
+    )
+    warnings = [
+        f"{name} takes effect at the next deploy: {deferred[name]}" for name in body.variables if name in deferred
+    ]
+    if body.variables and not warnings and present.variables != changed.variables and _is_same(old, new):
+        warnings.append("no service changes; for a variable that the files do not use, name the service with --service")
+    warnings += [
+        *merge.warnings,
+        *_warn_of_disconnections(stack, old.settings, new.settings, new.objects.specs),
+    ]
+    rendering = describe_render(source, new, rendered, Rendering())
+    return replace(wanted, settings=choose_hidden(call.state, changed, rendered), rendering=rendering), warnings
+
+
+def _adopt_named(previous: Rendering, running: Wanted, body: StackSettingsChange, settings: StackSettings) -> Rendering:
+    """Return a rendering whose source includes the manually created members that get a setting."""
+    named = body.services.keys() - settings.added_services - {*previous.apps, *previous.jobs, *previous.obsolete}
+    own = running.select(named)
+    apps, jobs = ({name: follow_newest(spec) for name, spec in specs.items()} for specs in (own.apps, own.jobs))
+    source: StoredSource = replace(previous.source, apps=apps | previous.source.apps, jobs=jobs | previous.source.jobs)
+    return replace(previous, source=source, apps=previous.apps | apps, jobs=previous.jobs | jobs)
+
+
+def _has_manual_changes(previous: Rendering, running: Wanted) -> bool:
+    live = running.specs
+    applied = (previous.apps | previous.jobs).items()
+    return any(any(list_differences(normalize(spec), normalize(live[name]))) for name, spec in applied if name in live)
+
+
+def _is_same(old: Rendered, new: Rendered) -> bool:
+    return all(
+        getattr(old.objects, name) == getattr(new.objects, name) for name in ("apps", "jobs", "secrets", "configs")
+    )
+
+
+async def _find_stale_secrets(stored: StoredStack, present: StackSettings, changed: StackSettings) -> dict[str, str]:
+    """Return the secret variables whose new values cannot reach all their uses, with the reasons."""
+    before, after = (name_references(each.secret_variables) for each in (present, changed))
+    names = [name.removeprefix(PREFIX) for name, value in before.items() if after.get(name) != value]
+    readings = await stored.read_twice(changed) if names else None
+    in_builds, shown = ((), stored.source.revealed) if readings is None else (readings.in_builds, {})
+    return {name: "it is a build argument" for name in names if name in in_builds} | {
+        name: _FROZEN for name in names if name in shown or PREFIX + name in stored.source.frozen
+    }
+
+
+class _Merge:
+    """Combines a new render with the `running` services, which `previous` has rendered. Its methods block."""
+
+    def __init__(
+        self, state: State, stack: str, body: StackSettingsChange, previous: Rendering, running: Wanted
+    ) -> None:
+        self.warnings: list[str] = []
+        self.unapplied = {each.service for each in previous.unapplied if each.kind == "update"}
+        self._state, self._stack, self._body, self._previous = state, stack, body, previous
+        self._applied, self._running = previous.apps | previous.jobs, running.specs
+
+    def select_changes(self, rendered: Wanted, new: Rendered, others: Collection[Rendered]) -> Wanted:
+        """Return the objects that the deploy changes or must observe. It spares the other members.
+
+        `rendered` is `new` as the cluster gets it. `others` are renders without the change, the first one before it.
+        """
+        specs = {}
+        for name, spec in rendered.specs.items():
+            named = {
+                path for each in others for path in _compare(each.objects.specs.get(name), new.objects.specs[name])
+            }
+            if (merged := self._merge(name, spec, named)) is not None:
+                specs[name] = merged
+        renewed = self._list_renewed(rendered, new, next(iter(others)), specs)
+        for name in specs.keys() & self._running.keys() - self.unapplied:
+            specs[name] = keep_versions(specs[name], self._running[name], renewed)
+        newest = find_newest_deploy(self._state, self._stack)
+        # After an unfinished or failed deploy, success must mean that the whole stack serves.
+        is_proven = newest is None or newest.status in (StackDeployStatus.SUCCEEDED, StackDeployStatus.ROLLED_BACK)
+        chosen = {
+            name: spec
+            for name, spec in specs.items()
+            if not is_proven or spec != self._running.get(name) or not renewed.isdisjoint(_list_data(spec))
+        }
+        dropped = {*self._applied, *self._previous.obsolete} - rendered.specs.keys()
+        spared = {(kind, name) for kind in ("app", "job") for name in self._running.keys() - dropped - chosen.keys()}
+        policies = list_labelled(self._state, "network_policies", self._stack, LABEL, self._stack)
+        mounted = {mount.name for spec in chosen.values() for mount in spec.all_volumes}
+        return replace(
+            rendered,
+            apps={name: spec for name, spec in chosen.items() if name in rendered.apps},
+            jobs={name: spec for name, spec in chosen.items() if name in rendered.jobs},
+            volumes={name: volume for name, volume in rendered.volumes.items() if name in mounted},
+            secrets={name: each for name, each in rendered.secrets.items() if ("secrets", name) in renewed},
+            configs={name: each for name, each in rendered.configs.items() if ("config_files", name) in renewed},
+            spared=frozenset(spared | {("network-policy", each.name) for each in policies}),
+            # Removing the setting of a replica count returns to the files' default.
+            unsized=rendered.unsized - {name for name, each in self._body.services.items() if each.replicas is None},
+            pins=True,
+        )
+
+    def _merge(self, name: str, spec: Any, named: set[Path]) -> Any:
+        """Return the spec of a service with its manual changes; None if a user has deleted it."""
+        live, applied, change = self._running.get(name), self._applied.get(name), self._body.services.get(name)
+        if (change is not None and change.spec is not UNSET) or applied is None:
+            return spec
+        if live is None:
+            return None
+        if not type(live) is type(applied) is type(spec):
+            return spec
+        merged = keep_manual_changes(spec, applied, live, named.union(self._list_named(spec)))
+        if change is None or not isinstance(merged, AppSpec):
+            return merged
+        self.warnings += [
+            f"{name_route(route)} is not only a setting: if the stack's files have it, the next deploy serves it again,"
+            " with only their guards"
+            for route in filter(change.removes, merged.routes)
+        ]
+        return replace(merged, routes=[route for route in merged.routes if not change.removes(route)])
+
+    def _list_named(self, spec: Any) -> Iterator[Path]:
+        """Yield the fields that the request sets for a service, even if it gives them the values of the files."""
+        prefixes: dict[str, Path] = {side.name: ("sidecars", (side.name, 0)) for side in spec.sidecars} | {
+            spec.name: ()
+        }
+        for service, change in self._body.services.items():
+            # A domain and path belong to one service.
+            yield from (("routes", (route.key, 0)) for route in change.routes)
+            if (prefix := prefixes.get(service)) is None:
+                continue
+            for key in change.variables:
+                yield from ((*prefix, field, (("env", key), 0)) for field in FIELDS.values())
+                yield (*prefix, "env", key)
+            yield from ((*prefix, "resources", key) for key in change.resources)
+            yield from [("replicas",)] * (change.replicas is not UNSET)
+
+    def _list_renewed(self, rendered: Wanted, new: Rendered, old: Rendered, specs: Mapping[str, Any]) -> set[_Data]:
+        """Return the contents to store. Others stay as they are, so that a `secret update` survives."""
+        is_pending = any(each.kind in ("update", "setting") for each in self._previous.unapplied)
+        # The newest version of a generated secret may be from a change that was rolled back.
+        gained = {
+            data
+            for name, spec in specs.items()
+            for data in _list_data(spec) - (_list_data(self._running[name]) if name in self._running else set())
+        }
+        return {
+            (table, name)
+            for table, field in FIELDS.items()
+            for name, content in getattr(rendered, field).items()
+            if content != getattr(old.objects, field).get(name)
+            or (name in new.derived and (is_pending or (table, name) in gained))
+        }
+
+
+def _compare(old: Any, new: Any) -> Iterator[Path]:
+    return iter(()) if old is None else list_differences(normalize(old), normalize(new))
+
+
+def _list_data(spec: Any) -> set[_Data]:
+    return {(table, mount.name) for table in FIELDS for mount in list_data_mounts(spec, table)}
+
+
+def _warn_of_disconnections(
+    stack: str, old: StackSettings, new: StackSettings, names: Collection[str]
+) -> Iterator[str]:
+    for name in sorted(names):
+        for database, each in old.list_connections(name).items():
+            if database not in new.list_connections(name):
+                yield f"{name} no longer gets the URL of {database} as {each.variable}"
+    for name in sorted(old.databases.keys() - new.databases.keys()):
+        volume = name_volume(name)
+        yield (
+            f"volume {volume} keeps the data of {name}, and adding the database again finds it;"
+            f" `hivemind volume delete {in_command(volume, stack)}` deletes it"
+        )

@@ -1,0 +1,104 @@
+"""Renders the source that a stack has stored, for a change of settings or a rollback."""
+
+from __future__ import annotations
+
+from functools import partial
+
+import trio
+from msgspec.structs import replace
+
+from api.deploy_engine.decrypted import NAME_PREFIX
+from api.deploy_engine.render.stack import Rendered, load_source, render
+from api.deploy_engine.render.variables import Readings
+from api.deploy_engine.rendering import may_search
+from api.deploy_engine.substitutions import Variables, move_configs, name_references, replace_values
+from api.dispatch.call import Call
+from api.formats.compose.decrypted_files import separate_decrypted
+from api.formats.compose.files import ComposeFiles
+from api.formats.compose.readings import Reading, compare_readings, read_files
+from api.formats.compose.stored_files import load_files
+from api.formats.compose.stored_variables import list_other_secret_variables
+from api.http.errors import InvalidRequest
+from api.views.stack import find_files_secret
+from consensus.model.secret_references import PREFIX
+from consensus.model.stack_rendering import StoredSource
+from consensus.model.stack_settings import StackSettings
+
+
+class StoredStack:
+    """A stored source with its files, which are read only when needed, and once for each set of variables.
+
+    `files_version` is 0 for the newest. All methods raise ApiError.
+    """
+
+    def __init__(self, call: Call, stack: str, source: StoredSource, files_version: int = 0) -> None:
+        self.source = source
+        self._call, self._stack, self._files_version = call, stack, files_version
+        self._files: ComposeFiles | None = None
+        self._others: Variables = []
+        self._readings: dict[object, Reading] = {}
+
+    async def render(self, settings: StackSettings, *, has_contents: bool = False) -> Rendered:
+        """Render the source with `settings`. `has_contents`: whether to include the files' secrets and config files.
+
+        Raises InvalidRequest if the files are invalid with these variables.
+        """
+        readings = await self.read_twice(settings) if has_contents or self.is_outdated(settings) else None
+        values = name_references([*settings.secret_variables, *self._others])
+        source = load_source(self._stack, self.source)
+        return await trio.to_thread.run_sync(partial(render, self._stack, source, settings, values, readings=readings))
+
+    def is_outdated(self, settings: StackSettings) -> bool:
+        """Return whether the variables of `settings` may give other specs than those of the source."""
+        secret = dict(reversed(settings.secret_variables))
+        is_rotated = any(secret.get(name, value) != value for name, value in self.source.revealed.items())
+        return is_rotated or self.source.variables != settings.file_variables
+
+    async def read_twice(self, settings: StackSettings) -> Readings | None:
+        """Read the files with the source's variables and with those of `settings`; None if the node cannot."""
+        if (original := await self.read_original(settings)) is None:
+            return None
+        present = await self._read(settings.file_variables, settings.secret_variables)
+        return compare_readings(original, present)
+
+    async def read_original(self, settings: StackSettings) -> Reading | None:
+        """Read the files as their deploy did; None if the node cannot. `settings` have the secret values."""
+        variables, revealed = self.source.variables, self.source.revealed
+        if not await self._load_files():
+            return None
+        secret = [
+            (name, value)
+            for name, value in settings.secret_variables
+            if name not in revealed and PREFIX in variables.get(name, "")
+        ]
+        try:
+            return await self._read(variables, [*revealed.items(), *secret])
+        except InvalidRequest:
+            # Clients read more files than they send. The caller says that variables wait for the next deploy.
+            return None
+
+    async def _load_files(self) -> bool:
+        call, stack, version = self._call, self._stack, self._files_version
+        row = find_files_secret(call.state, stack)
+        if self._files is None and self.source.has_files and row is not None and version in (0, *row.versions):
+            self._files = await load_files(call, stack, version)
+            if self._files is not None and self.source.commit:
+                # Runs of version 0.7.0 have stored the stack variables with the files.
+                own = {key: text for key, text in self._files.environment.items() if key not in self.source.variables}
+                self._files = replace(self._files, environment=own)
+            decrypted, _ = await separate_decrypted(call, stack, {}, self._files, [])
+            self._others = [*decrypted.items(), *list_other_secret_variables(call, stack)]
+        return self._files is not None
+
+    async def _read(self, variables: dict[str, str], secret_variables: Variables) -> Reading:
+        key = (tuple(sorted(variables.items())), tuple(secret_variables))
+        if key not in self._readings:
+            assert self._files is not None
+            known = [*secret_variables, *self._others]
+            reading = await read_files(self._call, self._stack, self._files, variables, known)
+            # As a deploy does, so that the source agrees with the reading.
+            values = name_references(known) if may_search(self._call, self._stack) else {}
+            decrypted = {name: value for name, value in values.items() if name.startswith(PREFIX + NAME_PREFIX)}
+            objects, _ = await trio.to_thread.run_sync(replace_values, reading.objects, decrypted)
+            self._readings[key] = replace(reading, objects=move_configs(objects, values.values()))
+        return self._readings[key]

@@ -1,0 +1,103 @@
+"""Translates a compose project with what the cluster knows about its stack."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from api.deploy_engine.wanted import MountPaths, Wanted
+from api.formats.compose.model import ComposeProject
+from api.formats.compose.project import translate_project
+from api.formats.compose.schedules import check_level
+from api.formats.compose.secret_fields import fill_secret_fields
+from api.formats.compose.traefik_service import runs_traefik
+from api.formats.compose.volume_names import apply_volume_names
+from api.http.errors import InvalidRequest, UnresolvedReference
+from api.views.stack import (
+    FOLDER_LABEL,
+    LABEL,
+)
+from consensus.apply.stack_rollouts import find_coming_spec
+from consensus.log.features import ROUTE_RULES
+from consensus.model.namespace import short
+from consensus.model.published_port import PublishedPort
+from consensus.queries.unresolved_references import advise_for_files, describe
+from consensus.store.state import State
+from consensus.store.tables import list_keys, list_labelled
+
+
+def _traefik(state: State, stack: str) -> str:
+    """The app outside of `stack` that runs Traefik for the cluster; "" if none does."""
+    for port in (80, 443):
+        owner = state.find_publisher(PublishedPort(port, "tcp"))
+        spec = None if owner is None else state.apps[owner].spec
+        if spec is not None and spec.namespace != stack and runs_traefik(spec.image):
+            return spec.name
+    return ""
+
+
+def translate_stack(
+    state: State, compose: Mapping[str, Any], stack: str, *, secret_values: Mapping[str, str] = {}
+) -> Wanted:
+    """Return the objects of a project. This blocks. Raises InvalidRequest.
+
+    `secret_values`, by variable name, replace the references in the fields in which nodes expand none.
+    """
+    proxy = _traefik(state, stack)
+    filled = fill_secret_fields(compose, secret_values, labels_make_routes=not proxy)
+    wanted = filled.hide_values(_translate_filled(state, filled.document, stack, proxy))
+    # A refusal would only say that a reference is no number, port or name. Builds come later, but would fail.
+    if filled.missing and (wanted.refusals or any(".build." in each.place for each in filled.missing)):
+        raise UnresolvedReference(f"{describe(filled.missing)}. {advise_for_files(state, stack, filled.missing)}")
+    return wanted
+
+
+def _translate_filled(state: State, compose: Mapping[str, Any], stack: str, proxy: str) -> Wanted:
+    try:
+        project = msgspec.convert(compose, ComposeProject, strict=False)
+    except msgspec.ValidationError as error:
+        raise InvalidRequest(f"compose: {error}") from None
+    project, notes = apply_volume_names(state, project, stack)
+    wanted = translate_project(project, stack, proxy=proxy, has_route_rules=state.feature_level >= ROUTE_RULES)
+    notes += check_level(state, wanted.jobs)
+    inactive = {(kind, service.lower()) for kind in ("app", "job") for service in project.inactive}
+    return replace(
+        wanted, notes=(*wanted.notes, *notes), spared=wanted.spared | inactive, project=_map_mounts(project, wanted)
+    )
+
+
+def _map_mounts(project: ComposeProject, wanted: Wanted) -> MountPaths:
+    sent = project.inactive_mounts
+    paths = {name.lower(): frozenset(sent[name]) if name in sent else None for name in project.inactive}
+    for spec in wanted.workloads:
+        volumes = (each.mount_path for each in spec.all_volumes if not each.read_only)
+        binds = (each.mount_path for _, container in spec.containers for each in container.binds if not each.read_only)
+        paths[spec.name] = frozenset((*volumes, *binds))
+    return paths
+
+
+def list_present(state: State, stack: str) -> dict[str, set[str]]:
+    """Return what the stack has, for `reading.read_project`."""
+    volumes = list_keys(state, "volumes", stack)
+    images = (state.cluster_images[key] for key in list_keys(state, "cluster_images", stack))
+    return {
+        "secrets": set(map(short, list_keys(state, "secrets", stack))),
+        "volumes": set(map(short, volumes)),
+        "folders": {short(key) for key in volumes if FOLDER_LABEL in state.volumes[key].labels},
+        "images": {row.name for row in images if row.digest},
+        "builds": set(_list_builds(state, stack)),
+    }
+
+
+def _list_builds(state: State, stack: str) -> Iterator[str]:
+    """Yield ``SERVICE=IMAGE`` for the images that only the cluster has, with the digest if the name has moved on."""
+    for table in ("apps", "jobs"):
+        for row in list_labelled(state, table, stack, LABEL, stack):
+            spec = find_coming_spec(state, row) if table == "apps" else row.spec
+            if (version := state.find_held_image(spec.pinned_image, stack)) is not None:
+                named = state.find_held_image(spec.image, stack)
+                is_named = named is not None and named.digest == version.digest
+                yield f"{short(row.name)}={spec.image if is_named else spec.pinned_image}"

@@ -1,0 +1,89 @@
+"""Every deploy renders the whole stack, so settings arrive in any order, and change only what names them."""
+
+from __future__ import annotations
+
+import itertools
+
+import pytest
+
+from tests.sim.cluster import test_added_databases
+from tests.sim.cluster.test_added_databases import cluster as cluster
+from tests.sim.cluster.test_added_databases import git as git
+from tests.sim.cluster.test_added_databases import shop as shop
+from tests.sim.cluster.test_stack_settings import STARTS
+
+pytestmark = pytest.mark.slow
+REPAIRS = {
+    "database": ("database", "add", "mariadb"),
+    "variable": ("env", "set", "BROKEN="),
+    "secret": ("env", "set", "--secret", "KEY=the-key"),
+}
+
+
+def redeploy_changes_nothing(shop, version, **options):
+    started = [name for name, _ in STARTS if name != "migrate"]
+    output = shop.deploy(version, **options)
+    assert [name for name, _ in STARTS if name != "migrate"] == started, output
+    assert "reverts manual changes" not in output
+
+
+@pytest.mark.parametrize(
+    "order",
+    [pytest.param(each, marks=[pytest.mark.soak] * bool(i)) for i, each in enumerate(itertools.permutations(REPAIRS))],
+)
+def test_settings_repair_a_failed_first_deploy_in_any_order(shop, order):
+    environment = {"NEEDS": "1", "CRASH": "${BROKEN-1}", "KEY": "${KEY:-}"}
+    shop.deploy(1, environment=environment, fails=True)
+    for index, name in enumerate(order):
+        shop.run(*REPAIRS[name], "-n", shop.name, fails=not {"database", "variable"} <= {*order[: index + 1]})
+    assert shop.read("KEY", "CRASH") == ["the-key", ""]
+    assert test_added_databases.SERVERS[shop.name, "mariadb"] in shop.read_url()
+    assert shop.request("GET", f"/stacks/{shop.name}")["unapplied"] == []
+    redeploy_changes_nothing(shop, 1, environment=environment)
+
+
+def test_a_secret_variable_leaves_equal_texts_alone(shop):
+    environment = {"USER": "${DB_USER:-}", "DRIVER": "postgres"}
+    shop.deploy(1, environment=environment)
+    shop.database("add", "postgres")
+    server = shop.app("postgres")
+    shop.env("set", "--secret", "DB_USER=postgres")
+    assert "web: env: shows the secret variable DB_USER" in shop.deploy(2, environment=environment)
+    shop.env("set", "DB_USER=shop")
+    assert shop.read("USER", "DRIVER") == ["shop", "postgres"]
+    assert (shop.app("postgres")["revision"], shop.app("postgres")["env"]) == (server["revision"], server["env"])
+
+
+def test_a_rejected_secret_value_reaches_no_service_and_causes_no_restart(shop):
+    shop.deploy(1, environment={"KEY": "${KEY:-}", "CRASH": "${BROKEN:-}"})
+    shop.env("set", "--secret", "KEY=the-first")
+    shop.env("set", "KEY=the-second", "BROKEN=1", fails=True)
+    redeploy_changes_nothing(shop, 1, environment={"KEY": "${KEY:-}", "CRASH": "${BROKEN:-}"})
+    shop.env("set", "--service", "web", "MORE=1")
+    assert shop.read("KEY", "MORE") == ["the-first", "1"]
+
+
+def test_a_change_of_settings_keeps_manual_changes_except_in_the_fields_that_it_sets(shop):
+    shop.deploy(1)
+    shop.env("set", "GREETING=hi")
+    shop.run("app", "update", "web", "-n", shop.name, "--env", "DEBUG=1", "--env", "MODE=z", "--env", "GREETING=z")
+    shop.env("set", "--service", "web", "MODE=a")
+    assert shop.read("DEBUG", "MODE", "GREETING") == ["1", "a", "z"]
+    shop.env("set", "GREETING=hi")
+    assert shop.read("DEBUG", "GREETING") == ["1", "hi"]
+    manual = shop.request("GET", f"/stacks/{shop.name}")["manual_changes"]
+    assert manual == [{"service": "web", "fields": ["env.DEBUG"]}]
+    assert "reverts manual changes of env.DEBUG;" in shop.deploy(1)
+
+
+@pytest.mark.soak
+def test_a_failed_deploy_keeps_the_settings_of_the_one_that_it_supersedes(shop):
+    shop.deploy(1)
+    change = {"variables": {"GREETING": "hi", "KEY": {"value": "the-key", "secret": True}}}
+    shop.request("PATCH", f"/stacks/{shop.name}/settings", change)
+    shop.deploy(2, environment={"CRASH": "1"}, fails=True)
+    unapplied = shop.request("GET", f"/stacks/{shop.name}")["unapplied"]
+    assert [(each["kind"], each["name"]) for each in unapplied] == [("setting", "GREETING"), ("setting", "KEY")]
+    shop.env("set", "--service", "web", "MORE=1")
+    assert shop.read("VERSION", "GREETING", "KEY") == ["1", "hi", "the-key"]
+    assert shop.request("GET", f"/stacks/{shop.name}")["unapplied"] == []
