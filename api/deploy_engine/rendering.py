@@ -30,7 +30,7 @@ from api.deploy_engine.substitutions import (
 from api.deploy_engine.unresolved import find_unresolved
 from api.deploy_engine.wanted import Wanted
 from api.dispatch.call import Call
-from api.http.errors import Conflict, InvalidRequest
+from api.http.errors import Conflict, InvalidRequest, PermissionDenied
 from api.resources.names import get_read_need
 from api.specs import image_pins
 from api.specs.stored_inputs import rely_on
@@ -38,7 +38,7 @@ from consensus.log.features import SECRET_REFERENCES, STACK_SETTINGS, STORED_SOU
 from consensus.model.app_spec import AppSpec
 from consensus.model.image_pin import map_tags
 from consensus.model.job import JobSpec
-from consensus.model.secret_references import VARIABLES_SECRET
+from consensus.model.secret_references import PREFIX, VARIABLES_SECRET
 from consensus.model.stack_rendering import Rendering, StoredSource, Unapplied
 from consensus.model.stack_settings import StackSettings
 from consensus.queries.data_uses import list_data_mounts
@@ -92,7 +92,7 @@ async def render_files(
         wanted = await trio.to_thread.run_sync(assign_free_ports, state, namespace, wanted)
     if refusals := [*wanted.refusals, *await trio.to_thread.run_sync(note_ciphertext, wanted)]:
         raise InvalidRequest("; ".join(map(str, refusals)))
-    wanted, values, found = await _hide_values(call, namespace, wanted, secret_variables, provenance)
+    wanted, values, found = await _hide_values(call, namespace, wanted, secret_variables, provenance, settings)
 
     previous = provenance.previous or Rendering()
     carried = _select_carried(state, namespace, previous.source, wanted, prune=prune)
@@ -131,7 +131,7 @@ def _is_preview(state: State, namespace: str) -> bool:
 
 
 async def _hide_values(
-    call: Call, namespace: str, wanted: Wanted, variables: Variables, provenance: Provenance
+    call: Call, namespace: str, wanted: Wanted, variables: Variables, provenance: Provenance, settings: StackSettings
 ) -> tuple[Wanted, dict[str, str], dict[str, str]]:
     """Replace the secret values that have arrived in plain text. Also return all values, and those found."""
     if not (values := name_references(variables)):
@@ -148,7 +148,16 @@ async def _hide_values(
     referenced = {value for _, value in provenance.referenced}
     plain = {name: value for name, value in values.items() if value not in referenced}
     if not may_search(call, namespace):
+        revealed = provenance.source.revealed if provenance.source else {}
         lacked = next(need.permission for need in _SEARCH if not call.identity.reach(need).holds(namespace))
+        # Stack variables are for every deploy. Other secret values, such as a template's, need the permission.
+        used = {*(PREFIX + each.variable for each in references), *(PREFIX + name for name in revealed)}
+        if others := sorted(used.intersection(values).difference(name_references(settings.secret_variables))):
+            names = ", ".join(name.removeprefix(PREFIX) for name in others)
+            raise PermissionDenied(
+                f"the files refer to the secret variables {names}, which cannot be filled in without the"
+                f" permission {lacked}"
+            )
         wanted = _note_plain_text(wanted, f"without the permission {lacked}") if plain else wanted
         return await trio.to_thread.run_sync(move_configs, wanted, ()), values, {}
 
