@@ -7,7 +7,7 @@ real update gives the service the wanted form.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from msgspec.structs import replace
@@ -21,17 +21,15 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.container_settings import ContainerSettings
 from consensus.model.image_pin import map_tags
 from consensus.model.mounts import DataMount
-from consensus.model.namespace import short
 from consensus.model.secret_references import EXPANDED_FIELDS, expand
 from consensus.model.spec_merge import apply_changes, list_differences
 from consensus.model.workload import WorkloadSpec
 from consensus.queries import data_uses
-from consensus.queries.stack_deploys import find_row
 from consensus.store.state import State
 
 ReadSecret = Callable[[str, int], bytes | None]
 """`(name, version)` → the value; None if the node cannot decrypt it. Version 0 is the newest."""
-_GENERATED = ("variable.", "setting.", "config.")
+_GENERATED = ("variable.", "setting.")
 _IN_PLACE = ("routes", "ports", "replicas")
 """A change of these fields alone needs no new containers."""
 _WITH_REFERENCES = EXPANDED_FIELDS | {"secrets", "sidecars", "init_containers"}
@@ -44,15 +42,8 @@ def keep_equivalent(state: State, stack: str, wanted: Wanted, planned: Sequence[
     specs = wanted.specs
     same = {name for name, live in running.items() if _is_equivalent(live, specs[name], wanted, read)}
     written = {(each.kind, each.name) for each in planned if each.kind in ("secret", "config-file") and each.operation}
-    while True:
-        # A new version of a secret would replace the containers, so it is written only if another service needs it.
-        needless = {
-            name for kind, name in written if kind == "secret" and _is_needless(state, stack, name, wanted, same)
-        }
-        renewed = written - {("secret", name) for name in needless}
-        if not (affected := {name for name in same if not renewed.isdisjoint(_list_data(running[name]))}):
-            break
-        same -= affected
+    # A new version of a secret or config file replaces the containers anyway.
+    same = {name for name in same if written.isdisjoint(_list_data(running[name]))}
     if not same:
         return wanted
     forms = {name: replace(running[name], **_select_in_place(running[name], specs[name])) for name in same}
@@ -65,7 +56,6 @@ def keep_equivalent(state: State, stack: str, wanted: Wanted, planned: Sequence[
         wanted,
         apps={name: forms.get(name, spec) for name, spec in wanted.apps.items()},
         jobs={name: forms.get(name, spec) for name, spec in wanted.jobs.items()},
-        secrets={name: each for name, each in wanted.secrets.items() if name not in needless},
         kept=frozenset(unchanged),
         rendering=rendering,
     )
@@ -96,14 +86,6 @@ def _record(rendered: Mapping[str, Any], specs: Mapping[str, Any], forms: Mappin
 def _list_data(spec: WorkloadSpec) -> set[tuple[str, str]]:
     kinds = (("secret", "secrets"), ("config-file", "config_files"))
     return {(kind, mount.name) for kind, table in kinds for mount in data_uses.list_data_mounts(spec, table)}
-
-
-def _is_needless(state: State, stack: str, secret: str, wanted: Wanted, same: Collection[str]) -> bool:
-    """Return whether only services that already have the wanted value use a secret that Hivemind generates."""
-    if not secret.startswith(_GENERATED) or (row := find_row(state, "secrets", stack, secret)) is None:
-        return False
-    users = {spec.name for spec in wanted.workloads if ("secret", secret) in _list_data(spec)}
-    return bool(users) and users.union(map(short, data_uses.list_users(state, "secrets", row.name))) <= set(same)
 
 
 def _is_equivalent(live: WorkloadSpec, spec: WorkloadSpec, wanted: Wanted, read: ReadSecret) -> bool:

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from api.deploy_engine.changes import Planned, as_request, name_old_versions, plan_changes, plan_deletions
 from api.deploy_engine.second_writers import check_writers
 from api.deploy_engine.stages import Plan
-from api.deploy_engine.wanted import Wanted
+from api.deploy_engine.wanted import ComposeContent, Wanted
 from consensus.apply.naming import as_written
 from consensus.apply.stack_objects import list_rows
 from consensus.apply.stack_rollouts import find_coming_spec
@@ -66,12 +66,19 @@ def plan_objects(
 
 
 def plan_rollback(
-    state: State, stack: str, replaced: ReplacedObjects, *, is_requested: bool, unsized: Collection[str] = ()
+    state: State,
+    stack: str,
+    replaced: ReplacedObjects,
+    *,
+    is_requested: bool,
+    unsized: Collection[str] = (),
+    secrets: Mapping[str, ComposeContent] = {},
 ) -> tuple[Plan, list[str]]:
     """Return the changes that bring `replaced` back, and warnings about what they cannot undo.
 
     One-shots that had succeeded get their old specs, and do not run again. `is_requested`: whether a person wants it.
     Otherwise, an app does not return to a version that was down. `unsized`: the apps that keep their replica counts.
+    `secrets` get new versions.
     """
     apps, jobs, warnings = dict(replaced.apps), dict(replaced.jobs), []
     completed = frozenset(
@@ -109,7 +116,7 @@ def plan_rollback(
             del jobs[name]
     apps = {name: spec and name_old_versions(state, spec) for name, spec in apps.items()}
     objects = replace(replaced, apps=apps, jobs=jobs)
-    plan = plan_objects(state, stack, objects, pins=True, unsized=unsized, completed=completed)
+    plan = plan_objects(state, stack, objects, pins=True, unsized=unsized, completed=completed, secrets=secrets)
     return plan, [*warnings, *plan.warnings]
 
 

@@ -92,6 +92,8 @@ def begin(draft: Draft, command: BeginStackDeploy) -> AnyOutcome:
         _hold_new_versions(draft, list_rows(draft.state, "apps", row.stack))
     else:
         _hold_new_versions(draft, _list_leaving(draft.state, row))
+        if row.source.kind == "rollback":
+            _hold_restored_values(draft, row.stack)
         skip_one_shots(draft, row.stack, command.pending.completed)
     if is_queued and draft.state.feature_level >= OPERATIONS and (restore := find_open_restore(draft.state, row.stack)):
         row = replace(row, follows_restore=restore.number)
@@ -164,6 +166,8 @@ def advance(draft: Draft, command: AdvanceStackDeploy) -> AnyOutcome:
             return outcome
     if command.applied is not None:
         skip_one_shots(draft, row.stack, command.completed)
+        if is_rollback or row.is_queued_rollback:
+            _hold_restored_values(draft, row.stack)
         applied = _add_rollouts(draft.state, row.stack, command.applied)
         row = replace(row, rollback_changes=applied) if is_rollback else replace(row, changes=_merge(row, applied))
         if is_rollback:
@@ -275,6 +279,12 @@ def _hold_new_versions(draft: Draft, apps: Iterable[App]) -> None:
         stored = newest_versions(draft.state, app.spec).items() - newest_versions(draft.before, app.spec).items()
         if stored:
             draft.put_app(replace(app, data_versions=app.data_versions | dict(sorted(stored))))
+
+
+def _hold_restored_values(draft: Draft, stack: str) -> None:
+    """A rollback stores earlier values of secrets again. The apps have them already, and need no new containers."""
+    if draft.state.feature_level >= STORED_SOURCES:
+        _hold_new_versions(draft, list_rows(draft.state, "apps", stack))
 
 
 def _prune(draft: Draft, stack: str) -> None:

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from api.deploy_engine.database_specs import make_url, mount_password
 from api.deploy_engine.notes import Note
 from api.deploy_engine.route_guards import find_serving, inherit_guards, list_missing_guards, name_route
-from api.deploy_engine.substitutions import name_secret
+from api.deploy_engine.substitutions import mount_variable, name_references, name_secret
 from api.deploy_engine.wanted import ComposeContent, Wanted
 from api.specs.image_pins import Pins
 from consensus.model.app_spec import STACK_LABEL, AppSpec, Port
@@ -146,7 +146,7 @@ class ServiceSpecs:
         mounts = []
         for key, each in sorted(variables.items()):
             if each.is_secret and each.value:
-                secret = name_secret("setting", f"{name}.{key}")
+                secret = _name_setting(name, key)
                 self._secrets[secret] = ComposeContent(content=each.value, labels={STACK_LABEL: self._stack})
                 mounts.append(DataMount(name=secret, env=key))
         env = {key: text for key, text in container.env.items() if key in variables}
@@ -273,6 +273,22 @@ def without_variables(container: Any, names: Collection[str]) -> Any:
         secrets=[each for each in container.secrets if each.env not in names],
         configs=[each for each in container.configs if each.env not in names],
     )
+
+
+def map_generated_secrets(settings: StackSettings) -> dict[str, str]:
+    """Return the values of the secrets that a render may generate for `settings`, by the secrets' names."""
+    secrets = {mount_variable(name).name: value for name, value in name_references(settings.secret_variables).items()}
+    for service, own in settings.services.items():
+        secrets |= {
+            _name_setting(service, key): each.value
+            for key, each in own.variables.items()
+            if each.is_secret and each.value
+        }
+    return secrets
+
+
+def _name_setting(service: str, variable: str) -> str:
+    return name_secret("setting", f"{service}.{variable}")
 
 
 def describe_settings(settings: ServiceSettings) -> Iterator[str]:

@@ -23,7 +23,6 @@ from api.deploy_engine.render.stack import load_source
 from api.deploy_engine.settings_store import load_deployed, load_settings, load_version
 from api.deploy_engine.substitutions import is_variable_mount, list_used_references
 from api.dispatch.call import Call
-from api.formats.compose.loader.built_images import MARKER
 from api.formats.compose.stored_files import load_files
 from api.formats.compose.stored_stack import StoredStack
 from api.formats.compose.stored_variables import load_variables
@@ -32,14 +31,14 @@ from api.specs.image_pins import Pins
 from api.views.stack import find_files_secret
 from consensus.apply.manual_changes import follow_newest, list_changed_fields, normalize
 from consensus.apply.stack_objects import capture
-from consensus.model.app_spec import RELEASE_LABEL, AppSpec, Port
+from consensus.model.app_spec import AppSpec, Port
 from consensus.model.image_pin import map_tags
 from consensus.model.job import JobSpec
 from consensus.model.secret_references import EXPANDED_FIELDS, PREFIX, REFERENCE
 from consensus.model.spec_merge import apply_changes, list_differences
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import DeploySource, StackDeploy, StackDeployStatus
-from consensus.model.stack_rendering import BuildMethod, Rendering, StoredSource, Unapplied
+from consensus.model.stack_rendering import Rendering, StoredSource, Unapplied
 from consensus.model.stack_settings import FileValues, StackSettings
 from consensus.queries.restores import list_restores
 from consensus.queries.stack_deploys import list_deploys
@@ -207,7 +206,6 @@ async def import_source(
     }
     jobs = {name: spec for name, spec in objects.jobs.items() if spec is not None}
     source = StoredSource(
-        method=_find_method(None if files is None else files.file, origin, [*apps.values(), *jobs.values()]),
         commit=origin.commit,
         template=origin.template,
         apps={name: _remove_settings(spec, settings) for name, spec in apps.items()},
@@ -235,14 +233,6 @@ async def import_source(
         },
         revealed=reading.revealed,
     )
-
-
-def _find_method(file: str | None, origin: DeploySource, specs: Collection[AppSpec | JobSpec]) -> BuildMethod:
-    if any(RELEASE_LABEL in spec.labels for spec in specs):
-        return "helm"
-    if file is None:
-        return ""
-    return "dockerfile" if file.startswith(MARKER) and not origin.template else "compose"
 
 
 def _remove_settings(spec: W, settings: StackSettings) -> W:

@@ -87,6 +87,7 @@ async def prepare_rollback(
             settings.objects,
             is_requested=failed is None,
             unsized=row.scaled if row else (),
+            secrets=settings.secrets,
         )
     )
     if is_by_person:
@@ -151,7 +152,7 @@ async def _queue_rollback(call: Call, known: StackCheckpoint, plan: Plan) -> Dep
     """Leave the rollback to the leader, which plans it again when the running migration or restore has ended."""
     await rehearse_plan(call, plan.changes, applied=False)
     row = make_row(plan, call.author, DeploySource(), mode="immediate", status=StackDeployStatus.QUEUED)
-    pending = [each for each in plan.changes if each.verb != "none"]
+    pending = [each for each in plan.changes if each.kind in MEMBER_KINDS and each.verb != "none"]
     row = replace(row, source=DeploySource(kind="rollback"), checkpoint=known.id)
     await execute(call, [], {}, [plan_begin(plan, row, pending)])
     return Deployed(list(map(describe_object, plan.changes)), [], deploy=row.number)
@@ -175,6 +176,7 @@ async def return_to_deploy(call: Call, row: StackDeploy, timeout_s: float) -> De
             is_requested=True,
             # As a deploy does, this starts a stopped stack as a whole.
             unsized=set(row.unsized).difference(settings.sized, map_stopped(state, stack)),
+            secrets=settings.secrets,
         )
     )
     if all(each.verb == "none" for each in plan.changes):

@@ -11,7 +11,7 @@ from msgspec.structs import asdict, replace
 
 from api.deploy_engine.added_databases import keep_database_images
 from api.deploy_engine.render.manual import keep_manual_changes, keep_versions
-from api.deploy_engine.render.settings import UNUSED
+from api.deploy_engine.render.settings import UNUSED, map_generated_secrets
 from api.deploy_engine.rendering import choose_hidden, complete_render, describe_render
 from api.deploy_engine.route_guards import name_route
 from api.deploy_engine.secret_rows import find_secret
@@ -24,13 +24,15 @@ from api.deploy_engine.settings_store import (
     plan_settings,
     rely_on_settings,
 )
-from api.deploy_engine.wanted import Wanted
+from api.deploy_engine.substitutions import mount_variable
+from api.deploy_engine.wanted import ComposeContent, Wanted
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
 from api.formats.compose.import_0_7 import import_target
 from api.formats.compose.renderings import describe_running, load_rendering
 from api.formats.compose.stored_files import load_files
 from api.formats.compose.stored_stack import StoredStack
+from api.specs.secret_values import has_value
 from api.views.stack import find_files_secret
 from consensus.log.features import STACK_SETTINGS, STORED_SOURCES
 from consensus.model.spec_merge import apply_changes
@@ -51,6 +53,7 @@ class RestoredSettings(Struct, frozen=True):
     Attributes:
         sized: the apps whose replica count a setting decides now or decided then.
         settings: what `operations` store for a requested rollback; None if the stack has no settings.
+        secrets: the generated secrets that get the earlier values of their variables again.
     """
 
     objects: ReplacedObjects
@@ -58,6 +61,7 @@ class RestoredSettings(Struct, frozen=True):
     warnings: list[str] = []
     sized: frozenset[str] = frozenset()
     settings: StackSettings | None = None
+    secrets: Mapping[str, ComposeContent] = {}
 
 
 async def restore_settings(
@@ -79,18 +83,22 @@ async def restore_settings(
     target = objects.rendering or await import_target(call.follow_up(), stack, objects, row)
     previous = await load_rendering(call, stack)
     rendered = await StoredStack(call.follow_up(), stack, target.source, objects.files_version).render(settings)
-    # A rollback returns to earlier versions of secrets, and writes none.
     specs = await complete_render(call, stack, replace(rendered.objects, notes=()))
     objects = await trio.to_thread.run_sync(
         _merge_target, call.state, stack, objects, (target, previous), specs, earlier
     )
-    objects = replace(objects, rendering=describe_render(target.source, rendered, specs, Rendering()))
+    # An added service that no deploy has created yet stays unapplied.
+    absent = sorted(today.added_services - previous.apps.keys())
+    pending = Rendering(unapplied=tuple(Unapplied(kind="setting", service=name, name="spec") for name in absent))
+    rendering = describe_render(target.source, rendered, specs.select(specs.specs.keys() - absent), pending)
+    objects = replace(objects, rendering=rendering)
     settings = choose_hidden(call.state, settings, specs)
     changed = ", ".join(_describe_variables(today, settings))
     sized = {name for each in (today, settings) for name, own in each.services.items() if own.replicas is not None}
     warnings = [f"the rollback changes these variables: {changed}"] * bool(changed)
     warnings += (str(note) for note in rendered.objects.notes if note.message.startswith(UNUSED))
-    return RestoredSettings(objects, plan_settings(call, stack, settings), warnings, frozenset(sized), settings)
+    operations, secrets = plan_settings(call, stack, settings), _restore_values(call, stack, objects, settings)
+    return RestoredSettings(objects, operations, warnings, frozenset(sized), settings, secrets)
 
 
 async def restore_all_settings(call: Call, stack: str, objects: ReplacedObjects) -> RestoredSettings:
@@ -105,7 +113,8 @@ async def restore_all_settings(call: Call, stack: str, objects: ReplacedObjects)
         # A failed deploy of files has changed no variable.
         today = load_deployed(call, stack)
         earlier = replace(earlier, variables=today.variables, variables_secret=today.variables_secret)
-    return RestoredSettings(objects, _plan_version(call, stack, earlier, version))
+    secrets = _restore_values(call, stack, objects, earlier)
+    return RestoredSettings(objects, _plan_version(call, stack, earlier, version), secrets=secrets)
 
 
 async def revert_own_settings(call: Call, objects: ReplacedObjects, failed: StackDeploy) -> RestoredSettings:
@@ -133,7 +142,26 @@ async def revert_own_settings(call: Call, objects: ReplacedObjects, failed: Stac
         objects = replace(objects, rendering=replace(objects.rendering, unapplied=unapplied))
     names = ", ".join(f"{each.name} of {each.service}" if each.service else each.name for each in kept if each.name)
     warnings = [f"these settings are kept, and take effect with the next deploy: {names}"] * bool(names)
-    return RestoredSettings(objects, operations, warnings)
+    return RestoredSettings(objects, operations, warnings, secrets=_restore_values(call, stack, objects, earlier))
+
+
+def _restore_values(
+    call: Call, stack: str, objects: ReplacedObjects, earlier: StackSettings | None
+) -> dict[str, ComposeContent]:
+    """Return the generated secrets whose newest version has a value that the rollback gives up, with the `earlier` one.
+
+    Apps return to their old versions. Jobs, new services and manual updates take the newest.
+    """
+    if earlier is None or call.state.feature_level < STORED_SOURCES:
+        return {}
+    frozen = {mount_variable(name).name for name in objects.rendering.source.frozen} if objects.rendering else ()
+    today = map_generated_secrets(load_deployed(call, stack))
+    return {
+        name: ComposeContent(content=value)
+        for name, value in map_generated_secrets(earlier).items()
+        if value != today.get(name) and name not in frozen
+        if (row := find_secret(call.state, stack, name)) is not None and not has_value(call, row, value.encode())
+    }
 
 
 def _has_settings(state: State, stack: str) -> bool:

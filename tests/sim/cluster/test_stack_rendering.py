@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import time
 
 import pytest
 
@@ -58,9 +59,20 @@ def test_a_rejected_secret_value_reaches_no_service_and_causes_no_restart(shop):
     shop.deploy(1, environment={"KEY": "${KEY:-}", "CRASH": "${BROKEN:-}"})
     shop.env("set", "--secret", "KEY=the-first")
     shop.env("set", "KEY=the-second", "BROKEN=1", fails=True)
+    time.sleep(60)  # simulated: the leader would have replaced the containers by now
+    assert [each["KEY"] for name, each in STARTS if name == "web"].count("the-first") == 1
     redeploy_changes_nothing(shop, 1, environment={"KEY": "${KEY:-}", "CRASH": "${BROKEN:-}"})
-    shop.env("set", "--service", "web", "MORE=1")
+    # Like a job, a manual update takes the newest version of each secret.
+    shop.run("app", "update", "web", "-n", shop.name, "--env", "MORE=1")
     assert shop.read("KEY", "MORE") == ["the-first", "1"]
+
+    shop.env("set", "KEY=the-third")
+    shop.run("stack", "rollback", shop.name)
+    started = len(STARTS)
+    time.sleep(60)  # simulated: the leader would have replaced the containers by now
+    assert (shop.read("KEY"), len(STARTS)) == (["the-first"], started)
+    shop.run("app", "update", "web", "-n", shop.name, "--env", "MORE=2")
+    assert shop.read("KEY", "MORE") == ["the-first", "2"]
 
 
 def test_a_change_of_settings_keeps_manual_changes_except_in_the_fields_that_it_sets(shop):
