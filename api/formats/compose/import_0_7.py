@@ -110,12 +110,12 @@ def _map_specs(objects: ReplacedObjects) -> dict[str, Any]:
 
 def _list_effective_deploys(state: State, stack: str) -> list[StackDeploy]:
     """Return the deploys that have begun, and that no rollback or restore has replaced, the oldest first."""
-    restored_at_s = max((each.swapped_at_s or 0.0 for each in list_restores(state, stack)), default=0.0)
     current, rows, is_undone = find_current_deploy(state, stack), list[StackDeploy](), False
-    if current is not None and current.restore and not restored_at_s:
-        restored_at_s = max(
-            (row.created_at_s for row in list_deploys(state, stack) if row.status.is_final), default=0.0
-        )
+    swaps = [(each.swapped_at_s, each.number) for each in list_restores(state, stack) if each.swapped_at_s is not None]
+    restored_at_s, restore = max(swaps, default=(0.0, -1))
+    if current is not None and current.restore and not swaps:
+        # The restore has left the history, and no deploy has succeeded since.
+        return []
     for row in reversed(list_deploys(state, stack)):
         is_current = current is not None and not current.restore and current.number == row.number
         is_rolled_back = row.status is StackDeployStatus.ROLLED_BACK or row.rollback_changes is not None
@@ -123,7 +123,11 @@ def _list_effective_deploys(state: State, stack: str) -> list[StackDeploy]:
         has_begun = row.status is not StackDeployStatus.QUEUED and not (
             row.adoption and row.status is StackDeployStatus.FAILED
         )
-        if has_begun and not is_undone and (row.created_at_s > restored_at_s or row.follows_restore or is_current):
+        if (
+            has_begun
+            and not is_undone
+            and (row.created_at_s > restored_at_s or row.follows_restore == restore or is_current)
+        ):
             rows.append(row)
     return rows[::-1]
 

@@ -192,6 +192,9 @@ class _Merge:
             return None
         if not type(live) is type(applied) is type(spec):
             return spec
+        if isinstance(live, AppSpec) and not live.replicas:
+            # A variable that fills the replica count starts no stopped service.
+            named.discard(("replicas",))
         merged = keep_manual_changes(spec, applied, live, named.union(self._list_named(spec)))
         if change is None or not isinstance(merged, AppSpec):
             return merged

@@ -99,3 +99,11 @@ def test_a_failed_deploy_keeps_the_settings_of_the_one_that_it_supersedes(shop):
     shop.env("set", "--service", "web", "MORE=1")
     assert shop.read("VERSION", "GREETING", "KEY") == ["1", "hi", "the-key"]
     assert shop.request("GET", f"/stacks/{shop.name}")["unapplied"] == []
+
+
+@pytest.mark.soak
+def test_a_change_of_settings_starts_no_stopped_service(shop):
+    shop.deploy(1, deploy={"replicas": "${COUNT:-1}"})
+    shop.run("stack", "stop", shop.name)
+    shop.env("set", "COUNT=2", "GREETING=hi")
+    assert (shop.app()["replicas"], shop.app()["env"]["GREETING"]) == (0, "hi")
