@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator
 from typing import Literal
 
@@ -10,9 +11,11 @@ from msgspec import Struct
 from consensus.apply.manual_changes import map_manual_changes
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import PipelineRunStatus
+from consensus.model.stack_deploy import StackDeployStatus
 from consensus.model.stack_rendering import Unapplied
 from consensus.queries.git_stacks import find_stack_pipeline, find_wanted_run, list_newest_runs, map_rotated_secrets
 from consensus.queries.restores import list_restores
+from consensus.queries.stack_deploys import list_deploys
 from consensus.queries.stack_rendering import find_rendering
 from consensus.queries.stack_state import find_current_deploy
 from consensus.queries.unserved_domains import explain_unserved_domain, list_unserved_domains, name_deploy_command
@@ -58,7 +61,7 @@ def describe_unapplied(state: State, stack: str, *, shows_variables: bool) -> li
         for each in list_unserved_domains(state, stack)
     )
     others = [] if rendering is None else [each for each in rendering.unapplied if each.kind != "domain"]
-    rotated = {} if pipeline is None else map_rotated_secrets(state, pipeline, _find_rendered_at_s(state, stack))
+    rotated = {} if pipeline is None else map_rotated_secrets(state, pipeline, _find_read_at_s(state, pipeline))
     remedy = f"{name_deploy_command(state, stack)} deploys it" if others or rotated else ""
     for each in others:
         name = each.name if shows_variables else _hide_variables(each)
@@ -101,17 +104,33 @@ def _describe_commit(state: State, pipeline: Pipeline) -> Iterator[StackUnapplie
     yield StackUnapplied(kind="commit", name=wanted, message=f"{subject} is not deployed, because {cause}")
 
 
-def _find_rendered_at_s(state: State, stack: str) -> float:
-    """Return when the running services got the values of their secret variables; infinity if none runs."""
-    if (current := find_current_deploy(state, stack)) is None:
-        return float("inf")
-    swaps = (row.swapped_at_s or 0.0 for row in list_restores(state, stack) if row.number == current.restore)
-    return max(current.created_at_s, *swaps, 0.0)
+def _find_read_at_s(state: State, pipeline: Pipeline) -> float:
+    """Return when the named secrets were read for the running version; infinity if none runs.
+
+    A change of settings does not read them again, and a rollback returns to the values of its target.
+    """
+    stack, deployed = pipeline.namespace, pipeline.deployed
+    if (current := find_current_deploy(state, stack)) is None or deployed is None:
+        return math.inf
+    rows = list_deploys(state, stack)
+    # The deploy of the last run may have been pruned.
+    run = next((each for each in list_newest_runs(state, pipeline) if each.has_deployed), None)
+    at_s = next((row.created_at_s for row in rows if run and row.source.run_id == run.id), deployed.at_s)
+    target = current.number
+    for row in reversed(rows):
+        if row.number > target or row.source.settings or row.status is StackDeployStatus.ROLLED_BACK:
+            continue
+        if not row.source.restores:
+            at_s = at_s if target == current.number else row.created_at_s
+            break
+        target = row.source.restores
+    # A restore writes the secrets together with the services that use them.
+    return max([at_s, *(row.swapped_at_s or 0.0 for row in list_restores(state, stack))])
 
 
 def _describe_setting(setting: Unapplied, name: str) -> str:
     if setting.kind == "update":
-        return f"the update of {setting.service}{f' ({name})' * bool(name)} has failed, so it runs its earlier spec"
+        return f"the update of {setting.service}{f' ({name})' * bool(name)} has not taken effect"
     if setting.kind == "variable":
         return f"{f'the variable {name}' if name else 'a variable'} takes effect only with the next deploy of the files"
     subject = f"the setting {name}" if name else "a saved setting"

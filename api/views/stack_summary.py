@@ -13,7 +13,6 @@ from api.views.stack_history import StackHistoryEntry, describe_entry
 from api.views.stack_intent import StackUnapplied
 from api.views.stack_source import StackSource
 from consensus.model.restore import Restore
-from consensus.model.stack_deploy import StackDeploy
 from consensus.queries.stack_history import Entry, list_entries
 from consensus.queries.stack_state import find_current_deploy
 from consensus.queries.unserved_domains import name_deploy_command
@@ -71,16 +70,11 @@ def summarise_stack(state: State, stack: Observed, now_s: float, watch_s: float)
 
 
 def _find_failed_run(stack: Observed, entries: Sequence[Entry]) -> Entry | None:
-    """Return the entry of the newest run if that has failed. Later changes of settings do not make up for it."""
-    run = None if stack.source is None else stack.source.last_run
+    """Return the entry of the newest run if that has failed, unless a user has since chosen an earlier commit."""
+    run = None if stack.source is None or stack.source.rolled_back else stack.source.last_run
     if run is None or run.status != "failed" or run.deployed_by:
         return None
-    for entry in reversed(entries):
-        if entry.run is not None and entry.run.id == run.id:
-            return entry
-        if not (isinstance(entry.row, StackDeploy) and entry.row.source.settings):
-            break
-    return None
+    return next((entry for entry in reversed(entries) if entry.run is not None and entry.run.id == run.id), None)
 
 
 def _add_unapplied(summary: StackSummary, stack: Observed) -> StackSummary:

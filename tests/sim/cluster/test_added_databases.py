@@ -9,6 +9,7 @@ import pytest
 import trio
 
 from api.formats.compose.loader.loading import load
+from tests.sim.cluster.test_stack_intent import Site
 from tests.sim.cluster.test_stack_settings import BOX, PASSWORD, STARTS, Shop, read_environment, serve
 from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.simulated.pipelines import OPTIONS, serve_runs
@@ -267,3 +268,17 @@ def test_clones_exports_and_restores_have_the_database(shop):
     shop.run("backup", "restore", shop.name, "--yes")
     shop.deploy(4)
     assert shop.read("VERSION", "DATABASE_URL") == ["4", url]
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("has_service", [True, False])
+def test_the_status_after_adding_a_database_to_a_failed_first_push(shop, git, has_service):
+    site = Site(shop.cluster, shop.folder, git)
+    commit = site.commit(1, env={"NEEDS": "1" if has_service else "${NEEDS:?}"})
+    site.run("database", "add", "mariadb", "-n", site.name)
+    if not has_service:
+        message = site.check("deploy_failed", ("commit", commit), sync="failed", alerts=["pipeline-failed"])
+        site.env("set", "NEEDS=1")
+        site.follow(message)
+    site.check("running", sync="in sync")
+    site.admin("stack", "rm", site.name)

@@ -8,7 +8,7 @@ import shlex
 
 import pytest
 
-from tests.sim.cluster.test_stack_settings import BOX, Shop
+from tests.sim.cluster.test_stack_settings import BOX, PASSWORD, Shop
 from tests.sim.cluster.test_stack_settings import cluster as cluster
 from tests.sim.cluster.test_stack_settings import git as git
 from tests.support.waiting import wait_until
@@ -82,6 +82,41 @@ def site(cluster, tmp_path, git):
     assert not made.list_alerts()
 
 
+@pytest.mark.parametrize(
+    "ports", [[], *(pytest.param(each, marks=pytest.mark.soak) for each in (["81"], ["79", "80"]))]
+)
+def test_a_saved_domain_without_its_service(site, ports):
+    site.deploy(1)
+    site.patch(web={"routes": [{"domain": site.domain, "allow_from": ["10.0.0.0/8"], "compress": True}]})
+    site.write(2, name="app", expose=ports)
+    site.run("stack", "deploy", site.name, "-f", site.file, "--prune")
+    site.follow(site.check("unapplied", ("domain", site.domain), alerts=["domain-unserved"]))
+    site.check("running")
+    [route] = site.app("app")["routes"]
+    assert (route["domain"], route["allow_from"], route["compress"]) == (site.domain, ["10.0.0.0/8"], True)
+
+    site.run("stack", "rollback", site.name, "--to", 2)
+    site.follow(site.check("unapplied", ("domain", site.domain), alerts=["domain-unserved"]), index=1)
+    site.check("running")
+
+
+@pytest.mark.soak
+def test_a_saved_domain_that_a_manual_change_has_removed(site, monkeypatch):
+    monkeypatch.chdir(site.folder)
+    site.deploy(1)
+    site.save_domain()
+    site.run("app", "update", "web", "-n", site.name, "--domain", f"www.{site.domain}")
+    site.follow(site.check("unapplied", ("domain", site.domain), alerts=["domain-unserved"]))
+    site.check("running")
+    site.patch(
+        other={"spec": {"name": "other", "image": BOX["image"], "pull_policy": "never", "command": ["serve", "x"]}}
+    )
+    site.run("app", "rm", "web", "-n", site.name)
+    site.follow(site.check("unapplied", ("domain", site.domain), alerts=["domain-unserved"]))
+    site.check("running")
+
+
+@pytest.mark.soak
 def test_a_settings_change_does_not_hide_a_failed_push(site):
     first = site.commit(1)
     second = site.commit(2, env={"KEY": "${KEY:?}"})
@@ -112,10 +147,11 @@ def test_settings_that_repair_a_first_deploy_end_its_alert(site):
     assert site.stack["unapplied"][0]["name"] == first
     site.env("set", "CRASH=")
     site.check("running", sync="in sync")
-    site.commit(2)
-    site.run("stack", "rollback", site.name, "-d")
-    site.settle()
-    assert (site.read("VERSION"), site.stack["source"]["commit_hash"]) == (["1"], first)
+    site.env("set", "MODE=bad")
+    assert "variable MODE" in site.run("stack", "history", site.name)
+    site.follow(site.run("stack", "rollback", site.name, fails=True))
+    assert site.read("MODE") == ["a"]
+    site.check("running", sync="in sync")
 
 
 @pytest.mark.soak
@@ -138,9 +174,34 @@ def test_the_alert_of_a_failed_push_outlasts_restores_and_ends_with_the_reposito
     site.env("set", "MODE=b")
     second = site.commit(2, env={"CRASH": "1"})
     site.run("stack", "rollback", site.name, "--to", 1, "--exact")
-    site.check("unapplied", ("commit", second), sync="failed", alerts=["pipeline-failed"])
+    site.check("deploy_failed", ("commit", second), sync="failed", alerts=["pipeline-failed"])
     site.run("stack", "detach", site.name)
     site.check("running")
+
+
+@pytest.mark.soak
+def test_rotated_secrets_drift_and_the_undo_of_a_variable(site):
+    site.run("secret", "create", "api-key", "-", "-n", site.name, stdin="first-key")
+    site.commit(1, "--secret-variable", "KEY=api-key", env={"KEY": "${KEY}"})
+    site.run("secret", "update", "api-key", "-", "-n", site.name, stdin="second-key")
+    site.follow(site.check("unapplied", ("variable", "KEY")))
+    site.check("running")
+    assert site.read("KEY") == ["second-key"]
+
+    site.env("set", "MODE=bad")
+    site.check("running", sync="in sync")
+    assert "variable MODE" in site.run("stack", "history", site.name)
+    assert all(each["id"] for each in json.loads(site.run("stack", "history", site.name, "-o", "json")))
+    site.follow(site.run("stack", "rollback", site.name, fails=True))
+    assert site.read("MODE", "KEY") == ["a", "second-key"]
+    site.check("running", sync="in sync")
+
+    site.run("app", "update", "web", "-n", site.name, "--env", "DEBUG=1", "--replicas", "2")
+    site.env("set", "MODE=c")
+    assert site.list_drift() == {"web": ["env", "replicas"]}
+    assert site.stack["manual_changes"] == [{"service": "web", "fields": ["env.DEBUG"]}]
+    site.run("app", "update", "web", "-n", site.name, "--env-rm", "DEBUG", "--replicas", "1")
+    site.check("running", sync="in sync")
 
 
 @pytest.mark.soak
@@ -173,3 +234,111 @@ def test_a_misspelt_stack_is_listed_and_deleted(site):
     assert site.name not in site.run("stack", "ls").split()
     site.deploy(2)
     assert site.read("VERSION", "MODE") == ["2", "c"]
+
+
+def test_viewers_see_no_names_of_variables(site):
+    site.deploy(1)
+    with site.cluster.client(1) as admin:
+        user = {"username": "vera", "password": PASSWORD, "role": "viewer"}
+        admin.post("/api/users", json=user).raise_for_status()
+    site.admin("tenant", "add-member", "team", "vera", "--role", "viewer")
+    site.run("app", "update", "web", "-n", site.name, "--env", "DEBUG=1")
+    site.request(
+        "PUT", f"/stacks/{site.name}-copy", {"compose": {"services": {"web": BOX | {"command": ["serve", "x"]}}}}
+    )
+    site.run("stack", "wait", f"{site.name}-copy")
+    site.run("env", "set", "HIDDEN=1", "-n", f"{site.name}-copy")
+
+    def read(user):
+        with site.cluster.client(1) as client:
+            paths = ("/api/stacks", f"/api/stacks/{site.name}", f"/api/stacks/{site.name}-copy")
+            listed, own, other = (client.get(path, auth=(user, PASSWORD)).json()["data"] for path in paths)
+        return json.dumps([[each["summary"] for each in listed["stacks"]], other["unapplied"]]), own["manual_changes"]
+
+    for user, fields in (("olga", ["env.DEBUG"]), ("vera", ["env"]), ("olga", ["env.DEBUG"])):
+        text, manual = read(user)
+        assert (text.count("HIDDEN"), manual[0]["fields"]) == (3 if user == "olga" else 0, fields)
+        assert "next deploy of the files" in text
+    assert "manual changes of web" in site.run("stack", "info", site.name)
+    site.admin("stack", "rm", f"{site.name}-copy")
+
+
+def make_manifest(**env):
+    container = {"name": "web", "image": BOX["image"], "imagePullPolicy": "Never", "command": ["serve", "web"]}
+    container["env"] = [{"name": name, "value": value} for name, value in env.items()]
+    pod = {"metadata": {"labels": {"app": "web"}}, "spec": {"containers": [container]}}
+    spec = {"selector": {"matchLabels": {"app": "web"}}, "template": pod}
+    return json.dumps({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web"}, "spec": spec})
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("kind", ["compose", "manifests"])
+@pytest.mark.parametrize("flag", ["--secret-variable=KEY=keys", "--variables-secret=keys"])
+def test_a_rotated_secret_is_reported_exactly_until_it_arrives(site, kind, flag):
+    def store(verb, value):
+        site.run("secret", verb, "keys", "-", "-n", site.name, stdin=value if "KEY" in flag else f"KEY={value}")
+
+    def check(value):
+        assert bool(site.stack["unapplied"]) == (site.read("KEY") != [value]), site.stack["summary"]
+
+    store("create", "first-key")
+    site.write(env={"KEY": "${KEY}"})
+    site.push(site.git, flag, files={"web.json": make_manifest(KEY="${KEY}")} if kind == "manifests" else None)
+    for value, step in (
+        ("second-key", ["env", "set", "--service", "web", "OTHER=1", "-n", site.name]),
+        ("third-key", ["stack", "rollback", site.name, "--to", 1, "--exact"]),
+    ):
+        store("update", value)
+        check(value)
+        site.run(*step)
+        check(value)
+    store("update", "fourth-key")
+    site.follow(site.stack["unapplied"][0]["message"])
+    assert site.read("KEY") == ["fourth-key"]
+    site.check("running")
+    site.run("stack", "rollback", site.name, "--to", 2, "--exact")
+    check("fourth-key")
+
+
+@pytest.mark.soak
+def test_settings_that_have_not_arrived_in_a_git_stack(site):
+    site.push(site.git, files={"web.json": make_manifest(MODE="${MODE}")})
+    site.env("set", "MODE=b")
+    site.follow(site.check("unapplied", ("variable", "MODE")))
+    assert site.read("MODE") == ["b"]
+    site.check("running")
+
+    broken = site.git.push("A typo", {f"{site.name}/web.json": "{"})
+    site.run("stack", "deploy", site.name, "--variable", "MODE=c", "-d")
+    site.settle()
+    site.check("deploy_failed", ("commit", broken), ("setting", ""), alerts=["pipeline-failed"])
+    assert "a saved setting is not deployed" in site.run("stack", "info", site.name)
+
+
+def test_a_failed_update_is_named_until_it_arrives(site):
+    site.write(env={"CRASH": "${A-1}${B-1}"})
+    site.run("stack", "deploy", site.name, "-f", site.file, fails=True)
+    output = site.env("set", "A=", fails=True)
+    assert "nothing was rolled back" not in output
+    assert [(each["kind"], each["service"]) for each in site.stack["unapplied"]] == [("update", "web")], output
+    site.env("set", "B=")
+    site.check("running")
+
+
+@pytest.mark.soak
+def test_a_restore_brings_back_an_unserved_domain_but_a_clone_does_not(site):
+    site.deploy(1)
+    site.save_domain()
+    site.write(2, name="app")
+    site.run("stack", "deploy", site.name, "-f", site.file, "--prune")
+    (site.folder / "passphrase").write_text(PASSWORD)
+    (site.folder / "target").mkdir()
+    site.admin("backup", "init", site.folder / "target", "--passphrase-file", site.folder / "passphrase")
+    site.admin("backup", "run", site.name)
+    site.save_domain(service="app")
+    site.check("running")
+    site.admin("backup", "restore", site.name, "--yes")
+    site.check("unapplied", ("domain", site.domain), alerts=["domain-unserved"])
+    site.admin("stack", "clone", site.name, f"{site.name}-copy")
+    assert site.request("GET", f"/stacks/{site.name}-copy")["unapplied"] == []
+    site.admin("stack", "rm", f"{site.name}-copy")
