@@ -388,3 +388,48 @@ def test_clones_exports_and_restores_have_the_settings(shop):
     shop.admin("backup", "restore", shop.name, "--yes")
     shop.deploy(3)
     shop.check_everything("3")
+
+
+_SHOWN_FIELDS = {
+    "mem_limit": "${MEMORY:-32m}",
+    "ports": ["${PUBLISHED:-18070}:80"],
+    "x-hivemind": {"routes": ["${DOMAIN:-first.example.com}=80"]},
+    "image": "busybox:${IMAGE_TAG:-local}",
+}
+
+
+def describe_shown(shop):
+    app = shop.app()
+    ports = [each["host_port"] for each in app["ports"] if each.get("host_port")]
+    return app["image"].partition("@")[0], app["resources"]["memory_limit"], ports, shop.list_domains()
+
+
+def test_secret_variables_fill_the_fields_that_cannot_hide_them(shop):
+    shop.deploy(1, **_SHOWN_FIELDS)
+    lines = f"MEMORY=128m\nPUBLISHED=18071\nDOMAIN={shop.domain}\nIMAGE_TAG=local\nKEY=stack-secret\n"
+    output = " ".join(shop.env("import", "--secret", "-", stdin=lines).split())
+    assert describe_shown(shop) == ("busybox:local", 128 * 1024**2, [18071], [shop.domain])
+    assert "services.web.ports[0]: shows the secret variable PUBLISHED" in output
+    assert (shop.read("KEY"), "stack-secret" in json.dumps(shop.app())) == (["stack-secret"], False)
+
+    shop.env("set", "PUBLISHED=18072")
+    assert describe_shown(shop)[2] == [18072]
+    refusal = shop.env("set", "MEMORY=plenty", fails=True)
+    assert ("mem_limit" in refusal, "plenty" in refusal) == (True, False)
+    before, started = describe_shown(shop), len(STARTS)
+    assert "shows the secret variable DOMAIN" in " ".join(shop.deploy(1, **_SHOWN_FIELDS).split())
+    assert (describe_shown(shop), [name for name, _ in STARTS[started:]]) == (before, ["migrate"])
+    shop.env("unset", "MEMORY", "PUBLISHED", "DOMAIN", "IMAGE_TAG")
+    assert describe_shown(shop) == ("busybox:local", 32 * 1024**2, [18070], ["first.example.com"])
+
+
+@pytest.mark.soak
+def test_the_secrets_of_git_fill_the_paths_of_the_project(shop, git):
+    (shop.folder / "env").write_text(f"DATA=./data\nFILE=web.env\nMEMORY=128m\nDOMAIN={shop.domain}\nKEY=git-secret\n")
+    shop.run("secret", "create", "env", shop.folder / "env", "-n", shop.name)
+    shop.write(1, **_SHOWN_FIELDS | {"ports": ["18073:80"]}, volumes=["${DATA}:/data"], env_file="${FILE}")
+    shop.push(git, "--variables-secret", "env", files={"compose.yaml": shop.file.read_text(), "web.env": "OF_FILE=1"})
+    assert describe_shown(shop) == ("busybox:local", 128 * 1024**2, [18073], [shop.domain])
+    shop.env("set", "GREETING=hi", "MEMORY=256m")
+    assert shop.read("GREETING", "KEY", "OF_FILE") == ["hi", "git-secret", "1"]
+    assert (describe_shown(shop)[1], [each["name"] for each in shop.app()["volumes"]]) == (256 * 1024**2, ["data"])
