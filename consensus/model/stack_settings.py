@@ -167,6 +167,15 @@ class StackSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return {name: write(name, each) for name, each in self.all_variables.items() if name != "SOPS_AGE_KEY"}
 
     @property
+    def git_secret_values(self) -> dict[str, str]:
+        """The values of the variables that come from named secrets. Deploys from git read the files with them."""
+        return {
+            name: each.value
+            for name, each in self.all_variables.items()
+            if (each.secret or name not in self.variables) and name != "SOPS_AGE_KEY"
+        }
+
+    @property
     def git_variables(self) -> GitVariables:
         return GitVariables(
             variables=self.plain_variables,

@@ -114,7 +114,7 @@ class StackDeploys:
                     checkout=str(root),
                     scratch=str(await scratch.resolve()),
                     variables={} if has_references else values,
-                    secret_values={name: values[name] for name in values.keys() - settings.plain_variables.keys()},
+                    secret_values=settings.git_secret_values,
                     commit_variables=dict(commit_variables),
                     run_id=run.id,
                     age_keys="" if age_keys is None else age_keys.value,

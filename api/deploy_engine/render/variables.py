@@ -30,6 +30,7 @@ class Readings(Struct, frozen=True, kw_only=True):
     Attributes:
         deferred: by variable, why it takes full effect only with the next deploy of the files.
         in_builds: the secret variables that are build arguments, so that a new value needs a new image.
+        interpreted: the secret variables whose values were filled in while the files were loaded.
         services: those that the files define with both sets of variables, even if a reading has refused them.
     """
 
@@ -37,6 +38,7 @@ class Readings(Struct, frozen=True, kw_only=True):
     present: Wanted
     deferred: Mapping[str, str] = {}
     in_builds: frozenset[str] = frozenset()
+    interpreted: frozenset[str] = frozenset()
     services: frozenset[str] = frozenset()
 
 

@@ -32,13 +32,14 @@ def read_project(
     *,
     is_whole: bool = False,
     stack_variables: Mapping[str, str] = {},
+    secret_values: Mapping[str, str] = {},
 ) -> ComposeAnswer:
     """Return the project in `files`. This blocks, so call it in a worker thread. Raises InvalidRequest.
 
     `present` has the names of the `secrets`, `volumes` and `images` that the stack has. Their files are not needed
     again. Its `folders` are the volumes that began as copies of the project's files, and its `builds` the built images
     that services run, as ``SERVICE=IMAGE``. `is_whole`: whether the project has no files besides these.
-    `stack_variables`: as for `load`.
+    `stack_variables` and `secret_values`: as for `load`.
     """
     # A folder of its own, so that no path of the file leads to files of this node.
     with tempfile.TemporaryDirectory(prefix="hivemind-compose-") as folder:
@@ -58,7 +59,14 @@ def read_project(
 
         try:
             chosen = [root / path for path in (files.main, *files.overrides)]
-            loaded = load(chosen, read=read, environment=files.environment, name=name, stack_variables=stack_variables)
+            loaded = load(
+                chosen,
+                read=read,
+                environment=files.environment,
+                name=name,
+                stack_variables=stack_variables,
+                secret_values=secret_values,
+            )
             project = _add_present(drop_build_secrets(loaded), given, present)
             volumes = {each: each in present.get("folders", ()) for each in present.get("volumes", ())}
             missing = list(_find_missing_files(project, root, given, volumes))

@@ -11,6 +11,7 @@ import trio
 from msgspec import Struct
 
 from api.deploy_engine.render.variables import Readings
+from api.deploy_engine.settings_store import load_settings
 from api.deploy_engine.substitutions import Variables
 from api.deploy_engine.variable_access import select_secret_values
 from api.deploy_engine.wanted import Wanted
@@ -20,7 +21,7 @@ from api.formats.compose.loader.built_images import MARKER, PUBLIC_PREFIXES, nam
 from api.formats.compose.reading import read_project
 from api.formats.compose.secret_fields import map_shown_values
 from api.formats.compose.translation import list_present, translate_stack
-from consensus.model.secret_references import list_variables
+from consensus.model.secret_references import describe_build_argument, describe_shown, list_variables
 
 BuildArguments = dict[str, dict[str, Any]]
 
@@ -32,6 +33,7 @@ class Reading(Struct, frozen=True, kw_only=True):
         document: the project, with the name of its image in place of each build.
         arguments: by built service.
         revealed: the values of the secret variables that `objects` show.
+        interpreted: the secret variables whose values the loader has needed, as for a path or a build.
     """
 
     variables: Mapping[str, str]
@@ -39,6 +41,7 @@ class Reading(Struct, frozen=True, kw_only=True):
     arguments: BuildArguments
     objects: Wanted
     revealed: dict[str, str]
+    interpreted: frozenset[str]
 
 
 async def read_files(
@@ -47,12 +50,25 @@ async def read_files(
     """Read and translate files without building. Raises InvalidRequest if the node cannot, or if they are invalid."""
     state = call.state
     present = {**list_present(state, stack), "images": (), "builds": ()}
-    read = await trio.to_thread.run_sync(partial(read_project, stack, files, present, stack_variables=variables))
+    # The same for all readings, so the fields that the loader fills with them change only at the next deploy.
+    known = load_settings(call, stack).git_secret_values
+    read = await trio.to_thread.run_sync(
+        partial(read_project, stack, files, present, stack_variables=variables, secret_values=known)
+    )
+    messages = {warning.rpartition(": ")[2] for warning in read.warnings}
+    interpreted = frozenset(name for name in known if {describe_shown(name), describe_build_argument(name)} & messages)
     document, arguments = read.compose, take_builds(stack, read.compose, variables)
     values = select_secret_values(call, stack, document, secret_variables)
     objects = await trio.to_thread.run_sync(partial(translate_stack, state, document, stack, secret_values=values))
     revealed = map_shown_values(objects, values)
-    return Reading(variables=variables, document=document, arguments=arguments, objects=objects, revealed=revealed)
+    return Reading(
+        variables=variables,
+        document=document,
+        arguments=arguments,
+        objects=objects,
+        revealed=revealed,
+        interpreted=interpreted,
+    )
 
 
 def take_builds(stack: str, document: dict[str, Any], variables: Mapping[str, str]) -> BuildArguments:
@@ -93,5 +109,6 @@ def compare_readings(original: Reading, present: Reading) -> Readings:
         present=present.objects,
         deferred=deferred,
         in_builds=frozenset(list_variables(msgspec.json.encode(present.arguments).decode())),
+        interpreted=original.interpreted,
         services=frozenset(name.lower() for name in before & after),
     )

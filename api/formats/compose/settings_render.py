@@ -126,7 +126,7 @@ async def _find_stale_secrets(stored: StoredStack, present: StackSettings, chang
     before, after = (name_references(each.secret_variables) for each in (present, changed))
     names = [name.removeprefix(PREFIX) for name, value in before.items() if after.get(name) != value]
     readings = await stored.read_twice(changed) if names else None
-    in_builds, shown = ((), stored.source.revealed) if readings is None else (readings.in_builds, {})
+    in_builds, shown = ((), stored.source.revealed) if readings is None else (readings.in_builds, readings.interpreted)
     return {name: "it is a build argument" for name in names if name in in_builds} | {
         name: _FROZEN for name in names if name in shown or PREFIX + name in stored.source.frozen
     }

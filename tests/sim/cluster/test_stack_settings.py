@@ -433,3 +433,10 @@ def test_the_secrets_of_git_fill_the_paths_of_the_project(shop, git):
     shop.env("set", "GREETING=hi", "MEMORY=256m")
     assert shop.read("GREETING", "KEY", "OF_FILE") == ["hi", "git-secret", "1"]
     assert (describe_shown(shop)[1], [each["name"] for each in shop.app()["volumes"]]) == (256 * 1024**2, ["data"])
+    assert "DATA takes effect at the next deploy" in " ".join(shop.env("set", "DATA=./other").split())
+    shop.env("set", "GREETING=again")
+    assert (shop.read("GREETING"), [each["name"] for each in shop.app()["volumes"]]) == (["again"], ["data"])
+    shop.env("set", "--no-secret", "DATA=./other")
+    shop.write(2, volumes=["${DATA}:/data"])
+    shop.push(git)
+    assert [each["name"] for each in shop.app()["volumes"]] == ["other"]

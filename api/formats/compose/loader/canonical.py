@@ -66,7 +66,7 @@ def convert_deferred(section: str, name: str | int, key: str | int, value: Any) 
             if _is_local_mount(item):
                 raise ComposeError(
                     f"{place}[{i}]: a secret variable cannot name a path of the project, whose files are read without"
-                    " its value: set it without --secret"
+                    " its value: set it with --no-secret"
                 )
     return _SERVICE({key: value}, f"{section}.{name}", _NO_FOLDER).get(key)
 

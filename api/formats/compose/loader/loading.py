@@ -364,9 +364,7 @@ class _Loader:
     def read_profiles(self, variables: Mapping[str, str]) -> str:
         profiles = fill(variables.get("COMPOSE_PROFILES", ""), self._secret_values)
         if has_reference(profiles):
-            raise ComposeError(
-                "COMPOSE_PROFILES is secret, but it is needed to read the project: set it without --secret"
-            )
+            self.warnings.append("COMPOSE_PROFILES is secret, so it chooses no profile: set it with --no-secret")
         return profiles
 
     def fill_build(self, name: str, service: dict[str, Any]) -> dict[str, Any]:

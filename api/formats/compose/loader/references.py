@@ -60,7 +60,7 @@ def fill_local_fields(document: Any, values: Mapping[str, str], warnings: list[s
             if missing := list_variables(filled):
                 raise ComposeError(
                     f"{place}: the variable {missing[0]} is secret, but this field is needed to read the project: set"
-                    " it without --secret"
+                    " it with --no-secret"
                 )
         elif not _prefers_value(path, text, filled):
             return text

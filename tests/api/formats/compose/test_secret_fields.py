@@ -171,7 +171,7 @@ def test_a_secret_variable_gives_the_same_objects_as_a_plain_one(sample: str) ->
         except ComposeError as error:
             problems = [str(error)]
         if needs_plain_value(path, text, value):
-            if not any("set it without --secret" in each for each in problems):
+            if not any("set it with --no-secret" in each for each in problems):
                 failures.append(f"{place}: {problems}")
         elif problems or describe(secret, value) != describe(plain, value):
             failures.append(f"{place}: {problems or 'differs'}")
