@@ -15,7 +15,8 @@ from consensus.apply.naming import as_written
 from consensus.apply.stack_objects import list_succeeded, map_stopped
 from consensus.commands import SetStackCheckpoint
 from consensus.model.stack_checkpoint import ReplacedObjects, StackCheckpoint
-from consensus.queries.stack_deploys import find_row, find_settings_version, is_broken
+from consensus.model.stack_deploy import StackDeployStatus
+from consensus.queries.stack_deploys import find_checkpoint, find_row, find_settings_version, is_broken, list_deploys
 from consensus.queries.stack_drift import list_members
 from consensus.queries.stack_rendering import find_rendering
 from consensus.queries.stack_state import find_current_deploy
@@ -24,6 +25,7 @@ from consensus.store.state import State
 Names = Mapping[str, Sequence[str]]
 """Bare names by kind: app, job or network-policy."""
 _KINDS = ("app", "job", "network-policy")
+_SERVED = (StackDeployStatus.FINISHING, StackDeployStatus.SUCCEEDED)
 
 
 def make_checkpoint(
@@ -44,7 +46,8 @@ def make_checkpoint(
         return None
     names = list_names(planned)
     known, is_changing = state.last_deploys.get(stack), any(names.values())
-    if known is not None and (extends or (known.is_open and not is_changing) or (is_of_run and known.is_of_run)):
+    extends = extends or (is_of_run and _follows_failed_runs(state, stack))
+    if known is not None and (extends or (known.is_open and not is_changing)):
         found = replace(known, before=_add(known.before, note_objects(state, stack, names)))
     elif is_changing or first is not None or has_more:
         earlier = None if known is None else known.before
@@ -53,6 +56,16 @@ def make_checkpoint(
     else:
         return None
     return replace(found, is_open=first is not None, coming_ports={} if first is None else first.coming_ports)
+
+
+def _follows_failed_runs(state: State, stack: str) -> bool:
+    """Return whether runs have made the stack's checkpoint, and none of their deploys has served.
+
+    A successful run deletes the checkpoint, but a run that gives way to a newer one ends before its deploy does.
+    """
+    known = state.last_deploys.get(stack)
+    served = (row for row in list_deploys(state, stack) if row.status in _SERVED)
+    return known is not None and known.is_of_run and all(find_checkpoint(state, row) is None for row in served)
 
 
 def make_adoption_checkpoint(plan: Plan) -> StackCheckpoint:
