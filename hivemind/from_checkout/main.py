@@ -65,9 +65,14 @@ def main() -> None:
     os.environ.clear()
     os.environ.update(HOME=str(HOME), TMPDIR=request.scratch)
     confinement.confine(Path(request.checkout), Path(request.scratch), ("127.0.0.1", request.port))
+    sys.exit(deploy(LoopbackConnection(request.port, request.token, request.stack), request))
+
+
+def deploy(connection: LoopbackConnection, request: DeployRequest) -> int:
+    """Deploy the checkout, print the reason of a failure, and return the exit code."""
     try:
         with warn_only_once():
-            deploy_files(LoopbackConnection(request.port, request.token, request.stack), request)
+            deploy_files(connection, request)
     except* (DeployError, ClientError, OSError) as errors:
         error = first_error(errors)
         # The directory has another name in each run, and means nothing to the user.
@@ -76,7 +81,7 @@ def main() -> None:
         code = TRY_AGAIN if _is_temporary(error) else Exit.GENERAL
     else:
         code = 0
-    sys.exit(code)
+    return code
 
 
 def _describe(error: BaseException) -> str:

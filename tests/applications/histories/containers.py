@@ -35,7 +35,7 @@ class RealProcess:
     is_fenced: bool = False
     is_frozen: bool = False
 
-    def read_secrets(self) -> dict[str, str]:
+    def read_environment(self) -> dict[str, str]:
         return self.env
 
 

@@ -21,7 +21,7 @@ from tests.sim.cluster.histories.commands import COMMANDS
 from tests.sim.cluster.histories.faults import FAULTS
 from tests.sim.cluster.histories.generation import draw_history
 from tests.sim.cluster.histories.notation import History, Step, parse_steps
-from tests.sim.cluster.histories.project import MIGRATION_S
+from tests.sim.cluster.histories.project import MIGRATION_S, WRONG
 from tests.sim.cluster.histories.record import Effect, Record
 from tests.sim.cluster.histories.runner import Run
 from tests.sim.cluster.histories.user import User
@@ -29,8 +29,9 @@ from tests.sim.cluster.histories.user import User
 START = History(3, "copies", True, ())
 _UNSUPPORTED = {*FAULTS, "reboot", "reboot-cancel"}.difference(SUPPORTED)
 """The lab's hosts have no command that reboots them."""
-_UNSUPPORTED_STEPS = {("set", "database"), ("set", "no-database")}
-"""The hosts do not reach the image of an added database."""
+_UNSUPPORTED_STEPS = {("set", f"{prefix}{kind}") for prefix in ("", "no-") for kind in ("database", "postgres")}
+_UNSUPPORTED_STEPS |= {("set", kind, WRONG) for kind in ("stack-variable", "stack-secret")}
+"""The hosts do not reach the image of an added database, and the real program accepts every value."""
 _FINAL = {"leave", "node-rm", "volume-rm", "backup-disable"}
 """These commands cannot be undone, and many others would be refused after them."""
 
@@ -38,7 +39,8 @@ _FINAL = {"leave", "node-rm", "volume-rm", "backup-disable"}
 def draw_histories(first_seed: int) -> Iterator[History]:
     """Yield the histories that the lab can run. Few have a power cut, so every other one is chosen for that."""
     drawn = (draw_history(seed, nodes=3) for seed in itertools.count(first_seed))
-    possible = (each for each in drawn if not (_list_names(each) & _UNSUPPORTED or {*each.steps} & _UNSUPPORTED_STEPS))
+    plain = (each for each in drawn if not (each.is_git or each.start))
+    possible = (each for each in plain if not (_list_names(each) & _UNSUPPORTED or {*each.steps} & _UNSUPPORTED_STEPS))
     while True:
         yield next(each for each in possible if "power-off" in _list_names(each))
         yield next(possible)

@@ -15,5 +15,6 @@
 | `programs` | the Python functions that run in containers |
 | `machines` | installed machines, whose swaps restart the daemons |
 | `pipelines` | runs of git stacks, with a real git server and child process |
+| `git_runs` | the same under simulated time, with stand-ins for both |
 | `apps` | an app whose programs can be counted |
 """

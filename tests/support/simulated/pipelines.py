@@ -31,6 +31,21 @@ class _NoWorkspaces:
         await trio.lowlevel.checkpoint()
 
 
+def accept_runs(patch: pytest.MonkeyPatch) -> None:
+    """Let nodes without Docker execute runs."""
+
+    async def keep_no_caches(keeper: object) -> None:
+        await trio.sleep_forever()
+
+    def make_tools(**fields: Any) -> Tools:
+        return Tools(**{**fields, "workspaces": _NoWorkspaces()})
+
+    patch.setattr(pipeline_parts, "Tools", make_tools)
+    patch.setattr("runtime.pipelines.caches.CacheKeeper.run", keep_no_caches)
+    for module in ("consensus.apply.pipeline_run", "hivemind.orchestrator.pipelines"):
+        patch.setattr(f"{module}.docker_nodes", lambda state, namespace: list(state.nodes.values()))
+
+
 @contextmanager
 def serve_runs(folder: Path) -> Iterator[tuple[GitServer, list[trio.Process]]]:
     """Yield a git server, and the list of the runs' child processes. Start the cluster within the block."""
@@ -42,17 +57,8 @@ def serve_runs(folder: Path) -> Iterator[tuple[GitServer, list[trio.Process]]]:
         children.extend([process] if COMMAND[-1] in " ".join(map(str, command)) else [])
         return process
 
-    async def keep_no_caches(keeper: object) -> None:
-        await trio.sleep_forever()
-
-    def make_tools(**fields: Any) -> Tools:
-        return Tools(**{**fields, "workspaces": _NoWorkspaces()})
-
     with GitServer(folder) as git, pytest.MonkeyPatch.context() as patch:
         patch.setenv("GIT_SSL_CAINFO", str(git.certificate))
         patch.setattr(trio.lowlevel, "open_process", open_and_record)
-        patch.setattr(pipeline_parts, "Tools", make_tools)
-        patch.setattr("runtime.pipelines.caches.CacheKeeper.run", keep_no_caches)
-        for module in ("consensus.apply.pipeline_run", "hivemind.orchestrator.pipelines"):
-            patch.setattr(f"{module}.docker_nodes", lambda state, namespace: list(state.nodes.values()))
+        accept_runs(patch)
         yield git, children

@@ -15,6 +15,7 @@ from pathlib import Path
 import trio
 
 from consensus.model.engine_support import WHOAMI_IMAGE
+from consensus.model.secret_references import expand
 from runtime.container_access import LogLine, LogStreamName
 from runtime.engine.base import HOLDER_IMAGE, ContainerSpec
 from tests.support.simulated.fence import SimulatedFence
@@ -77,6 +78,11 @@ class Process:
     def read_secrets(self) -> dict[str, str]:
         """Return the secret variables, which `env` lacks."""
         return json.loads(Path(self.spec.env_file).read_text()) if self.spec.env_file else {}
+
+    def read_environment(self) -> dict[str, str]:
+        """Return all variables as a real program gets them, with the references to secret ones expanded."""
+        secrets = self.read_secrets()
+        return {name: expand(text, secrets) for name, text in self.env.items()} | secrets
 
     def freeze(self) -> Callable[[], None]:
         """In the loop, run none of its tasks until the returned function is called, once."""

@@ -10,8 +10,8 @@
 | `user`, `commands`, `faults`, `phases` | the steps, through the API |
 | `site` | the programs of the containers, and their client |
 | `record` | what all of these have seen |
-| `versions` | the model: which version the stack may have |
-| `data`, `migrations`, `availability`, `settings`, `settled` | the invariants |
+| `versions`, `saved` | the model: which version and which settings the stack may have |
+| `data`, `migrations`, `availability`, `settings`, `settled`, `own_source` | the invariants |
 | `left_rows` | the check for rows that outlive their stack |
 
 The model and the invariants import nothing from the product. To add an operation, add a command with its `Effect`.

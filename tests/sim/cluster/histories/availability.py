@@ -5,7 +5,8 @@ from __future__ import annotations
 import trio
 
 from tests.sim.cluster.histories.record import Container, Effect, Operation, Record
-from tests.sim.cluster.histories.versions import may_be_mixed
+from tests.sim.cluster.histories.saved import may_fail_to_start
+from tests.sim.cluster.histories.versions import list_possible_versions, may_be_mixed
 
 RECOVERY_S = 45.0
 """Covers a deploy's progress deadline with its rollback, or the detection of a lost node with a failover."""
@@ -66,7 +67,7 @@ class Availability:
 
     def _is_excused(self, since_s: float) -> bool:
         record = self._record
-        if not self._outages:
+        if not (self._outages or self._is_first_start_due()):
             return True
         recent_s = since_s - _COMMAND_DELAY_S
         if record.list_operations(Effect.STOPS, recent_s) or self._returns_to_stop(recent_s):
@@ -89,6 +90,19 @@ class Availability:
         is_lost = record.list_operations(Effect.LOSES_NODE, recent_s)
         return bool(is_lost) and self._is_cordoned(recent_s)
 
+    def _is_first_start_due(self) -> bool:
+        """Return whether the newest deploy has everything that a stack needs which has never served."""
+        record, now_s = self._record, trio.current_time()
+        deploys, versions = record.list_operations(Effect.DEPLOYS), list_possible_versions(record, now_s)
+        if not (deploys and versions) or record.list_running("migrate") or record.list_operations(Effect.CORDONS):
+            return False
+        if any(each.name == "cancel" and each.status != "refused" for each in record.operations):
+            return False
+        return not any(self._may_fail(each, now_s) for each in versions)
+
+    def _may_fail(self, version: int, at_s: float) -> bool:
+        return not self._record.projects[version].can_succeed or may_fail_to_start(self._record, version, at_s)
+
     def _returns_to_stop(self, since_s: float) -> bool:
         """Return whether the deploy of a stopped stack has failed or was cancelled, which stops its services again."""
         record = self._record
@@ -106,7 +120,7 @@ class Availability:
         return bool(wanted and names) and wanted.isdisjoint(names)
 
     def _is_doomed(self, deploy: Operation) -> bool:
-        return deploy.version is not None and not self._record.projects[deploy.version].can_succeed
+        return deploy.version is not None and self._may_fail(deploy.version, deploy.began_s)
 
     def _restores_outage(self, restore: Operation) -> bool:
         """Return whether the user has asked for a state in which the stack did not work."""

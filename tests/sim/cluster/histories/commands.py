@@ -10,15 +10,16 @@ from typing import Any
 import trio
 
 from tests.sim.cluster.histories.migrations import check_backup
-from tests.sim.cluster.histories.project import STACK
+from tests.sim.cluster.histories.project import STACK, Project
 from tests.sim.cluster.histories.record import Effect, Operation
-from tests.sim.cluster.histories.settings import KINDS, make_change, make_value
+from tests.sim.cluster.histories.settings import CHOICES, COMMON_VALUES, make_change, make_request
 from tests.sim.cluster.histories.user import User
 
 CLONE = "staging"
 PASSPHRASE = "correct horse"
 SCHEDULE = "nightly"
 DEPLOY_OPTIONS = ("now", "prune")
+REPOSITORY = "https://git.example/shop"
 ROLES = ("data", "data", "web", "migration", "leader", "spare")
 
 
@@ -50,7 +51,12 @@ class Call:
 
     async def send(self, body: Any = None, query: dict[str, Any] | None = None, **variables: object) -> Any:
         """Send the command's next write, and return the response's data. Raises NotAccepted."""
-        method, template = next(self._routes).split()
+        return await self.send_to(next(self._routes), body, query, **variables)
+
+    async def send_to(
+        self, route: str, body: Any = None, query: dict[str, Any] | None = None, **variables: object
+    ) -> Any:
+        method, template = route.split()
         path = template.format_map({"stack_name": STACK, "volume_name": self.user.project.volume, **variables})
         response = await self.user.request(method, path, body, query)
         if not response.is_ok:
@@ -98,6 +104,22 @@ class Call:
         self.operation.number = self.require(response["deploy"], "change")
         await self.follow(f"/stacks/{STACK}/deploys/{response['deploy']}")
 
+    async def follow_run(self, response: Any) -> None:
+        """Follow a run until it ends or has submitted its deploy, and then that deploy."""
+        user, operation = self.user, self.operation
+        operation.run_id, operation.status, operation.effect = response["run_id"], "building", Effect.NONE
+        while True:
+            run = await user.request("GET", f"{_PIPELINE}/runs/{operation.run_id}", query={"consistent": "true"})
+            has_ended = run.status == 404 or (run.is_ok and run.data["status"] not in ("pending", "running"))
+            deploys = await user.list(f"/stacks/{STACK}/deploys", consistent="true") if operation.effect else []
+            if own := [each["number"] for each in deploys if each["source"]["run_id"] == operation.run_id]:
+                return await self.follow_deploy({"deploy": own[0]})
+            if has_ended:
+                # The deploy may have been deleted with the stack.
+                operation.status = "removed" if run.status == 404 and operation.effect else "refused"
+                raise NotAccepted(run.data["message"] if run.is_ok else run.message)
+            await trio.sleep(0.25 if operation.effect or operation.run_id in user.record.building else 1)
+
     async def follow_restore(self, response: Any) -> None:
         self.operation.number = response["number"]
         self.operation.data_at_s = self.user.read_time(response["data_at"])
@@ -125,21 +147,46 @@ def _add_request(name: str, route: str, /, body: Any = None, effect: Effect = Ef
 # Stacks
 
 _STACK = "/stacks/{stack_name}"
+_PIPELINE = f"/cicd/pipelines/{STACK}"
+_CONNECT = f"PUT {_STACK}/source"
 
 
 @_command("deploy", f"POST {_STACK}/compose", f"PUT {_STACK}", effect=Effect.DEPLOYS)
 async def _deploy(call: Call) -> None:
-    """The arguments are edits of the project, and the `DEPLOY_OPTIONS`: `now` for an immediate deploy, and `prune`."""
-    user, operation = call.user, call.operation
+    """The arguments are edits of the project, and the `DEPLOY_OPTIONS`: `now` for an immediate deploy, and `prune`.
+
+    A push has no options: it is atomic, and prunes.
+    """
+    user = call.user
     project = user.project = user.project.edit(each for each in call.arguments if each not in DEPLOY_OPTIONS)
     user.record.projects[project.version] = project
-    operation.version, operation.is_atomic = project.version, "now" not in call.arguments
+    await _deploy_files(call, project, call.arguments)
+
+
+@_command("deploy-again", f"POST {_STACK}/compose", f"PUT {_STACK}", effect=Effect.DEPLOYS)
+async def _deploy_again(call: Call) -> None:
+    """Deploy the files of the version in the argument, or else the newest ones. A push resets the branch to them."""
+    projects = call.require(call.user.record.projects, "project")
+    await _deploy_files(call, projects[int(call.arguments[0]) if call.arguments else max(projects)], ())
+
+
+async def _deploy_files(call: Call, project: Project, options: Sequence[str]) -> None:
+    user, operation = call.user, call.operation
+    operation.version, operation.reads_files = project.version, True
+    if user.record.history.is_git:
+        user.commits[user.repository.push(project.make_commit())] = project.version
+        if await user.get(_PIPELINE, consistent="true") is None:
+            await call.follow_run(await call.send_to(_CONNECT, {"repository_url": REPOSITORY}))
+        else:
+            await call.follow_run(await call.send_to(f"POST {_PIPELINE}/trigger"))
+        return
+    operation.is_atomic = "now" not in options
     read = await call.send(project.make_files())
     body = {"compose": read["compose"], "source": read["source"], "atomic": operation.is_atomic}
     # Files that share nothing with the stack may be another project's, so the manual asks for `--prune`.
     present = {name for each in user.record.list_running() for name in (each.service, each.volume)}
     is_unrelated = bool(present) and present.isdisjoint((project.db, project.web, project.volume))
-    prunes = "prune" in call.arguments or is_unrelated
+    prunes = "prune" in options or is_unrelated
     await call.follow_deploy(await call.send(body | ({"prune": True} if prunes else {})))
 
 
@@ -159,16 +206,16 @@ async def _redeploy(call: Call) -> None:
     good = [each for each in operations if (each.name, each.status) == ("deploy", "succeeded")]
     good = call.require([each for each in good if each.began_s > removed_s], "successful deploy")
     target = good[0] if call.arguments == ("first",) else good[-2:][0]
-    call.operation.version = target.version
+    call.operation.version, call.operation.target = target.version, target
     await call.follow_deploy(await call.send(number=target.number))
 
 
-@_command("set", f"PATCH {_STACK}/settings", effect=Effect.DEPLOYS, choices=KINDS)
+@_command("set", f"PATCH {_STACK}/settings", effect=Effect.DEPLOYS, choices=CHOICES)
 async def _change_setting(call: Call) -> None:
     user, operation = call.user, call.operation
-    operation.service = user.project.web
-    change = make_change(call.arguments[0], operation.service, make_value(user.record, operation))
-    response = await call.send(change)
+    change = operation.change = make_change(user.record, user.project.web, *call.arguments)
+    response = await call.send(make_request(change))
+    change.answered_s = trio.current_time()
     if response["deploy"] is None:
         # The stack has no services, so the setting waits for its next deploy.
         operation.effect = Effect.NONE
@@ -202,6 +249,55 @@ async def _clone(call: Call) -> None:
 _add_request("stop", f"POST {_STACK}/stop", effect=Effect.STOPS)
 _add_request("start", f"POST {_STACK}/start", effect=Effect.STARTS)
 _add_request("restart", f"POST {_STACK}/restart", effect=Effect.STARTS | Effect.RESTARTS)
+
+
+# Git
+
+
+@_command(
+    "git-variable",
+    "POST /security/secrets/create",
+    _CONNECT,
+    effect=Effect.DEPLOYS,
+    choices=("variable", "secret", "secret", f"secret {COMMON_VALUES[0]}"),
+)
+async def _set_git_variable(call: Call) -> None:
+    """`stack deploy` with `--variable`, or with `--secret-variable` and a new secret. A value may follow."""
+    user, (kind, *text) = call.user, call.arguments
+    config = call.require(await user.get(_PIPELINE, consistent="true"), "repository")["stack_config"]
+    change, secret = make_change(user.record, "", f"stack-{kind}", *text), f"key-{len(user.record.operations)}"
+    if change.is_secret:
+        await call.send({"name": secret, "namespace": STACK, "value": change.text})
+    for field in ("variables", "secret_variables"):
+        config.setdefault(field, {}).pop(change.key.name, None)
+    config["secret_variables" if change.is_secret else "variables"][change.key.name] = (
+        secret if change.is_secret else change.text
+    )
+    call.operation.change, call.operation.reads_files = change, True
+    response = await call.send_to(_CONNECT, {"repository_url": REPOSITORY, "stack_config": config})
+    change.answered_s, change.is_stored = trio.current_time(), True
+    await call.follow_run(response)
+
+
+@_command("git-rollback", f"POST {_STACK}/rollback", effect=Effect.DEPLOYS)
+async def _roll_back_commit(call: Call) -> None:
+    """Build the previous commit again, with the current variables."""
+    call.operation.reads_files = True
+    await call.follow_run(await call.send())
+
+
+_add_request("detach", f"DELETE {_STACK}/source")
+
+
+def note_build(user: User, run_id: str, commit: str) -> None:
+    """Let the operation that has started a run begin again as a deploy, because the run now submits it."""
+    operations = user.record.operations
+    unanswered = (each for each in operations if each.reads_files and each.status in ("sent", "unknown"))
+    operation = next((each for each in operations if each.run_id == run_id), None) or next(unanswered)
+    operation.effect, operation.began_s, operation.version = Effect.DEPLOYS, trio.current_time(), user.commits[commit]
+    operations.remove(operation)
+    operations.append(operation)
+    user.record.note(f"{operation} has built version {operation.version}")
 
 
 # Secrets

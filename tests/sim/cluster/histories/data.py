@@ -44,7 +44,7 @@ class Ledger:
 
     def read(self, db: Container) -> Rows:
         """Read the database's file, and check it against what was acknowledged."""
-        file = db.process.volumes["/data"] / "rows"
+        file = db.folder / "rows"
         rows = tuple(map(int, file.read_text().split())) if file.exists() else ()
         self.observe(db, rows)
         return rows
@@ -62,7 +62,7 @@ class Ledger:
             return
         self.read(db)
         row = len(self._acknowledged_s)
-        if not (folder := db.process.volumes["/data"]).is_dir():
+        if not (folder := db.folder).is_dir():
             return
         with (folder / "rows").open("a") as file:
             file.write(f"{row}\n")
@@ -117,7 +117,7 @@ def check_writers(record: Record, writers: list[Container]) -> None:
             has_same_name = (db.namespace, db.volume) == (other.namespace, other.volume)
             is_recreated = _is_deleted(record, other) and not _is_deleted(record, db)
             is_same_volume = has_same_name and not (is_recreated or _is_left_behind(record, other))
-            if is_same_volume or db.process.volumes["/data"] == other.process.volumes["/data"]:
+            if is_same_volume or db.folder == other.folder:
                 message = f"{other} and {db} both write to volume {db.volume}"
                 record.fail("one-writer", message)
 

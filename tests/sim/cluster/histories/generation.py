@@ -3,21 +3,23 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import replace
 
-from tests.sim.cluster.histories.commands import COMMANDS, ROLES
+from tests.sim.cluster.histories.commands import COMMANDS, DEPLOY_OPTIONS, ROLES
 from tests.sim.cluster.histories.faults import FAULTS
-from tests.sim.cluster.histories.notation import VOLUME_KINDS, History, Step, parse_history, parse_steps
+from tests.sim.cluster.histories.notation import STARTS, VOLUME_KINDS, History, Step, parse_history, parse_steps
 from tests.sim.cluster.histories.project import EDITS, MIGRATION_S, Project
 
 _WEIGHTS = {"deploy": 30, "restore": 14, "undo": 16, "rollback": 8, "drain": 7, "backup": 4, "rollback-data": 6}
 _WEIGHTS |= {"cancel": 6, "move": 3, "redeploy": 4, "restart": 2, "cordon": 2, "reboot": 2, "stop": 3, "start": 6}
-_WEIGHTS |= {"set": 10}
+_WEIGHTS |= {"set": 16, "git-variable": 5, "git-rollback": 5, "deploy-again": 3}
 """Commands that start long operations, or undo them, are drawn more often. All others have the weight 1."""
 _EDIT_WEIGHTS = {"migration": 3, "slow-migration": 4, "bad-migration": 3, "broken": 2, "secret": 3, "db": 2}
+_EDIT_WEIGHTS |= {"needy": 0.3, "invalid": 0.7}
 _RESTORES = ("restore", "rollback-data", "undo")
 _PREREQUISITES = {
-    **dict.fromkeys(("rollback", "rollback-data", "redeploy", "cancel"), ("deploy",)),
+    **dict.fromkeys(("rollback", "rollback-data", "redeploy", "cancel", "git-rollback"), ("deploy",)),
     **dict.fromkeys(("undo", "volume-undo", "kept-restore", "kept-recover", "kept-rm"), _RESTORES),
     **dict.fromkeys(("volume-restore", "schedule-run", "schedule-verify", "schedule-rm"), ("schedule",)),
     "start": ("stop",),
@@ -29,12 +31,25 @@ _PREREQUISITES = {
     "backup-init": ("backup-disable",),
 }
 """Without one of these steps before it, a command is mostly refused, and so is rarely drawn."""
+_BUILDS = ("deploy", "deploy-again", "git-variable", "git-rollback")
+_NEEDS_GIT = ("git-variable", "git-rollback", "detach")
 _THEMES: Mapping[str, Collection[str]] = {
     "all": list(COMMANDS),
-    "deploys": ("deploy", "rollback", "cancel", "redeploy", "restart", "stop", "start", "secret-update"),
+    "deploys": (
+        "deploy",
+        "rollback",
+        "cancel",
+        "redeploy",
+        "restart",
+        "stop",
+        "start",
+        "secret-update",
+        "git-rollback",
+    ),
     "restores": ("deploy", "backup", *_RESTORES),
     "nodes": ("deploy", "restore", "drain", "cordon", "activate", "leave", "reboot", "move", "move-cancel"),
-    "settings": ("set", "deploy", "rollback", "redeploy", "cancel", "backup", *_RESTORES),
+    "settings": ("set", "deploy", "rollback", "redeploy", "cancel", "backup", "git-variable", *_RESTORES),
+    "variables": ("set", "deploy", "deploy-again", *_NEEDS_GIT),
     "faults": ("deploy", "restore", "drain"),
     "volumes": [name for name, each in COMMANDS.items() if any("volume" in route for route in each.routes)]
     + ["stop", "start", "schedule", "kept-restore", "kept-rm"],
@@ -59,27 +74,34 @@ SITUATIONS: Mapping[str, str] = {
     "drained": "3 plain+; drain data; settle",
     "stopped": "1 pooled+; deploy db; settle; stop; wait 5",
     "renamed-and-cordoned": "1 pooled; deploy rename rename-db prune; settle; cordon data",
+    "building": "1 plain+ git; set stack-variable; settle; deploy; until building",
+    "never-started": "1 plain git needy; set stack-secret; settle",
     "rotating": "1 pooled+; deploy secret bad-migration; settle; set variable; settle; secret-update",
 }
 """The history that leads to each phase or leftover state."""
 
 
 def draw_history(seed: int, nodes: int | None = None) -> History:
-    rng = random.Random(seed)
-    theme = rng.choice(["all", *_THEMES])
+    """Odd seeds deploy from git."""
+    rng, is_git = random.Random(seed), bool(seed % 2)
+    theme = rng.choice(["all", "variables", *_THEMES])
     drawn = rng.choice({"faults": (3,), "nodes": (1, 3, 3), "all": (1, 3), "volumes": (1, 1, 3)}.get(theme, (1,)))
     nodes, has_migration = nodes or drawn, rng.random() < 0.5
     volume = rng.choice(VOLUME_KINDS[:2] if nodes == 1 else (*VOLUME_KINDS, "copies"))
     project = Project(migration_s=MIGRATION_S * has_migration)
-    steps: list[Step] = []
+    start = rng.choice(STARTS) if rng.random() < (0.4 if "set" in _THEMES[theme] else 0.1) else ""
+    names = [name for name in _THEMES[theme] if _fits(name, nodes, is_git=is_git)]
+    steps = list(_draw_needs(rng)) if start == "needy" else []
     for _ in range(rng.randint(3, 6)):
         is_in_phase = bool(steps) and steps[-1][0] == "until"
         is_fault = rng.random() < ((0.9 if is_in_phase else 0.2) if theme == "faults" else 0.05 * nodes)
-        step = _draw_fault(rng, nodes) if is_fault else _draw_command(rng, _THEMES[theme], nodes, steps)
+        step = _draw_fault(rng, nodes) if is_fault else _draw_command(rng, names, steps)
         if step[0] == "deploy":
+            step = tuple(word for word in step if not (is_git and word in DEPLOY_OPTIONS))
             project = project.edit(word for word in step[1:] if word in EDITS)
-        steps += [step, *_draw_pause(rng, step, _list_phases(step[0], project, nodes))]
-    return History(nodes, volume, has_migration, tuple(steps), seed)
+        phases = _list_phases(step[0], project, nodes) + ["building"] * 2 * (is_git and step[0] in _BUILDS)
+        steps += [step, *_draw_pause(rng, step, phases)]
+    return History(nodes, volume, has_migration, tuple(steps), seed, is_git, start)
 
 
 def list_overlaps() -> Iterator[tuple[str, History]]:
@@ -90,15 +112,37 @@ def list_overlaps() -> Iterator[tuple[str, History]]:
     for name, text in SITUATIONS.items():
         start = parse_history(text)
         for each in map(parse_steps, steps):
-            if _fits(each[0][0], start.nodes):
-                yield name, History(start.nodes, start.volume, start.has_migration, start.steps + each)
+            if _fits(each[0][0], start.nodes, is_git=start.is_git):
+                yield name, replace(start, steps=start.steps + each)
 
 
-def _fits(name: str, nodes: int) -> bool:
+def _fits(name: str, nodes: int, *, is_git: bool = False) -> bool:
+    if name in _NEEDS_GIT:
+        return is_git
     return nodes >= (FAULTS[name].min_nodes if name in FAULTS else 3 if name in _NEEDS_NODES else 1)
 
 
-def _draw_command(rng: random.Random, theme: Collection[str], nodes: int, earlier: list[Step]) -> Step:
+def _draw_needs(rng: random.Random) -> Iterator[Step]:
+    """Yield the steps that give a needy project its settings, one at a time."""
+    for kind in rng.sample(["stack-secret", rng.choice(("database", "postgres"))], 2):
+        yield ("set", kind)
+        yield from rng.choice(([("settle",)], [("settle",)], [("wait", "3")]))
+
+
+def _draw_setting(rng: random.Random, earlier: list[Step]) -> Step:
+    """Prefer the settings that the history has changed already. Only those can be unset."""
+
+    def get_kind(words: Sequence[str]) -> str:
+        return words[0].removeprefix("no-").removesuffix("-value")
+
+    known = {get_kind(step[1:]) for step in earlier if step[0] == "set"}
+    known |= {f"stack-{step[1]}" for step in earlier if step[0] == "git-variable"}
+    choices = [each.split() for each in COMMANDS["set"].choices]
+    weights = [3 if get_kind(each) in known else 0.05 if each[0].startswith("no-") else 1 for each in choices]
+    return ("set", *rng.choices(choices, weights)[0])
+
+
+def _draw_command(rng: random.Random, names: Sequence[str], earlier: list[Step]) -> Step:
     def weigh(name: str) -> float:
         if name == "deploy" and [step[0] for step in earlier[-2:]] == ["deploy", "until"]:
             # Other commands must get their share of a deploy's phases.
@@ -109,8 +153,9 @@ def _draw_command(rng: random.Random, theme: Collection[str], nodes: int, earlie
 
     if earlier[-1:] == [("settle",)] and earlier[-2][0] in _INVERSES and rng.random() < 0.5:
         return (_INVERSES[earlier[-2][0]],)
-    names = [name for name in theme if _fits(name, nodes)]
     (name,) = rng.choices(names, list(map(weigh, names)))
+    if name == "set":
+        return _draw_setting(rng, earlier)
     if name != "deploy":
         return (name, *rng.choice(COMMANDS[name].choices).split())
     edits = rng.choices(list(EDITS), [_EDIT_WEIGHTS.get(each, 1) for each in EDITS], k=rng.randint(1, 3))
@@ -143,4 +188,4 @@ def _draw_pause(rng: random.Random, step: Step, phases: list[str]) -> list[Step]
         return rng.choice(([], [wait], [wait, ("heal",)], [("wait", "15"), ("heal",)]))
     if phases and rng.random() < (0.75 if step[0] == "deploy" else 0.45):
         return [("until", rng.choice(phases))]
-    return rng.choice(([], [wait], [("settle",)], [("settle",)]))
+    return rng.choice(([], [wait], [("settle",)], [("own-source" if rng.random() < 0.2 else "settle",)]))

@@ -77,7 +77,9 @@ def _is_requested_again(record: Record, last: Container) -> bool:
     if record.list_operations(Effect.STARTS | Effect.RESTORES, since_s):
         return True
     deploys = [each for each in record.list_operations(Effect.DEPLOYS) if each.began_s > last.started_s]
-    if any(each.name == "set" and each.step[1].endswith("database") for each in deploys):
+    if any(each.change and each.change.key.kind == "database" for each in deploys):
         # The migration gains or loses the URL.
         return True
-    return any(each.name == "redeploy" and each.version in (None, last.version) for each in deploys)
+    return any(
+        (each.name == "redeploy" or each.reads_files) and each.version in (None, last.version) for each in deploys
+    )

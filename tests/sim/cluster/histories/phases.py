@@ -22,12 +22,17 @@ async def _is_migrating(user: User) -> bool:
     return any(trio.current_time() > each.started_s + 1 for each in user.record.list_running("migrate"))
 
 
+async def _is_building(user: User) -> bool:
+    return bool(user.record.building)
+
+
 async def _is_moving(user: User) -> bool:
     volume = await user.get(f"/volumes/{user.project.volume}")
     return bool(volume and volume["replication"] and volume["replication"]["move"])
 
 
 PHASES: Mapping[str, Callable[[User], Awaitable[bool]]] = {
+    "building": _is_building,
     "migrating": _is_migrating,
     "finishing": _has_status(Effect.DEPLOYS, "finishing"),
     "rolling-back": _has_status(Effect.DEPLOYS, "rolling_back"),

@@ -16,12 +16,36 @@ STACK = "shop"
 MIGRATION_S = 6
 SLOW_MIGRATION_S = 65
 PROGRESS_DEADLINE_S = 30
+WRONG = "wrong"
+"""`web` exits if a stack variable has this value."""
+VERSION_KEY = "x-version"
 _POLICIES = {"plain": {}, "pooled": {"pooled": True, "copies": 1}, "copies": {"copies": 2}}
+
+
+@dataclass(frozen=True)
+class Database:
+    """A database that a setting adds. Its clients get `url`, with the password, as `variable`."""
+
+    engine: str
+    variable: str
+    url: str
+
+
+DATABASES = {
+    "redis": Database("redis", "REDIS_URL", "redis://default:{}@redis:6379"),
+    "pg": Database("postgres", "DATABASE_URL", "postgresql://postgres:{}@pg:5432/postgres"),
+}
 
 
 @dataclass(frozen=True, kw_only=True)
 class Project:
-    """One version; the first that is deployed is 1. `migration_s` is 0 without a migration."""
+    """One version; the first that is deployed is 1.
+
+    Attributes:
+        migration_s: 0 without a migration.
+        is_invalid: whether the files require a variable that is never set, so that they cannot be read.
+        is_needy: whether `web` exits unless it has both the variable KEY and the URL of an added database.
+    """
 
     version: int = 0
     db_version: int = 1
@@ -35,19 +59,23 @@ class Project:
     migration_s: int = 0
     migration_fails: bool = False
     is_broken: bool = False
+    is_invalid: bool = False
+    is_needy: bool = False
 
     @property
     def can_succeed(self) -> bool:
-        return not (self.is_broken or self.migration_fails)
+        return not (self.is_broken or self.is_invalid or self.migration_fails)
 
     def edit(self, edits: Iterable[str]) -> Project:
-        """Return the next version. It corrects a broken service, and a failing or slow migration."""
+        """Return the next version. It corrects invalid files, a failing service, and a failing or slow migration."""
         project = replace(
             self,
             version=self.version + 1,
             migration_s=min(self.migration_s, MIGRATION_S),
             migration_fails=False,
             is_broken=False,
+            is_invalid=False,
+            is_needy=False,
         )
         for name in edits:
             project = replace(project, **EDITS[name](project))
@@ -57,20 +85,26 @@ class Project:
         """Return the files, as the API takes them."""
         return {"file": yaml.safe_dump(self._make_compose()), "files": {"password": {"content": self.password}}}
 
+    def make_commit(self) -> dict[str, str]:
+        """Return the files, as a repository has them."""
+        return {"compose.yaml": self.make_files()["file"], "password": self.password}
+
     def _make_compose(self) -> dict[str, Any]:
         volumes = {self.volume: "/data"} | ({"logs": "/logs"} if self.has_second_volume else {})
         db = _make_server("db", self.db_version, self.volume)
         db["volumes"] = [f"{name}:{path}" for name, path in volumes.items()]
         needs = {self.db: {"condition": "service_healthy"}}
-        web = _make_server("web", self.version, "broken" if self.is_broken else "good")
+        web = _make_server("web", self.version, "broken" if self.is_broken else "needy" if self.is_needy else "good")
         web |= {"depends_on": dict(needs), "deploy": {"replicas": self.replicas}}
-        web["environment"] = {"FLAVOR": "${FLAVOR:-}"}
+        web["environment"] = {"FLAVOR": "${FLAVOR:-}", "KEY": "${KEY:-}"}
+        web["environment"] |= {"MISSING": "${MISSING:?}"} if self.is_invalid else {}
         services = {self.db: db, self.web: web}
         if self.migration_s:
             migrate = _make_service("migrate", self.version, self.migration_s, int(self.migration_fails))
             services["migrate"] = migrate | {"depends_on": dict(needs)}
             web["depends_on"]["migrate"] = {"condition": "service_completed_successfully"}
         return {
+            VERSION_KEY: self.version,
             "services": services,
             "volumes": {name: {"x-hivemind": dict(_POLICIES[self.volume_kind])} for name in volumes},
             "secrets": {"password": {"file": "password"}},
@@ -94,6 +128,8 @@ def _make_server(role: str, version: int, argument: str) -> dict[str, Any]:
 EDITS: Mapping[str, Callable[[Project], dict[str, Any]]] = {
     "good": lambda _: {},
     "broken": lambda _: {"is_broken": True},
+    "invalid": lambda _: {"is_invalid": True},
+    "needy": lambda _: {"is_needy": True},
     "migration": lambda _: {"migration_s": MIGRATION_S},
     "slow-migration": lambda _: {"migration_s": SLOW_MIGRATION_S},
     "bad-migration": lambda old: {"migration_s": old.migration_s or MIGRATION_S, "migration_fails": True},

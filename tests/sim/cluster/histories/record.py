@@ -6,6 +6,7 @@ import enum
 import math
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from pathlib import Path
 
 import trio
 
@@ -37,15 +38,60 @@ class Effect(enum.Flag):
     CHANGES_SECRET = enum.auto()
 
 
+@dataclass(frozen=True)
+class Key:
+    """A setting. `kind` is `variable`, `domain` or `database`; `service` is None for the stack's own."""
+
+    kind: str
+    name: str
+    service: str | None = None
+
+    def __str__(self) -> str:
+        return f"{self.kind} {self.name}" + f" of {self.service}" * bool(self.service)
+
+
+@dataclass(frozen=True)
+class Value:
+    """The value of a setting. Only variables have a text."""
+
+    text: str
+    is_secret: bool = False
+
+
+@dataclass
+class Change:
+    """A request to change a setting.
+
+    Attributes:
+        text: None to unset it.
+        is_secret: None if a secret variable is to stay secret.
+        at_s, answered_s: when it was sent, and when the response came.
+        is_stored: whether it stays whatever becomes of its deploy, as with the settings of a repository.
+    """
+
+    key: Key
+    text: str | None
+    is_secret: bool | None
+    at_s: float
+    answered_s: float = math.inf
+    is_stored: bool = False
+
+    def apply(self, old: Value | None) -> Value | None:
+        is_secret = bool(old and old.is_secret) if self.is_secret is None else self.is_secret
+        return None if self.text is None else Value(self.text, is_secret)
+
+
 @dataclass(eq=False)
 class Operation:
-    """A command or a fault.
+    """A command or a fault. One that starts a run has no effect, and begins again, until its build has ended.
 
     Attributes:
         status: `sent`, `refused`, `unknown` if the response was lost, `done`, or the status that the cluster reports.
         number: of its deploy or restore.
         version: the one that a deploy installs, if the user knows it.
-        service: the one whose setting it changes.
+        reads_files: whether it deploys the files of `version`, from the folder or from git.
+        run_id: of the run that it has started.
+        target: the deploy that a rollback returns to, if the user has chosen it.
         data_at_s: the reported time of the data that it restores.
         is_applied: whether a restore has reported that it replaced the stack.
         allows_outage: whether the manual promises no recovery until this fault heals.
@@ -60,7 +106,10 @@ class Operation:
     warnings: list[str] = field(default_factory=list)
     number: int | None = None
     version: int | None = None
-    service: str = ""
+    reads_files: bool = False
+    run_id: str = ""
+    target: Operation | None = None
+    change: Change | None = None
     is_atomic: bool = True
     data_at_s: float | None = None
     is_applied: bool = False
@@ -85,7 +134,13 @@ class Operation:
 
 @dataclass(eq=False)
 class Container:
-    """One run of `db`, `migrate` or `web`. `volume` is that of `db`; `exit_code` is None if it was stopped."""
+    """One run of `db`, `migrate`, `web` or an `added` database.
+
+    Attributes:
+        volume: that of a database.
+        data_path: where a database keeps its rows, unless that is `/data`.
+        exit_code: None if it was stopped.
+    """
 
     role: str
     version: int
@@ -99,6 +154,11 @@ class Container:
     ended_s: float = math.inf
     is_serving: bool = False
     exit_code: int | None = None
+    data_path: Path | None = None
+
+    @property
+    def folder(self) -> Path:
+        return self.data_path or self.process.volumes["/data"]
 
     @property
     def is_running(self) -> bool:
@@ -127,6 +187,7 @@ class Record:
     """`on_violation` is called for the first violation. Later ones are its consequences, and are dropped.
 
     `closing_s` is the start of the closing sequence. Once `is_over`, containers end because the simulation does.
+    `added` are the containers of added databases, and `building` the IDs of the runs that build now.
     """
 
     history: History
@@ -134,7 +195,9 @@ class Record:
     projects: dict[int, Project] = field(default_factory=dict)
     operations: list[Operation] = field(default_factory=list)
     containers: list[Container] = field(default_factory=list)
-    database_passwords: dict[str, str] = field(default_factory=dict)
+    added: list[Container] = field(default_factory=list)
+    database_passwords: dict[tuple[str, str], str] = field(default_factory=dict)
+    building: set[str] = field(default_factory=set)
     violation: Violation | None = None
     lines: list[str] = field(default_factory=list)
     closing_s: float = math.inf
@@ -157,6 +220,9 @@ class Record:
             for each in self.operations
             if each.effect & effect and each.status != "refused" and each.began_s <= until_s and each.ended_s >= since_s
         ]
+
+    def list_added(self) -> list[Container]:
+        return [each for each in self.added if each.is_running and each.namespace == STACK]
 
     def list_running(self, role: str | None = None, namespace: str = STACK) -> list[Container]:
         return [

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 import tempfile
 import time
 from collections.abc import Awaitable, Callable, Iterable
@@ -15,14 +16,29 @@ import trio
 from hivemind.node.parts import Parts
 from hivemind.reboots import machine
 from runtime.backups.repository.repository import Repository
-from tests.sim.cluster.histories.commands import CLONE, COMMANDS, DEPLOY_OPTIONS, ROLES, SCHEDULE, run_command
+from tests.sim.cluster.histories.commands import (
+    CLONE,
+    COMMANDS,
+    DEPLOY_OPTIONS,
+    ROLES,
+    SCHEDULE,
+    note_build,
+    run_command,
+)
 from tests.sim.cluster.histories.faults import FAULTS, begin_fault, heal_faults
 from tests.sim.cluster.histories.left_rows import find_left_row
 from tests.sim.cluster.histories.migrations import has_lost_database
 from tests.sim.cluster.histories.notation import History, Step, parse_steps
+from tests.sim.cluster.histories.own_source import (
+    find_own_version,
+    find_stale_report,
+    find_unreported_change,
+    take_snapshot,
+)
 from tests.sim.cluster.histories.phases import PHASES
-from tests.sim.cluster.histories.project import EDITS, SLOW_MIGRATION_S, STACK
+from tests.sim.cluster.histories.project import EDITS, SLOW_MIGRATION_S, STACK, WRONG
 from tests.sim.cluster.histories.record import Effect, Operation, Record
+from tests.sim.cluster.histories.saved import FLAVOR, KEY, list_possible_values
 from tests.sim.cluster.histories.settled import Complaint, find_leftover, find_untruth
 from tests.sim.cluster.histories.site import Site
 from tests.sim.cluster.histories.user import User, log_in
@@ -30,6 +46,7 @@ from tests.sim.cluster.histories.versions import may_be_mixed
 from tests.support.leaders import wait_all_voting
 from tests.support.simulated.cluster import SimulatedCluster, current_node
 from tests.support.simulated.faults import Faults
+from tests.support.simulated.git_runs import MemoryRepository, simulate_runs
 
 _OPERATION_S = 2 * SLOW_MIGRATION_S + 90
 """Every operation ends within this time of the last command or fault."""
@@ -40,7 +57,10 @@ _UNRECORDED_S = 100
 """The copy that an interrupted move has prepared is never deleted automatically. It is listed within this time."""
 _RESPONSE_S = 1.0
 """The next step follows the response to a command, or else this time."""
+_OPTIONS = ("--reboot-command", "true", "--label", f"hivemind.trusts={STACK}")
 _FETCH_S = 3.0
+_BUILD_S = (2.0, 5.0, 12.0)
+_CACHED_BUILD_S = 0.5
 _REBOOT_S = 5.0
 
 
@@ -57,6 +77,7 @@ class Result:
 def check_steps(history: History) -> None:
     """Raises ValueError for a step that does not exist."""
     arguments = {"until": list(PHASES), "deploy": [*EDITS, *DEPLOY_OPTIONS], "settle": [], "heal": []}
+    arguments["own-source"] = []
     arguments |= {name: [*ROLES, "1", "2", "3"] for name in FAULTS}
     for name, *words in history.steps:
         if name not in (names := [*arguments, *COMMANDS, "wait"]):
@@ -71,7 +92,7 @@ def run_history(history: History, *, closes: bool = True) -> Result:
     with tempfile.TemporaryDirectory(prefix="history-") as folder, pytest.MonkeyPatch.context() as patch:
         for name in ("target", "archives"):
             (Path(folder) / name).mkdir()
-        settings = {"nodes": history.nodes, "seed": history.seed, "options": ["--reboot-command", "true"]}
+        settings = {"nodes": history.nodes, "seed": history.seed, "options": _OPTIONS}
         cluster = SimulatedCluster(data_dir=Path(folder) / "cluster", **settings)
         run = _SimulatedRun(cluster, record, patch)
         with cluster:
@@ -118,6 +139,9 @@ class Run:
                 await self._await_phase(phase)
             case ("settle",):
                 await self._settle()
+            case ("own-source",):
+                await self._settle()
+                await self._redeploy_own_source()
             case ("heal",):
                 await self._heal()
             case (name, *_) if name in FAULTS:
@@ -191,6 +215,18 @@ class Run:
         await self._converge(find_untruth)
         self._record.note("settled")
 
+    async def _redeploy_own_source(self) -> None:
+        if (version := await find_own_version(self._user)) is None:
+            return
+        before = await take_snapshot(self._user)
+        deploy = self._send(("deploy-again", str(version)))
+        await self._settle()
+        after = await take_snapshot(self._user)
+        complaint = find_unreported_change(before, after, is_cluster=self._record.history.nodes > 1)
+        if complaint := complaint or (find_stale_report(after) if deploy.status == "succeeded" else None):
+            self._record.fail(*complaint)
+            await trio.lowlevel.checkpoint()
+
     async def _converge(self, find: Callable[[User], Awaitable[Complaint | None]]) -> None:
         """Commands without a result of their own, such as `stop`, take effect after their response."""
         began_s = trio.current_time()
@@ -211,7 +247,13 @@ class Run:
                 self._record.fail("data-stays", message)
 
     async def _open(self) -> None:
-        await self._expect("first-deploy", "backup-init; deploy")
+        await self._expect("first-deploy", "backup-init")
+        if start := self._record.history.start:
+            if start != "empty":
+                self._send(("deploy", start))
+                await self._await_operations()
+            return
+        await self._expect("first-deploy", "deploy")
         if self._record.history.volume == "copies" and self._record.history.nodes > 1:
             await self._converge(_find_missing_copy)
         await trio.sleep(1)
@@ -228,21 +270,30 @@ class Run:
             self._send(("reboot-cancel",))
         if any(each.name == "backup-disable" for each in record.operations):
             await self._expect("can-be-restored", "backup-init")
+        await self._redeploy_own_source()
+        for key, kind in ((FLAVOR, "stack-variable"), (KEY, "stack-secret")):
+            if any(each and each.text == WRONG for each in list_possible_values(record, key, trio.current_time())):
+                await self._correct(kind)
         lacks_data = any(each.name in ("leave", "volume-rm") for each in record.list_operations(Effect.STOPS))
         if lacks_data or not self._site.availability.is_serving or may_be_mixed(record, trio.current_time()):
             await self._repair(lacks_data=lacks_data)
         await self._expect("can-be-restored", "backup; rm volumes")
-        await _wait(lambda: not record.list_running(), _CONVERGENCE_S)
+        await _wait(lambda: not (record.list_running() or record.list_added()), _CONVERGENCE_S)
         await self._expect("can-be-restored", "restore last")
         await self._site.send_request()
         if not self._site.availability.is_serving:
             record.fail("can-be-restored", "the restore has succeeded, but the site is down")
-        self._site.ledger.check_restored(record.operations[-1], record.list_running("db"))
+        self._site.ledger.check_restored(record.operations[-1], [*record.list_running("db"), *record.list_added()])
         await self._converge(find_untruth)
         await self._expect("can-be-restored", "deploy prune")
         await self._converge(find_untruth)
         await self._remove_all()
         await self._converge(find_leftover)
+
+    async def _correct(self, kind: str) -> None:
+        """Replace a wrong value that a failed deploy has left saved."""
+        self._send(("set", kind))
+        await self._settle()
 
     async def _repair(self, *, lacks_data: bool) -> None:
         """Deploy a stack that the user has stopped or broken. If the user has given up its data, start again."""
@@ -259,7 +310,9 @@ class Run:
         await self._expect("nothing-is-left", "rm volumes")
         await user.request("DELETE", f"/backup-schedules/{SCHEDULE}")
         await user.request("DELETE", f"/stacks/{CLONE}", query={"volumes": True, "secrets": True})
-        await _wait(lambda: not any(each.is_running for each in self._record.containers), _CONVERGENCE_S)
+        await _wait(
+            lambda: not any(each.is_running for each in (*self._record.containers, *self._record.added)), _CONVERGENCE_S
+        )
         # The manual says that these stay. Whatever else is left, such as a frozen container, is a fault.
         volumes = await user.list("/volumes")
         for row in volumes:
@@ -269,7 +322,9 @@ class Run:
                 await trio.sleep_until(fault.ended_s + _UNRECORDED_S)
         for row in await user.list("/kept-copies", namespace=None):
             await user.request("DELETE", f"/kept-copies/{row['id']}", query={"namespace": row["namespace"]})
-        if volumes or any(each.name in ("secret-create", "schedule-run") for each in self._record.operations):
+        if volumes or any(
+            each.name in ("secret-create", "schedule-run", "git-variable") for each in self._record.operations
+        ):
             for row in await user.list("/security/secrets"):
                 await user.request("DELETE", f"/security/secrets/{row['name']}")
 
@@ -294,9 +349,13 @@ class _SimulatedRun(Run):
         patch.setattr(Parts, "__init__", note_replica)
         patch.setattr(Repository, "restore_files", fetch_slowly)
         patch.setattr(machine, "run_command", self._order_reboot)
+        # The simulated engine runs the program that has the image's name.
+        patch.setattr("consensus.model.engine_support._needs_image", lambda _: False)
+        self._repository, self._build_times = MemoryRepository(), random.Random(record.history.seed)
+        simulate_runs(patch, self._repository, self._build)
 
     async def run(self, closes: bool) -> None:
-        async with log_in(self._cluster, self._record) as user:
+        async with log_in(self._cluster, self._record, self._repository) as user:
             await self.perform(user, Faults(self._cluster), self._record.history.steps, closes=closes)
         self._faults.heal_all()
 
@@ -307,6 +366,16 @@ class _SimulatedRun(Run):
     async def _find_left_row(self, user: User) -> Complaint | None:
         leader = self._cluster.node(await user.find_node("leader"))
         return find_left_row(self._replicas[leader.name].state)
+
+    async def _build(self, run_id: str, commit: str) -> None:
+        record = self._record
+        is_cached = len(record.operations) <= 2 or trio.current_time() > record.closing_s
+        record.building.add(run_id)
+        try:
+            await trio.sleep(_CACHED_BUILD_S if is_cached else self._build_times.choice(_BUILD_S))
+        finally:
+            record.building.discard(run_id)
+        note_build(self._user, run_id, commit)
 
     async def _order_reboot(self, _command: object) -> str:
         self._nursery.start_soon(self._reboot, current_node.get().number)

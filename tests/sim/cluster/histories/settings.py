@@ -1,84 +1,137 @@
-"""A setting that the cluster has confirmed stays until the user undoes it, and what is reported is what runs."""
+"""A setting stays until the user undoes it. The services have it, or the status says that they do not."""
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Any
 
-from tests.sim.cluster.histories.project import STACK
-from tests.sim.cluster.histories.record import Container, Effect, Operation, Record
+import trio
+
+from tests.sim.cluster.histories.project import DATABASES, STACK, WRONG
+from tests.sim.cluster.histories.record import Change, Container, Key, Record, Value
+from tests.sim.cluster.histories.saved import FLAVOR, KEY, Values, list_keys, list_possible_values
 from tests.sim.cluster.histories.user import User
 
-KINDS = ("variable", "domain", "stack-variable", "secret", "database", "no-database")
-DATABASE, DATABASE_PASSWORD = "redis", "HIVEMIND_SECRET_PASSWORD_OF_REDIS"
-_VARIABLES = {"variable": "MODE", "stack-variable": "FLAVOR", "secret": "TOKEN"}
+COMMON_VALUES = ("postgres", "data", "shop", "redis")
+"""These occur in the paths, commands, images and URLs of services that do not use the variable."""
+_KINDS = ("variable", "secret", "domain", "stack-variable", "stack-secret", "database", "postgres")
+CHOICES = (
+    *_KINDS,
+    *_KINDS,
+    *(f"no-{each}" for each in _KINDS),
+    "stack-secret-value",
+    f"stack-variable {WRONG}",
+    *(f"stack-secret {each}" for each in (WRONG, *COMMON_VALUES)),
+)
+"""The arguments of `set`: a kind, and perhaps a value. `no-` unsets; `stack-secret-value` leaves out `--secret`."""
 
 
-def make_value(record: Record, operation: Operation) -> str:
-    return f"value-{record.operations.index(operation)}.example"
+def make_change(record: Record, service: str, kind: str, text: str = "") -> Change:
+    text = text or f"value-{len(record.operations)}.example"
+    is_removal, kind = kind.startswith("no-"), kind.removeprefix("no-")
+    key = {
+        "variable": Key("variable", "MODE", service),
+        "secret": Key("variable", "TOKEN", service),
+        "stack-variable": FLAVOR,
+        "stack-secret": KEY,
+        "stack-secret-value": KEY,
+        "domain": Key("domain", text, service),
+        "database": Key("database", "redis"),
+        "postgres": Key("database", "pg"),
+    }[kind]
+    if is_removal and kind == "domain":
+        key = next((each for each in reversed(list_keys(record)) if each.kind == "domain"), key)
+    is_secret = None if kind == "stack-secret-value" else kind.endswith("secret")
+    return Change(key, None if is_removal else text if key.kind == "variable" else "", is_secret, trio.current_time())
 
 
-def make_change(kind: str, service: str, value: str) -> dict[str, Any]:
-    """Return the body of the request."""
-    if kind.endswith("database"):
-        return {"services": {DATABASE: {"database": {"engine": "redis"}} if kind == "database" else {"spec": None}}}
-    if kind == "domain":
+def make_request(change: Change) -> dict[str, Any]:
+    key, is_removal = change.key, change.text is None
+    if key.kind == "database":
+        database = {"spec": None} if is_removal else {"database": {"engine": DATABASES[key.name].engine}}
+        return {"services": {key.name: database}}
+    if key.kind == "domain":
         # Without HTTPS, because a certificate rightly outlives its domain.
-        route = {"domain": value, "tls": "off", "redirect": "https://example.com", "allow_from": ["10.0.0.0/8"]}
-        return {"services": {service: {"routes": [route]}}}
-    change = {"variables": {_VARIABLES[kind]: {"value": value, "secret": kind == "secret"}}}
-    return change if kind == "stack-variable" else {"services": {service: change}}
+        route = {"domain": key.name, "tls": "off", "redirect": "https://example.com", "allow_from": ["10.0.0.0/8"]}
+        return {"services": {key.service: {"remove_routes": [key.name]} if is_removal else {"routes": [route]}}}
+    body = {"variables": {key.name: None if is_removal else {"value": change.text, "secret": change.is_secret}}}
+    return body if key.service is None else {"services": {key.service: body}}
 
 
-async def find_lost_setting(user: User, servers: list[Container]) -> tuple[str, str] | None:
-    """`servers` are those of a stack that serves with one version."""
+async def find_lost_setting(user: User, stack: dict[str, Any]) -> tuple[str, str] | None:
+    """`stack` is the status of a settled stack, which may be down or have failed."""
     record = user.record
-    changes = [each for each in record.operations if each.name == "set" and each.status != "refused"]
-    if not changes or (reported := await user.get(f"/stacks/{STACK}/settings", consistent="true")) is None:
+    if not (keys := list_keys(record)):
         return None
-    variables = {(each["service"], each["name"]): each for each in reported["variables"] if each["source"] == "setting"}
-    domains = {each["route"]["domain"]: each["service"] for each in reported["routes"] if each["source"] == "setting"}
-    for change in (each for each in changes if each.status == "succeeded" and not _may_be_undone(record, each)):
-        kind, value = change.step[1], make_value(record, change)
-        if kind.endswith("database"):
-            if bool(reported["databases"]) != (kind == "database"):
-                return "settings-hold", f"{change} has succeeded, but the databases are {reported['databases']}"
-            continue
-        row = variables.get((None if kind == "stack-variable" else change.service, _VARIABLES.get(kind)))
-        if not (
-            value in domains if kind == "domain" else row and row["value"] == (None if kind == "secret" else value)
-        ):
-            return "settings-hold", f"{change} has succeeded, but the stack's settings lack {value}"
-    for web in (each for each in servers if each.role == "web"):
-        wanted = [variables.get(key, {}).get("value") for key in ((web.service, "MODE"), (None, "FLAVOR"))]
-        found = [web.process.env.get(name) or None for name in ("MODE", "FLAVOR")]
-        secrets = web.process.read_secrets()
-        if (DATABASE_PASSWORD in secrets and "REDIS_URL" in web.process.env) != bool(reported["databases"]):
-            return "settings-hold", f"the databases are {reported['databases']}, but {web} has {sorted(secrets)}"
-        if reported["databases"] and secrets[DATABASE_PASSWORD] != record.database_passwords.get(STACK):
-            return "settings-hold", f"{web} has a password that the added database does not accept"
-        if found != wanted or ("TOKEN" in secrets) != ((web.service, "TOKEN") in variables):
-            return (
-                "settings-hold",
-                f"the settings are {sorted(map(str, variables))} with {wanted}, but {web} has {found}",
-            )
-        app = await user.get(f"/apps/{web.service}", namespace=STACK, consistent="true") or {}
-        guarded = {each["domain"] for each in app.get("routes", ()) if each.get("allow_from")}
-        if guarded != {domain for domain, service in domains.items() if service == web.service}:
-            return "settings-hold", f"the saved domains are {domains}, but {web.service} has {sorted(guarded)}"
+    if (response := await user.get(f"/stacks/{STACK}/settings", consistent="true")) is None:
+        return "settings-hold", "the stack's settings cannot be read"
+    listed, saved = _map_listed(response), dict[Key, Values]()
+    for key in keys:
+        possible = list_possible_values(record, key, trio.current_time())
+        saved[key] = {each for each in possible if _hide(each) == listed.get(key)}
+        if not saved[key]:
+            return "settings-hold", f"{key} should be {_describe(possible)}, but is {_describe({listed.get(key)})}"
+    unapplied = stack.get("unapplied", ())
+    for web in (each for each in record.list_running("web") if each.is_serving):
+        for key, found in _list_found(record, web, saved):
+            if found not in {each and each.text for each in saved[key]} and not _is_reported(unapplied, key, web):
+                return "settings-arrive", f"{key} is {_describe(saved[key])}, but {web} has {found!r}"
+    if domains := [key for key in keys if key.kind == "domain"]:
+        served = await _list_guarded_domains(user)
+        named = {each["name"] for each in unapplied}
+        for key in (key for key in domains if (key in served) != (key in listed) and key.name not in named):
+            facts = "served, but not saved" if key in served else "saved, but not served"
+            return "settings-arrive", f"{key} is {facts}, and the status does not name it"
     return None
 
 
-def _may_be_undone(record: Record, change: Operation) -> bool:
-    """Restores replace all settings. Rollbacks restore the variables, and keep the domains and databases."""
-    later = [each for each in record.operations if each.ended_s >= change.began_s and each.status != "refused"]
-    for each in (each for each in later if each is not change):
-        is_local = each.name == "rollback-data" and not any("using a backup" in text for text in each.warnings)
-        if (Effect.RESTORES in each.effect and not is_local) or each.step == ("rm", "volumes"):
-            return True
-        is_rollback = each.name in ("rollback", "redeploy", "rollback-data")
-        if change.step[1].endswith("database"):
-            if each.name == "set" and each.step[1].endswith("database") and each.step != change.step:
-                return True
-        elif change.step[1] != "domain" and (is_rollback or each.step == change.step):
-            return True
-    return False
+def _map_listed(response: dict[str, Any]) -> dict[Key, Value]:
+    variables = (each for each in response["variables"] if each["source"] in ("setting", "secret"))
+    routes = (each for each in response["routes"] if each["source"] == "setting")
+    return {
+        **{Key("variable", it["name"], it["service"]): Value(it["value"] or "", it["secret"]) for it in variables},
+        **{Key("domain", each["route"]["domain"], each["service"]): Value("") for each in routes},
+        **{Key("database", each["name"]): Value("") for each in response["databases"]},
+    }
+
+
+def _list_found(record: Record, web: Container, saved: dict[Key, Values]) -> Iterator[tuple[Key, str | None]]:
+    """Yield what a container has of each setting. A database counts as "" if its URL works."""
+    environment = web.process.read_environment()
+    for key in saved:
+        if key.kind == "variable" and key.service in (None, web.service):
+            yield key, environment.get(key.name) or None
+        elif key.kind == "database":
+            database, url = DATABASES[key.name], environment.get(DATABASES[key.name].variable)
+            yield key, "" if url == database.url.format(record.database_passwords.get((STACK, key.name))) else url
+
+
+async def _list_guarded_domains(user: User) -> set[Key]:
+    apps = [
+        await user.get(f"/apps/{each['name']}", namespace=STACK) for each in await user.list("/apps", namespace=STACK)
+    ]
+    routes = ((app["name"], route) for app in apps if app for route in app.get("routes", ()))
+    return {Key("domain", route["domain"], name) for name, route in routes if route.get("allow_from")}
+
+
+def _is_reported(unapplied: list[dict[str, Any]], key: Key, web: Container) -> bool:
+    def names(each: dict[str, Any]) -> bool:
+        if each["kind"] == "update":
+            return each["service"] == web.service
+        return key.name in (each["name"], each["service"]) or _is_unnamed(each)
+
+    return any(map(names, unapplied))
+
+
+def _is_unnamed(unapplied: dict[str, Any]) -> bool:
+    """The cluster knows only that there are newer settings, if no deploy has read them."""
+    return (unapplied["kind"], unapplied["name"]) == ("setting", "")
+
+
+def _hide(value: Value | None) -> Value | None:
+    return Value("", is_secret=True) if value and value.is_secret else value
+
+
+def _describe(values: Values) -> str:
+    texts = ("unset" if each is None else f"{'secret ' * each.is_secret}{each.text or 'set'}" for each in values)
+    return " or ".join(sorted(texts))

@@ -7,9 +7,9 @@ import math
 
 import trio
 
-from tests.sim.cluster.histories.project import STACK, Project
+from tests.sim.cluster.histories.project import DATABASES, STACK, Project
 from tests.sim.cluster.histories.record import Container, Effect, Operation, Record
-from tests.sim.cluster.histories.settings import DATABASE, find_lost_setting
+from tests.sim.cluster.histories.settings import find_lost_setting
 from tests.sim.cluster.histories.user import User
 from tests.sim.cluster.histories.versions import list_possible_versions, may_be_mixed
 
@@ -30,24 +30,32 @@ async def find_untruth(user: User) -> Complaint | None:
     stack = await user.get(f"/stacks/{STACK}", consistent="true")
     if stack is None:
         return ("status-is-true", f"there is no stack, but it runs {described}") if running else None
-    if stack["status"] == "running" and not is_up and stack["apps"] > 1:
+    stored = await _map_stored_versions(user)
+    if stack["status"] == "running" and not is_up and stored:
         return "status-is-true", f"the stack is running, but only with {described}"
     if stack["status"] == "scaled_down" and servers:
         return "status-is-true", f"the stack is stopped, but runs {described}"
+    if (run := (stack.get("source") or {}).get("last_run")) and run["status"] in ("pending", "running"):
+        return "operation-ends", f"run {run['number']} is {run['status']}: {run['message']}"
+    wanted = user.commits.get(run["commit_hash"]) if run else None
+    reported = {each["kind"] for each in stack.get("unapplied", ())}
+    if wanted not in (None, *(stored.get(name) for name in ("web", "front"))) and not reported & {"commit", "update"}:
+        return "status-is-true", f"the commit of version {wanted} is not deployed, and the status does not say so"
+    if (complaint := await find_lost_setting(user, stack)) is not None:
+        return complaint
     if not is_up or may_be_mixed(record, trio.current_time()):
         return None
     possible = list_possible_versions(record, trio.current_time())
     matching = {version for version in possible if _matches(record, record.projects[version], servers)}
     if not matching:
         return "one-version", f"the stack should have version {sorted(possible)}, but runs {described}"
-    stored = await _map_stored_versions(user)
     if not (matching := {version for version in matching if _map_versions(record.projects[version]) == stored}):
         return "one-version", f"the stack should have version {sorted(possible)}, but has the services {stored}"
     current = [each["number"] for each in await user.list(f"/stacks/{STACK}/deploys") if each["current"]]
     deploys = [each for each in record.list_operations(Effect.DEPLOYS) if each.number in current]
     if deploys and deploys[-1].version not in (None, *matching):
         return "status-is-true", f"{deploys[-1]} of version {deploys[-1].version} is current, but it runs {described}"
-    return await find_lost_setting(user, servers)
+    return None
 
 
 async def _map_stored_versions(user: User) -> dict[str, int]:
@@ -55,7 +63,7 @@ async def _map_stored_versions(user: User) -> dict[str, int]:
     return {
         each["name"]: int(each["image"].rpartition(":")[2])
         for each in await user.list("/apps")
-        if each["name"] != DATABASE
+        if each["name"] not in DATABASES
     }
 
 
@@ -68,6 +76,8 @@ def _find_promise(record: Record) -> Operation | None:
     """Return the last operation that has reported a serving stack, unless something may have stopped it since."""
     changes = [each for each in record.operations if each.effect and each.status != "refused"]
     is_whole = not any(each.node or each.effect & (Effect.RESTORES | Effect.REPLACES_DATA) for each in changes)
+    if not changes:
+        return None
     *earlier, last = changes
     is_start = (last.name, last.status) == ("start", "done") and all(each.ended_s <= last.began_s for each in earlier)
     if is_start and is_whole and not may_be_mixed(record, trio.current_time()):

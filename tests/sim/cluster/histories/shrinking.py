@@ -39,4 +39,6 @@ def _list_simpler(history: History) -> Iterator[History]:
     for volume in VOLUME_KINDS[: VOLUME_KINDS.index(history.volume)]:
         yield replace(history, volume=volume)
     yield replace(history, has_migration=False)
+    yield replace(history, start="")
+    yield replace(history, is_git=False)
     yield replace(history, seed=0)

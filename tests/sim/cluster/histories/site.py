@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
-from pathlib import Path
+from pathlib import Path, PurePath
 
 import trio
 
@@ -12,9 +12,8 @@ from runtime import labels
 from tests.sim.cluster.histories import migrations
 from tests.sim.cluster.histories.availability import Availability
 from tests.sim.cluster.histories.data import Ledger, check_writers
-from tests.sim.cluster.histories.project import STACK
+from tests.sim.cluster.histories.project import DATABASES, STACK, WRONG
 from tests.sim.cluster.histories.record import Container, Record
-from tests.sim.cluster.histories.settings import DATABASE_PASSWORD
 from tests.support.simulated.programs import Process, Program
 
 _SHUTDOWN_S = 1.0
@@ -42,6 +41,7 @@ class Site:
             "web": self._run_web,
             "migrate": self._run_migration,
             "redis-server": self._run_added,
+            "postgres": self._run_added,
         }
 
     async def keep_writing(self) -> None:
@@ -56,10 +56,14 @@ class Site:
         reached = [db for db in databases if any(self._can_reach(web.node, db.node) for web in webs)]
         if reached:
             self.ledger.write(reached[-1])
+        for added in (each for each in self._record.list_added() if each.responds):
+            if any(self._can_reach(web.node, added.node) for web in webs):
+                self.ledger.write(added)
         self.availability.observe(is_serving=bool(reached))
 
     def _check_writers(self) -> None:
         running = [each for each in self._record.containers if each.role == "db" and each.is_running]
+        running += [each for each in self._record.added if each.is_running]
         check_writers(self._record, [db for db in running if not (db.process.is_fenced or db.process.is_frozen)])
 
     async def _run_db(self, process: Process) -> int:
@@ -73,15 +77,35 @@ class Site:
 
     async def _run_added(self, process: Process) -> int:
         """An added database. As PostgreSQL does, it keeps the password of its first start in its data."""
-        (folder,) = process.volumes.values()
-        if not (file := folder / "password").exists():
-            file.write_text(process.read_secrets()[DATABASE_PASSWORD])
-        self._record.database_passwords[process.spec.labels[labels.APP].partition("/")[0]] = file.read_text()
-        return await process.serve()
+        record, environment = self._record, process.read_environment()
+        ((mount, volume),) = process.volumes.items()
+        namespace, _, service = process.spec.labels[labels.APP].partition("/")
+        if not (path := PurePath(environment.get("PGDATA", mount))).is_relative_to(mount):
+            record.fail("data-stays", f"{service} keeps its data in {path}, outside its volume at {mount}")
+            return 1
+        db = Container(
+            "added", 0, namespace, service, process.node, "", f"{service}-data", process, trio.current_time()
+        )
+        db.data_path = volume / path.relative_to(mount)
+        db.folder.mkdir(parents=True, exist_ok=True)
+        if not (file := db.folder / "password").exists():
+            file.write_text(environment.get("POSTGRES_PASSWORD") or environment["REDISCLI_AUTH"])
+        record.database_passwords[namespace, service] = file.read_text()
+        record.added.append(db)
+        record.note(f"{namespace}: {db} starts")
+        self._check_writers()
+        if namespace == STACK:
+            self.ledger.read(db)
+        db.is_serving = True
+        try:
+            return await process.serve()
+        finally:
+            db.is_serving, db.ended_s = False, trio.current_time()
+            record.note(f"{namespace}: {db} is stopped")
 
     async def _run_web(self, process: Process) -> int:
         async with self._track(process) as web:
-            if process.argv[2] == "broken":
+            if not _can_start(process):
                 web.exit_code = 1
                 return 1
             web.is_serving = True
@@ -124,6 +148,14 @@ class Site:
             container.ended_s = trio.current_time()
             result = "is stopped" if container.exit_code is None else f"exits with {container.exit_code}"
             record.note(f"{container.namespace}: {container} {result}")
+
+
+def _can_start(web: Process) -> bool:
+    environment = web.read_environment()
+    if web.argv[2] == "broken" or WRONG in (environment["FLAVOR"], environment["KEY"]):
+        return False
+    has_url = any(each.variable in environment for each in DATABASES.values())
+    return web.argv[2] != "needy" or bool(environment["KEY"] and has_url)
 
 
 def _identify(process: Process) -> Container:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ast
 from dataclasses import replace
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -12,7 +13,7 @@ from api.catalog import all_routes
 from tests.sim.cluster.histories.commands import COMMANDS, DEPLOY_OPTIONS
 from tests.sim.cluster.histories.faults import FAULTS
 from tests.sim.cluster.histories.generation import draw_history, list_overlaps
-from tests.sim.cluster.histories.notation import parse_history
+from tests.sim.cluster.histories.notation import STARTS, parse_history
 from tests.sim.cluster.histories.phases import PHASES
 from tests.sim.cluster.histories.project import EDITS
 from tests.sim.cluster.histories.runner import check_steps
@@ -20,13 +21,9 @@ from tests.sim.cluster.histories.shrinking import shrink
 from tests.tidy.sources import PACKAGES
 
 AREAS = ("/stacks", "/security/secrets", "/volumes", "/kept-copies", "/backup", "/nodes", "/cluster/reboot")
-_GIT = "A git stack's runs need a git server and a child process, which keep real time."
 EXEMPT = {
-    "PUT /stacks/{stack_name}/source": _GIT,
-    "DELETE /stacks/{stack_name}/source": _GIT,
-    "POST /stacks/{stack_name}/rollback": _GIT,
     "POST /stacks/{stack_name}/inspect": "It reads a git repository, and stores nothing.",
-    "DELETE /stacks/{stack_name}/previews/{number}": _GIT,
+    "DELETE /stacks/{stack_name}/previews/{number}": "A preview is another stack, and histories have no pull requests.",
     "POST /stacks/{stack_name}/prepare-run": "It prepares a one-off container, which needs an attached terminal.",
     "POST /security/secrets/keygen": "It creates a secret for a git server, which no container mounts.",
     "POST /volumes/delete": "It is another form of DELETE /volumes/{volume_name}.",
@@ -54,9 +51,11 @@ def test_random_histories_have_every_step_and_replay_from_their_text():
     # The rarest commands are in two of 1,000 histories.
     histories = [draw_history(seed) for seed in range(4000)]
     steps = {step for history in histories for step in history.steps}
-    assert {step[0] for step in steps} == {*COMMANDS, *FAULTS, "wait", "until", "settle", "heal"}
+    assert {step[0] for step in steps} == {*COMMANDS, *FAULTS, "wait", "until", "settle", "heal", "own-source"}
     assert {word for step in steps if step[0] == "deploy" for word in step[1:]} == {*EDITS, *DEPLOY_OPTIONS}
     assert {step[1] for step in steps if step[0] == "until"} == set(PHASES)
+    assert {" ".join(step[1:]) for step in steps if step[0] == "set"} == set(COMMANDS["set"].choices)
+    assert {(each.is_git, each.start) for each in histories} == set(product((False, True), ("", *STARTS)))
     for history in (*histories[:1000], *(history for _, history in list_overlaps())):
         assert parse_history(str(history)) == history
         check_steps(history)
@@ -71,7 +70,21 @@ def test_a_wrong_text_is_refused(text, message):
         check_steps(parse_history(text))
 
 
-@pytest.mark.parametrize("module", ["record", "versions", "data", "migrations", "availability", "settled", "project"])
+@pytest.mark.parametrize(
+    "module",
+    [
+        "record",
+        "versions",
+        "data",
+        "migrations",
+        "availability",
+        "settled",
+        "project",
+        "saved",
+        "settings",
+        "own_source",
+    ],
+)
 def test_the_model_imports_nothing_from_the_product(module):
     nodes = list(ast.walk(ast.parse(Path(__file__).with_name(f"{module}.py").read_text())))
     imported = [node.module for node in nodes if isinstance(node, ast.ImportFrom)]

@@ -16,11 +16,12 @@ import trio
 from tests.sim.cluster.histories.project import MIGRATION_S, STACK, Project
 from tests.sim.cluster.histories.record import Effect, Record
 from tests.support.simulated.cluster import SimulatedCluster
+from tests.support.simulated.git_runs import MemoryRepository
 
 _ATTEMPTS = 8
 _TIMEOUT_S = 40.0
 _TEMPORARY = (502, 503, 504)
-_IN_NAMESPACE = ("/volumes", "/security", "/kept-copies", "/backup-schedules")
+_IN_NAMESPACE = ("/volumes", "/security", "/kept-copies", "/backup-schedules", "/cicd")
 
 
 @dataclass(frozen=True)
@@ -38,13 +39,24 @@ class Response:
 
 
 class User:
-    """`project` is the version in the user's folder, and `departed` are the nodes that were told to leave."""
+    """`project` is the version in the user's folder, and `departed` are the nodes that were told to leave.
 
-    def __init__(self, cluster: SimulatedCluster, record: Record, client: httpx2.AsyncClient) -> None:
+    `commits` has the version of each commit in `repository`.
+    """
+
+    def __init__(
+        self,
+        cluster: SimulatedCluster,
+        record: Record,
+        client: httpx2.AsyncClient,
+        repository: MemoryRepository | None = None,
+    ) -> None:
         history = record.history
         self.cluster = cluster
         self.record = record
         self.project = Project(volume_kind=history.volume, migration_s=MIGRATION_S * history.has_migration)
+        self.repository = repository or MemoryRepository()
+        self.commits: dict[str, int] = {}
         self.departed: set[int] = set()
         self._client = client
         self._keys = itertools.count()
@@ -138,6 +150,6 @@ def _decode(raw: httpx2.Response) -> Response:
 
 
 @asynccontextmanager
-async def log_in(cluster: SimulatedCluster, record: Record) -> AsyncIterator[User]:
+async def log_in(cluster: SimulatedCluster, record: Record, repository: MemoryRepository) -> AsyncIterator[User]:
     async with cluster.async_client(1, timeout_s=_TIMEOUT_S) as client:
-        yield User(cluster, record, client)
+        yield User(cluster, record, client, repository)

@@ -41,13 +41,13 @@ def _has_effect(record: Record, operation: Operation) -> bool:
 def _list_targets(record: Record, operation: Operation) -> set[int]:
     if operation.version is not None:
         return {operation.version}
-    sources = _list_source_times(record, operation)
+    sources = list_source_times(record, operation)
     if not sources:
         return set(record.projects)
     return {version for at_s in sources for version in list_possible_versions(record, at_s)}
 
 
-def _list_source_times(record: Record, operation: Operation) -> list[float]:
+def list_source_times(record: Record, operation: Operation) -> list[float]:
     """Return the times to whose state a rollback or a restore may return; none if they are unknown."""
     before_s = operation.began_s - _JUST_BEFORE_S
     if operation.name == "set":
@@ -61,7 +61,7 @@ def _list_source_times(record: Record, operation: Operation) -> list[float]:
     if operation.name in ("rollback", "rollback-data"):
         for deploy in reversed(record.list_operations(Effect.DEPLOYS, until_s=before_s)):
             times.append(deploy.began_s - _JUST_BEFORE_S)
-            if deploy.name == "deploy" and deploy.status == "succeeded":
+            if deploy.reads_files and deploy.status == "succeeded":
                 break
     return times
 
@@ -72,6 +72,7 @@ def _may_mix(record: Record, operation: Operation, at_s: float) -> bool:
             return not operation.is_aborted_by_restore
         if not operation.is_atomic and operation.status == "superseded":
             return True
-    if operation.name == "deploy" or operation.ended_s > at_s:
+    # A change of settings deploys the whole stack, too.
+    if operation.reads_files or (operation.name, operation.status) == ("set", "succeeded") or operation.ended_s > at_s:
         return False
-    return any(may_be_mixed(record, source_s) for source_s in _list_source_times(record, operation))
+    return any(may_be_mixed(record, source_s) for source_s in list_source_times(record, operation))
