@@ -10,6 +10,7 @@ import trio
 from msgspec.structs import replace
 
 from api.deploy_engine.changes import DISMISS, Misplaced, Planned, note_volume_differences, plan_changes, plan_deletions
+from api.deploy_engine.content_versions import find_held_versions, keep_held_versions, record_versions
 from api.deploy_engine.digests import plan_with_digests
 from api.deploy_engine.endpoints import adapt_endpoints, adapt_port_modes
 from api.deploy_engine.equivalence import keep_equivalent
@@ -227,11 +228,14 @@ async def prepare(
         except Misplaced as error:
             raise Conflict(str(error)) from None
 
+    read = partial(_read_secret, call, state, namespace)
+    if held := await trio.to_thread.run_sync(find_held_versions, state, namespace, wanted, read):
+        wanted = await trio.to_thread.run_sync(keep_held_versions, state, namespace, wanted, held)
     pinned = await plan_with_digests(call, namespace, wanted, plan, owner=owner, stage=stage)
     wanted, planned = record_digests(pinned.wanted), pinned.planned
-    read = partial(_read_secret, call, state, namespace)
     if (kept := await trio.to_thread.run_sync(keep_equivalent, state, namespace, wanted, planned, read)) is not wanted:
         wanted, planned = kept, await trio.to_thread.run_sync(plan, kept)
+    wanted = await trio.to_thread.run_sync(record_versions, state, namespace, wanted, planned, held)
 
     def complete(planned: Sequence[Planned]) -> list[Planned]:
         return [each.complete_body(lambda spec: spec) for each in planned]

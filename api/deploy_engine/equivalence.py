@@ -29,7 +29,7 @@ from consensus.store.state import State
 
 ReadSecret = Callable[[str, int], bytes | None]
 """`(name, version)` → the value; None if the node cannot decrypt it. Version 0 is the newest."""
-_GENERATED = ("variable.", "setting.")
+GENERATED = ("variable.", "setting.")
 _IN_PLACE = ("routes", "ports", "replicas")
 """A change of these fields alone needs no new containers."""
 _WITH_REFERENCES = EXPANDED_FIELDS | {"secrets", "sidecars", "init_containers"}
@@ -117,7 +117,7 @@ def _count_references(spec: WorkloadSpec) -> int:
 
 def _resolve(spec: WorkloadSpec, read: Callable[[DataMount], bytes | None]) -> WorkloadSpec | None:
     """Return what the containers get, for a comparison; None if a value is unknown."""
-    generated = (each for each in data_uses.list_data_mounts(spec, "secrets") if each.name.startswith(_GENERATED))
+    generated = (each for each in data_uses.list_data_mounts(spec, "secrets") if each.name.startswith(GENERATED))
     values = {mount.name: read(mount) for mount in generated}
     if None in values.values():
         return None

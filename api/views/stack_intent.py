@@ -8,6 +8,7 @@ from typing import Literal
 
 from msgspec import Struct
 
+from consensus.apply.edited_contents import map_edited_contents
 from consensus.apply.manual_changes import map_manual_changes
 from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import PipelineRunStatus
@@ -76,9 +77,12 @@ def describe_unapplied(state: State, stack: str, *, shows_variables: bool) -> li
 
 def describe_manual_changes(state: State, stack: str, *, shows_variables: bool) -> list[StackManualChange]:
     """Return the manual changes by service. Without `shows_variables`, all variables are the one field ``env``."""
+    changes = map_manual_changes(state, stack)
+    for service, fields in map_edited_contents(state, stack).items():
+        changes[service] = sorted({*changes.get(service, ()), *fields})
     return [
         StackManualChange(service=service, fields=fields if shows_variables else _merge_variables(fields))
-        for service, fields in map_manual_changes(state, stack).items()
+        for service, fields in sorted(changes.items())
     ]
 
 

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from consensus.apply import (
     cluster_image,
     database,
+    edited_contents,
     restore,
     rollout,
     stack_deploy,
@@ -113,7 +114,8 @@ def finish(draft: Draft, command: FinishSwap) -> AnyOutcome:
         _record_copies(draft, row.stack)
     restore.start_services(draft, swapped)
     if row.contents is not None:
-        stack_rendering.restore_rendering(draft, row.stack, row.contents.objects.rendering)
+        rendering = edited_contents.renumber_contents(draft.state, row.stack, row.contents.objects)
+        stack_rendering.restore_rendering(draft, row.stack, rendering)
         stack_state.record_restore(draft, swapped, row.contents.objects.deploy)
     return Done()
 

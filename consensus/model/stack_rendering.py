@@ -24,6 +24,7 @@ class StoredSource(Struct, frozen=True, kw_only=True, omit_defaults=True):
         commit, template: where the files came from, if from git or the catalogue.
         apps, jobs: by bare name, with their image digests.
         unsized: the apps whose replica count the files leave open.
+        secrets, configs: by bare name, the versions that have the files' contents; 0 if no service has that version.
         variables: the stack variables with which the files were read. Secret ones are references.
         revealed: the values of the secret variables that the specs show, in fields that cannot have a reference.
         frozen: the references that replace values which were found by their text. They never follow a variable.
@@ -37,6 +38,8 @@ class StoredSource(Struct, frozen=True, kw_only=True, omit_defaults=True):
     apps: dict[str, AppSpec] = field(default_factory=dict)
     jobs: dict[str, JobSpec] = field(default_factory=dict)
     unsized: tuple[str, ...] = ()
+    secrets: dict[str, int] = field(default_factory=dict)
+    configs: dict[str, int] = field(default_factory=dict)
     variables: dict[str, str] = field(default_factory=dict)
     revealed: dict[str, str] = field(default_factory=dict)
     frozen: tuple[str, ...] = ()

@@ -1,0 +1,103 @@
+"""The versions of the secrets and config files that hold the contents of a stack's files."""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Iterator, Sequence
+
+from msgspec.structs import replace
+
+from api.deploy_engine.changes import Planned, as_request
+from api.deploy_engine.equivalence import GENERATED, ReadSecret
+from api.deploy_engine.wanted import ComposeContent, Wanted
+from consensus.model.mounts import DataMount
+from consensus.model.namespace import short
+from consensus.model.versions import Versioned, version_id
+from consensus.queries.data_uses import FIELDS, list_data_mounts, list_users, map_data_mounts
+from consensus.queries.stack_deploys import find_row
+from consensus.store.state import State
+
+Versions = dict[tuple[str, str], int]
+"""By table and bare name."""
+_KINDS = {"secrets": "secret", "config_files": "config-file"}
+
+
+def find_held_versions(state: State, stack: str, wanted: Wanted, read: ReadSecret) -> Versions:
+    """Return the earlier versions to which a rollback has returned the services, if they have the wanted contents.
+
+    Writing such a content again would replace every container that mounts it, although nothing changes for them.
+    """
+    held = {}
+    for table, name, content in _list_contents(wanted):
+        row = find_row(state, table, stack, name)
+        if row is None or any(
+            each.name == name for job in wanted.jobs.values() for each in list_data_mounts(job, table)
+        ):
+            continue
+        if not (version := _find_held_version(state, table, row, wanted)):
+            continue
+        value = (
+            read(name, version) if table == "secrets" else state.config_versions[version_id(row.name, version)].content
+        )
+        if value is not None and _is_content(value, content):
+            held[table, name] = version
+    return held
+
+
+def keep_held_versions(state: State, stack: str, wanted: Wanted, held: Versions) -> Wanted:
+    """Return `wanted` with mounts of the `held` versions, which the next new version replaces, and without writes."""
+
+    def hold(table: str, mount: DataMount) -> DataMount:
+        if (version := held.get((table, mount.name))) is None or mount.is_fixed:
+            return mount
+        return replace(mount, version=version, skipped=find_row(state, table, stack, mount.name).version, pinned=0)
+
+    contents = {
+        field: {name: each for name, each in getattr(wanted, field).items() if (table, name) not in held}
+        for table, field in FIELDS.items()
+    }
+    return replace(wanted, apps={name: map_data_mounts(spec, hold) for name, spec in wanted.apps.items()}, **contents)
+
+
+def record_versions(state: State, stack: str, wanted: Wanted, planned: Sequence[Planned], held: Versions) -> Wanted:
+    """Return `wanted` with these versions in its source, so that the status can tell when a user has added another."""
+    if (rendering := wanted.rendering) is None:
+        return wanted
+    written, versions = {(each.kind, each.name) for each in planned if each.operation}, dict(held)
+    for table, name, _ in _list_contents(wanted):
+        row = find_row(state, table, stack, name)
+        versions[table, name] = (0 if row is None else row.version) + ((_KINDS[table], name) in written)
+    source = rendering.source
+    for table, field in FIELDS.items():
+        # The password of an added database is not from the files.
+        own = {mount.name for spec in source.apps.values() for mount in list_data_mounts(spec, table)}
+        found = {name: versions[table, name] for name in sorted(own) if (table, name) in versions}
+        source = replace(source, **{field: getattr(source, field) | found})
+    return replace(wanted, rendering=replace(rendering, source=source))
+
+
+def _list_contents(wanted: Wanted) -> Iterator[tuple[str, str, ComposeContent]]:
+    for table, field in FIELDS.items():
+        yield from (
+            (table, name, each) for name, each in getattr(wanted, field).items() if not name.startswith(GENERATED)
+        )
+
+
+def _find_held_version(state: State, table: str, row: Versioned, wanted: Wanted) -> int:
+    """Return 0 unless the services are held at one version, and the deploy leaves no other user with the newest."""
+    versions = set()
+    for key in list_users(state, table, row.name):
+        if (app := state.apps.get(key)) is None:
+            return 0
+        mounts = (each for each in list_data_mounts(as_request(state, app.spec), table) if each.name == short(row.name))
+        for mount in (each for each in mounts if not each.is_fixed):
+            if mount.skipped:
+                versions.add(mount.used_version)
+            elif short(key) not in wanted.apps:
+                return 0
+    return versions.pop() if len(versions) == 1 else 0
+
+
+def _is_content(value: bytes, content: ComposeContent) -> bool:
+    text = base64.b64encode(value).decode() if content.encoding == "base64" else value.decode(errors="surrogateescape")
+    return text == content.content

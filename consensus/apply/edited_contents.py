@@ -1,0 +1,57 @@
+"""Finds the secrets and config files of a stack's files to which a user has given another value."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from consensus.apply.stack_rollouts import find_coming_spec
+from consensus.model.namespace import short
+from consensus.model.stack_contents import StackContents
+from consensus.model.stack_rendering import Rendering
+from consensus.queries.data_uses import FIELDS, list_data_mounts
+from consensus.queries.new_versions import awaits_version
+from consensus.queries.stack_deploys import find_row
+from consensus.queries.stack_rendering import find_rendering
+from consensus.store.state import State
+
+
+def map_edited_contents(state: State, stack: str) -> dict[str, list[str]]:
+    """Return by service the contents that the next deploy of the files replaces, such as ``secrets.password``."""
+    if (rendering := find_rendering(state, stack)) is None:
+        return {}
+    # A failed update explains an earlier version.
+    outdated = {each.service for each in rendering.unapplied if each.kind == "update"}
+    edited: dict[str, list[str]] = {}
+    for service in sorted(rendering.apps.keys() - outdated):
+        for table, name, version in sorted(set(_list_used_versions(state, stack, service))):
+            if getattr(rendering.source, FIELDS[table]).get(name, version) != version:
+                edited.setdefault(service, []).append(f"{FIELDS[table]}.{name}")
+    return edited
+
+
+def renumber_contents(state: State, stack: str, saved: StackContents) -> Rendering | None:
+    """Return the rendering of `saved` with the numbers that its versions have got in the restore that has just run."""
+    if (rendering := saved.rendering) is None:
+        return None
+    source = rendering.source
+    numbers = {table: dict.fromkeys(getattr(source, field), 0) for table, field in FIELDS.items()}
+    for service, spec in saved.apps.items():
+        for table, name, version in _list_used_versions(state, stack, service):
+            own = getattr(source, FIELDS[table]).get(name)
+            if any((each.name, each.used_version) == (name, own) for each in list_data_mounts(spec, table)):
+                numbers[table][name] = version
+    return replace(rendering, source=replace(source, **{field: numbers[table] for table, field in FIELDS.items()}))
+
+
+def _list_used_versions(state: State, stack: str, service: str) -> Iterator[tuple[str, str, int]]:
+    """Yield the table, name and version of each content that an app has, or is about to get."""
+    if (app := find_row(state, "apps", stack, service)) is None:
+        return
+    spec = find_coming_spec(state, app)
+    for table in FIELDS:
+        for mount in list_data_mounts(spec, table):
+            if not mount.is_fixed and mount.on_change != "none" and (row := getattr(state, table).get(mount.name)):
+                is_newest = mount.follows or awaits_version(state, app, table, mount)
+                yield table, short(mount.name), row.version if is_newest else mount.used_version or row.version
