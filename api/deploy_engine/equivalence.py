@@ -25,6 +25,8 @@ from consensus.model.secret_references import EXPANDED_FIELDS, expand
 from consensus.model.spec_merge import apply_changes, list_differences
 from consensus.model.workload import WorkloadSpec
 from consensus.queries import data_uses
+from consensus.queries.new_versions import find_new_versions
+from consensus.queries.stack_deploys import find_row
 from consensus.store.state import State
 
 ReadSecret = Callable[[str, int], bytes | None]
@@ -39,6 +41,11 @@ def keep_equivalent(state: State, stack: str, wanted: Wanted, planned: Sequence[
     """Return `wanted` with the running form of each equivalent service; `wanted` itself if there is none."""
     updates = (each for each in planned if each.verb == "update" and each.spec is not None)
     running = {each.name: as_request(state, each.before) for each in updates if isinstance(each.before, WorkloadSpec)}
+    # The deploy itself brings a rotated secret, so that its success includes that rollout.
+    apps = {name: find_row(state, "apps", stack, name) for name in running.keys() & wanted.apps.keys()}
+    running = {
+        name: live for name, live in running.items() if name not in apps or not find_new_versions(state, apps[name])
+    }
     specs = wanted.specs
     same = {name for name, live in running.items() if _is_equivalent(live, specs[name], wanted, read)}
     written = {(each.kind, each.name) for each in planned if each.kind in ("secret", "config-file") and each.operation}
@@ -49,8 +56,9 @@ def keep_equivalent(state: State, stack: str, wanted: Wanted, planned: Sequence[
     forms = {name: replace(running[name], **_select_in_place(running[name], specs[name])) for name in same}
     rendering = wanted.rendering
     if rendering is not None:
-        apps, jobs = (_record(each, specs, forms) for each in (rendering.apps, rendering.jobs))
-        rendering = replace(rendering, apps=apps, jobs=jobs)
+        rendering = replace(
+            rendering, apps=_record(rendering.apps, specs, forms), jobs=_record(rendering.jobs, specs, forms)
+        )
     unchanged = (name for name in same & wanted.apps.keys() if _has_same_traffic(forms[name], running[name]))
     return replace(
         wanted,

@@ -46,9 +46,10 @@ _LIST_KEYS: Mapping[str, Callable[[Any], Hashable]] = {
 def _split(path: Path, value: Any) -> dict[Hashable, Any] | None:
     """Return the parts of a value by their keys; None if it is merged as a whole."""
     if isinstance(value, ContainerSettings | Resources):
-        return dict[Hashable, Any](asdict(value))
+        value = asdict(value)
     if isinstance(value, dict):
-        return dict[Hashable, Any](value)
+        entries: dict[Any, Any] = value
+        return entries
     if isinstance(value, list) and path and (identify := _LIST_KEYS.get(str(path[-1]))) is not None:
         seen, items = Counter[Hashable](), dict[Hashable, Any]()
         for item in value:

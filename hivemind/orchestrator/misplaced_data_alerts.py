@@ -12,9 +12,11 @@ import trio
 from consensus.commands import RaiseAlert, ResolveAlert
 from consensus.log.features import DATA_HOLDS
 from consensus.model.alert import Severity
+from consensus.model.app_spec import AppSpec
 from consensus.model.misplaced_data import find_misplaced, has_referring_directory
 from consensus.model.mounts import DataMount
 from consensus.model.secret import SecretUnavailable
+from consensus.model.side_container import SideContainer
 from consensus.queries.alerts import Problem, match_alert
 from consensus.queries.data_holds import KIND, advise_rescue, list_endangered_tasks
 from consensus.queries.unresolved_references import OpenSecret
@@ -88,7 +90,8 @@ class MisplacedDataWatcher:
 
         for task in list_endangered_tasks(state, key):
             spec = state.resolve_spec(task)
-            for name, container in {"": spec, **{side.name: side for side in spec.sidecars}}.items():
+            containers: dict[str, AppSpec | SideContainer] = {"": spec, **{side.name: side for side in spec.sidecars}}
+            for name, container in containers.items():
                 if (found := find_misplaced(container, read)) is not None:
                     return Problem(Severity.CRITICAL, f"app/{key}", advise_rescue(state, key, name, found))
         return None

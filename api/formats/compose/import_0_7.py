@@ -82,9 +82,9 @@ async def import_stack(call: Call, stack: str) -> Rendering:
     databases = rendered.settings.databases
     applied: dict[str, Any] = {}
     for name, spec in specs.items():
-        if type(own := running.get(name)) is type(spec):
+        if name in running and type(own := running[name]) is type(spec):
             # The cluster chooses the networks of an added database.
-            spec = replace(spec, networks=own.networks, image=own.image) if own and name in databases else spec
+            spec = replace(spec, networks=own.networks, image=own.image) if name in databases else spec
             specs[name] = spec
             spec = _infer_applied(spec, own, [each[name] for each in earlier if type(each.get(name)) is type(spec)])
         applied[name] = spec
