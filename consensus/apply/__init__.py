@@ -49,6 +49,8 @@ restore.py         the restores of stacks; restore_swap.py: the entry that repla
 stack.py           the checkpoints of stacks; stack_deploy.py: their deploys
 stack_state.py     the current deploy of a stack; git_commit.py: the commit that it reports
 stack_objects.py   the members of a stack, as they are and as one version
+stack_rendering.py  the source of a stack, and the rendered spec that each service has
+manual_changes.py  how the running specs differ from these; edited_contents.py: likewise its secrets and config files
 stack_migrations.py  the migrations of a deploy, and their results
 superseded_migrations.py  cancels the pending migrations that a newer deploy does not have
 stack_upgrade.py   derives the rows of stacks from those of feature level 6

@@ -44,6 +44,8 @@ pipeline_stack.py    a stack as the target of a pipeline
 stack_deploy.py      the deploys of stacks
 stack_settings.py    what users have set for a stack outside of its files
 stack_state.py       the current deploy of a stack
+stack_rendering.py   the source of a stack, and the specs that were rendered from it
+spec_merge.py        compares and merges specs field by field
 adoption.py          the adoption of a compose project by a deploy
 stack_checkpoint.py  what the last deploy of a stack has replaced
 stack_contents.py    what a recovery point holds besides the data of volumes

@@ -246,7 +246,7 @@ async def test_the_current_deploy_follows_restores_and_their_undo(clock, world):
         await trio.sleep(1)
         deploys = (await world.admin.get(f"/stacks/{STACK}/deploys"))["deploys"]
         numbers = [each["number"] for each in deploys if each["current"]]
-        assert [each["deploy"] for each in _merge_runs([], deploys) if each["current"]] == numbers
+        assert [each["deploy"] for each in _merge_runs([], deploys, deploys) if each["current"]] == numbers
         return numbers
 
     restores = Restores(world)
