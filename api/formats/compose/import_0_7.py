@@ -10,7 +10,6 @@ from __future__ import annotations
 import fnmatch
 import glob
 from collections.abc import Collection, Iterator
-from contextlib import suppress
 from typing import Any, TypeVar
 
 from msgspec import Struct
@@ -26,7 +25,6 @@ from api.dispatch.call import Call
 from api.formats.compose.stored_files import load_files
 from api.formats.compose.stored_stack import StoredStack
 from api.formats.compose.stored_variables import load_variables
-from api.http.errors import InvalidRequest
 from api.specs.image_pins import Pins
 from api.views.stack import find_files_secret
 from consensus.apply.manual_changes import follow_newest, list_changed_fields, normalize
@@ -65,7 +63,7 @@ async def import_stack(call: Call, stack: str) -> Rendering:
     source = await import_source(call, stack, replace(objects, files_version=0), origin, unsized)
     stored = StoredStack(call, stack, source)
     newest = rows[-1].objects.settings_version if rows else objects.settings_version
-    rendered = await stored.render(load_version(call, stack, newest) or load_deployed(call, stack))
+    rendered = await stored.describe(load_version(call, stack, newest) or load_deployed(call, stack))
     unproven = [each.objects for each in rows[:start] if not each.source.settings] if _has_failed(rows, start) else []
     deployed = (objects, *unproven, *([current.objects] if unproven and current else []))
     earlier, specs, running = list(map(_map_specs, deployed)), rendered.objects.specs, _map_specs(live)
@@ -76,9 +74,7 @@ async def import_stack(call: Call, stack: str) -> Rendering:
     ):
         for version in {each.objects.settings_version for each in rows[start:]} - {newest}:
             if (settings := load_version(call, stack, version)) is not None:
-                # Files that were invalid with those variables have not been deployed with them.
-                with suppress(InvalidRequest):
-                    earlier.append((await stored.render(settings)).objects.specs)
+                earlier.append((await stored.describe(settings)).objects.specs)
     databases = rendered.settings.databases
     applied: dict[str, Any] = {}
     for name, spec in specs.items():

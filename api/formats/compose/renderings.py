@@ -41,7 +41,7 @@ async def update_source(call: Call, stack: str, rendering: Rendering) -> Renderi
     stored, settings = StoredStack(call.follow_up(), stack, rendering.source), load_settings(call, stack)
     if not stored.is_outdated(settings):
         return rendering
-    base = (await stored.render(settings)).base
+    base = (await stored.describe(settings)).base
     return replace(rendering, source=replace(rendering.source, apps=dict(base.apps), jobs=dict(base.jobs)))
 
 

@@ -64,10 +64,7 @@ async def render_change(
         rely_on(call, find_files_secret(call.state, stack), stack)
     has_contents = bool(body.variables) or is_pending
     new = await stored.render(changed, has_contents=has_contents)
-    old = new
-    # The change may be the repair of variables with which the files are invalid.
-    with suppress(InvalidRequest):
-        old = await stored.render(present, has_contents=has_contents)
+    old = await stored.describe(present, has_contents=has_contents)
     notes = tuple(note for note in new.objects.notes if note.refused or note not in old.objects.notes)
     rendered = await complete_render(call, stack, replace(new.objects, notes=notes))
     others = [old]

@@ -82,7 +82,12 @@ async def restore_settings(
     settings = _keep_additions(earlier, today)
     target = objects.rendering or await import_target(call.follow_up(), stack, objects, row)
     previous = await load_rendering(call, stack)
-    rendered = await StoredStack(call.follow_up(), stack, target.source, objects.files_version).render(settings)
+    stored = StoredStack(call.follow_up(), stack, target.source, objects.files_version)
+    rendered = await stored.describe(settings)
+    if rendered.deferred:
+        # The files may be gone. What the variables have changed then stays, as a manual change.
+        base = (await stored.describe(earlier)).objects
+        target = replace(target, apps=dict(base.apps), jobs=dict(base.jobs))
     specs = await complete_render(call, stack, replace(rendered.objects, notes=()))
     objects = await trio.to_thread.run_sync(
         _merge_target, call.state, stack, objects, (target, previous), specs, earlier

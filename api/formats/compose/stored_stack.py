@@ -48,6 +48,14 @@ class StoredStack:
         source = load_source(self._stack, self.source)
         return await trio.to_thread.run_sync(partial(render, self._stack, source, settings, values, readings=readings))
 
+    async def describe(self, settings: StackSettings, *, has_contents: bool = False) -> Rendered:
+        """Render as `render` does, but leave the variables unapplied if they make the files invalid."""
+        try:
+            return await self.render(settings, has_contents=has_contents)
+        except InvalidRequest:
+            source, values = load_source(self._stack, self.source), name_references(settings.secret_variables)
+            return await trio.to_thread.run_sync(render, self._stack, source, settings, values)
+
     def is_outdated(self, settings: StackSettings) -> bool:
         """Return whether the variables of `settings` may give other specs than those of the source."""
         secret = dict(reversed(settings.secret_variables))

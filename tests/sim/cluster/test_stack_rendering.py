@@ -7,6 +7,7 @@ import time
 
 import pytest
 
+from api.formats.compose.loader.loading import load
 from tests.sim.cluster import test_added_databases
 from tests.sim.cluster.test_added_databases import cluster as cluster
 from tests.sim.cluster.test_added_databases import git as git
@@ -107,3 +108,16 @@ def test_a_change_of_settings_starts_no_stopped_service(shop):
     shop.run("stack", "stop", shop.name)
     shop.env("set", "COUNT=2", "GREETING=hi")
     assert (shop.app()["replicas"], shop.app()["env"]["GREETING"]) == (0, "hi")
+
+
+@pytest.mark.soak
+def test_a_rollback_restores_the_variables_although_the_files_are_gone(shop):
+    shop.deploy(1)
+    shop.env("set", "GREETING=hi")
+    shop.write(2)
+    shop.request("PUT", f"/stacks/{shop.name}", {"compose": load([shop.file], name=shop.name).document, "atomic": True})
+    shop.run("stack", "wait", shop.name)
+    shop.run("stack", "rollback", shop.name, "--to", 2)
+    assert shop.read("VERSION", "GREETING") == ["1", "hi"]
+    shop.env("set", "--service", "web", "MORE=1")
+    assert shop.read("GREETING", "MORE") == ["hi", "1"]
