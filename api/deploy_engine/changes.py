@@ -283,11 +283,16 @@ def plan_deletions(state: State, namespace: str, wanted: Wanted, *, volumes: boo
             yield Planned(_POLICY, name, "delete", Operation("DELETE", f"{_POLICIES}/{name}"))
 
 
+def _list_owned(state: State, table: str, namespace: str, owner: Owner) -> list[Any]:
+    found = (row for label in owner.labels for row in list_labelled(state, table, namespace, label, owner.name))
+    return list({row.name: row for row in found}.values())
+
+
 def _map_present(state: State, table: str, namespace: str, names: Iterable[str], owner: Owner | None) -> dict[str, Any]:
     """Return the apps or jobs of `namespace` that have one of `names` or the label of `owner`, by their bare names."""
     home = map_namespaces(state, table)
     keys = (key for name in names if (key := find_key(home, namespace, name)) is not None)
-    owned = [] if owner is None else list_labelled(state, table, namespace, owner.label, owner.name)
+    owned = [] if owner is None else _list_owned(state, table, namespace, owner)
     return {short(row.name): row for row in (*owned, *(getattr(state, table)[key] for key in keys))}
 
 
@@ -306,7 +311,7 @@ def _plan_policies(
             yield Planned(_POLICY, name, "update", update, before=existing, after=policy)
     if not prune or owner is None:
         return
-    for policy in list_labelled(state, "network_policies", namespace, owner.label, owner.name):
+    for policy in _list_owned(state, "network_policies", namespace, owner):
         if (name := policy.name) not in wanted.policies and HOOK not in policy.labels:
             yield Planned(_POLICY, name, "delete", Operation("DELETE", f"{_POLICIES}/{name}"))
 
@@ -317,7 +322,7 @@ def _plan_jobs(state: State, namespace: str, wanted: Wanted, owner: Owner | None
         for name, each in present.items():
             labels = each.spec.labels
             is_wanted = name in wanted.jobs or name in wanted.apps
-            if not is_wanted and labels.get(owner.label) == owner.name and HOOK not in labels:
+            if not is_wanted and owner.claims(labels, is_wanted=False) and HOOK not in labels:
                 yield Planned("job", name, "delete", _make_operation("DELETE", f"/jobs/{name}", namespace))
     for name, spec in wanted.jobs.items():
         job = present.get(name)

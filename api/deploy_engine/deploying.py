@@ -16,6 +16,7 @@ from api.deploy_engine.endpoints import adapt_endpoints, adapt_port_modes
 from api.deploy_engine.equivalence import keep_equivalent
 from api.deploy_engine.execution import Deployed, DeployedObject, describe_object, execute, rehearse_plan
 from api.deploy_engine.fields import PlanFields
+from api.deploy_engine.losses import warn_of_losses
 from api.deploy_engine.notes import Note
 from api.deploy_engine.older_mounts import downgrade_mounts
 from api.deploy_engine.outdated_jobs import note_outdated_jobs
@@ -100,10 +101,11 @@ async def deploy(
     more = {**_plan_stored_settings(call, namespace, wanted), **more}
     options = {"dry_run": dry_run, "follows_hooks": follows_hooks}
     done = await commit(call, whole, image_warnings, more, owner=owner, submission=submission, **options)
-    if not _is_of_stack(call, owner) or provenance.previous is None:
+    if not _is_of_stack(call, owner) or (previous := provenance.previous) is None:
         return done
-    reverts = await trio.to_thread.run_sync(warn_of_manual_changes, whole.state, provenance.previous, whole.changes)
-    return replace(done, warnings=[*reverts, *done.warnings])
+    reverts = await trio.to_thread.run_sync(warn_of_manual_changes, whole.state, previous, whole.changes)
+    losses = await trio.to_thread.run_sync(lambda: warn_of_losses(whole, previous, dry_run=dry_run))
+    return replace(done, warnings=[*losses, *reverts, *done.warnings])
 
 
 async def commit(

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from api.deploy_engine.notes import Note
 from api.http.body import list_values_at
-from consensus.model.app_spec import HOOK_LABEL, RELEASE_LABEL, AppSpec, Port
+from consensus.model.app_spec import HOOK_LABEL, RELEASE_LABEL, STACK_LABEL, AppSpec, Port
 from consensus.model.certificate import PemBundle
 from consensus.model.job import JobSpec
 from consensus.model.network_policy import NetworkPolicy
@@ -56,15 +56,23 @@ class Owner(Struct, frozen=True):
 
     Attributes:
         adopts: whether it takes over the apps and jobs that it wants, unless they are those of a Helm release.
+        is_stack: whether a release is the whole stack of its name, and so also owns what other formats have deployed.
     """
 
     label: str
     name: str
     adopts: bool = False
+    is_stack: bool = False
+
+    @property
+    def labels(self) -> tuple[str, ...]:
+        """The labels by which its apps, jobs and network policies are found."""
+        return (self.label, STACK_LABEL) if self.is_stack else (self.label,)
 
     def claims(self, labels: Mapping[str, str], *, is_wanted: bool) -> bool:
         """Return whether an app or job with these labels is its own."""
-        return labels.get(self.label) == self.name or (self.adopts and is_wanted and OWNER not in labels)
+        takes_over = (self.adopts and is_wanted) or (self.is_stack and labels.get(STACK_LABEL) == self.name)
+        return labels.get(self.label) == self.name or (takes_over and OWNER not in labels)
 
     def __str__(self) -> str:
         return f"{self.label.rpartition('.')[2]} {self.name!r}"

@@ -25,7 +25,7 @@ class StoredMethods:
 
     def __init__(self, state: State, stack: str, settings: StackSettings, open_secret: OpenSecret) -> None:
         self._state, self._stack, self._open_secret = state, stack, open_secret
-        self._added = {name for name, each in settings.services.items() if each.spec is not None}
+        self._added = settings.added_services
 
     def find_current(self) -> BuildMethod:
         """Return the method that a push must keep; "" if the stack's files have never worked."""

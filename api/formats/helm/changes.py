@@ -138,7 +138,7 @@ class Change:
         self._event = event
         self._options = options
         self._unwanted = unwanted
-        self._owner = Owner(OWNER, name)
+        self._owner = Owner(OWNER, name, is_stack=call.identity.run is not None and name == namespace)
         self._node = make_driver_id(call.state, call.deps.cluster.node_id)
         self._installs = event in ("install", "upgrade", "rollback")
         if self._installs and before is not None:
