@@ -5,6 +5,7 @@ checkpoints.py  the state that a stack deploy replaces; restoring.py: plans the 
 ciphertext.py finds values that SOPS has encrypted
 decrypted.py  the values that a client has decrypted, which a deploy treats as secret variables
 render/       the pure function from a source and the settings to the objects; rendering.py: its inputs from the cluster
+content_versions.py  the versions of the secrets and config files that hold the contents of a stack's files
 equivalence.py  keeps running containers whose wanted spec is only written differently
 deploying.py  plans the changes for a stack or manifests; execution.py: commits a plan as one change
 deploy_rows.py  the rows that record stack deploys

@@ -259,21 +259,30 @@ async def _translate_request(
         and await trio.to_thread.run_sync(_is_read_with, stack, body, list_present(call.state, stack), present)
     ):
         return objects, source
-    # The client is older than stack variables, or one has changed while it was building.
-    original = None
-    with suppress(InvalidRequest):
-        original = files and await read_files(call, stack, files, body.variables, secret_variables)
-    if files is None or not original:
+    # The client does not say which variables it has used, as before version 0.8.0, or one has changed during its build.
+    original = reading = None
+    if files is not None:
+        with suppress(InvalidRequest):
+            original = await read_files(call, stack, files, body.variables, secret_variables)
+        try:
+            reading = await read_files(call, stack, files, present, secret_variables)
+        except InvalidRequest:
+            if original is not None:
+                raise
+    if reading is None:
         names = ", ".join(sorted(name for name, text in present.items() if body.variables.get(name) != text))
-        advice = "deploy with version 0.7.0 or later of the command line, or send `source`"
-        warning = Note("variables", f"the files were read without the stack variables {names}; {advice}")
+        advice = "deploy with version 0.8.0 or later of the command line, or send `variables` or `source`"
+        warning = Note("variables", f"the files may have been read without the stack variables {names}; {advice}")
         objects = replace(objects, notes=(*objects.notes, warning)) if names else objects
         return objects, replace(source, variables=body.variables)
-    reading = await read_files(call, stack, files, present, secret_variables)
+    if original is None:
+        # The files are invalid without the present variables, so the client has had them.
+        return objects, source
     readings = compare_readings(original, reading)
     objects, _ = await trio.to_thread.run_sync(apply_variables, objects, readings)
-    notes = (Note(name, f"takes effect at the next deploy: {why}") for name, why in readings.deferred.items())
-    source = replace(source, revealed=reading.revealed, deferred=tuple(sorted(readings.deferred)))
+    deferred = readings.deferred if body.variables or call.identity.run is not None else {}
+    notes = (Note(name, f"may take effect only at the next deploy: {why}") for name, why in readings.deferred.items())
+    source = replace(source, revealed=reading.revealed, deferred=tuple(sorted(deferred)))
     return replace(objects, notes=(*objects.notes, *notes)), source
 
 

@@ -38,8 +38,8 @@ from consensus.log.features import STACK_SETTINGS, STORED_SOURCES
 from consensus.model.spec_merge import apply_changes
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import StackDeploy
-from consensus.model.stack_rendering import Rendering, Unapplied
-from consensus.model.stack_settings import SETTINGS_SECRET, StackSettings, Variable
+from consensus.model.stack_rendering import Rendering, StoredSource, Unapplied
+from consensus.model.stack_settings import SETTINGS_SECRET, ServiceSettings, StackSettings, Variable
 from consensus.queries.authors import find_author_rights
 from consensus.queries.stack_deploys import find_newest_deploy, find_settings_version
 from consensus.store.state import State
@@ -79,8 +79,8 @@ async def restore_settings(
     today = keep_database_images(call.state, stack, load_deployed(call, stack))
     rely_on_settings(call, stack, earlier, objects.settings_version)
     rely_on_settings(call, stack, today)
-    settings = _keep_additions(earlier, today)
     target = objects.rendering or await import_target(call.follow_up(), stack, objects, row)
+    settings = _keep_additions(earlier, _return_domains(earlier, today, target.source))
     previous = await load_rendering(call, stack)
     stored = StoredStack(call.follow_up(), stack, target.source, objects.files_version)
     rendered = await stored.describe(settings)
@@ -205,6 +205,25 @@ async def _recall_first(call: Call, stack: str, applied: StackSettings, objects:
         variables = {name: files.environment.get(name, text) if files else text for name, text in variables.items()}
     first = load_first(call, stack)
     return replace(first, variables=first.variables | {name: Variable(text) for name, text in variables.items()})
+
+
+def _return_domains(earlier: StackSettings, today: StackSettings, source: StoredSource) -> StackSettings:
+    """Return today's settings with the domains of services that `source` lacks on the services that had them then.
+
+    Otherwise a rollback across a rename would take the site down. The routes keep today's guards.
+    """
+    apps = source.apps.keys() | today.added_services
+    owners = {route.key: (name, route) for name in sorted(apps) for route in earlier.get_service(name).routes}
+    services = dict(today.services)
+    for name in sorted(today.services.keys() - apps):
+        routes = today.services[name].routes
+        services[name] = replace(services[name], routes=tuple(each for each in routes if each.key not in owners))
+        for route in (each for each in routes if each.key in owners):
+            owner, before = owners[route.key]
+            own = services.get(owner, ServiceSettings())
+            returned = route if route.redirect else replace(route, port=before.port)
+            services[owner] = replace(own, routes=(*own.routes, returned))
+    return replace(today, services=services)
 
 
 def _keep_additions(earlier: StackSettings, today: StackSettings) -> StackSettings:

@@ -121,3 +121,16 @@ def test_a_rollback_restores_the_variables_although_the_files_are_gone(shop):
     assert shop.read("VERSION", "GREETING") == ["1", "hi"]
     shop.env("set", "--service", "web", "MORE=1")
     assert shop.read("GREETING", "MORE") == ["hi", "1"]
+
+
+@pytest.mark.soak
+def test_a_rollback_across_a_rename_keeps_serving_the_saved_domain(shop):
+    shop.deploy(1)
+    shop.save_domain()
+    shop.deploy(2, name="front")
+    shop.patch(front={"routes": [{"domain": shop.domain, "port": 80, "allow_from": ["10.0.0.0/8"]}]})
+    for number, service in ((2, "web"), (4, "front")):
+        shop.run("stack", "rollback", shop.name, "--to", number)
+        (route,) = shop.app(service)["routes"]
+        assert (route["domain"], route["allow_from"]) == (shop.domain, ["10.0.0.0/8"])
+        assert shop.request("GET", f"/stacks/{shop.name}")["unapplied"] == []
