@@ -108,12 +108,14 @@ class _Child:
 
     async def run(self) -> None:
         _current_child.set(self)
-        with self._scope:
-            data = b"".join([piece async for piece in self._input])
-            self.request = msgspec.msgpack.decode(data, type=DeployRequest)
-            self._code = await trio.to_thread.run_sync(self._deploy)
-        self.stdout.put_eof()
-        self._ended.set()
+        try:
+            with self._scope:
+                data = b"".join([piece async for piece in self._input])
+                self.request = msgspec.msgpack.decode(data, type=DeployRequest)
+                self._code = await trio.to_thread.run_sync(self._deploy)
+        finally:
+            self.stdout.put_eof()
+            self._ended.set()
 
     def kill(self) -> None:
         self._scope.deadline = -math.inf

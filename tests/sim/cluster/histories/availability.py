@@ -144,5 +144,5 @@ class Availability:
                 cordoned.add(each.node)
         lost = {each.node for each in record.list_operations(Effect.LOSES_NODE, now_s)}
         hit = {each.node for each in record.list_operations(Effect.LOSES_NODE, since_s)}
-        home = next(each.node for each in reversed(record.containers) if each.role == "db")
+        home = next((each.node for each in reversed(record.containers) if each.role == "db"), 0)
         return len(cordoned | lost) >= record.history.nodes or (bool(cordoned) and home in (hit & cordoned) | lost)
