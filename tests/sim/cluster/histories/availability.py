@@ -11,6 +11,7 @@ from tests.sim.cluster.histories.versions import list_possible_versions, may_be_
 RECOVERY_S = 45.0
 """Covers a deploy's progress deadline with its rollback, or the detection of a lost node with a failover."""
 _COMMAND_DELAY_S = 10.0
+_FIRST_CHECK_S = 1.0
 _ROLLED_BACK = ("rolling_back", "rolled_back")
 _INTERRUPTS_WEB = Effect.STOPS | Effect.RESTORES | Effect.LOSES_NODE
 
@@ -60,6 +61,9 @@ class Availability:
         """Check a replica of `web` that served until the cluster stopped it."""
         record, since_s = self._record, trio.current_time() - _COMMAND_DELAY_S
         if any(each.is_serving for each in record.list_running("web")):
+            return
+        if not self.is_serving and trio.current_time() < web.started_s + _FIRST_CHECK_S:
+            # It has never been healthy, so the stack has not served with it.
             return
         is_immediate = any(not each.is_atomic for each in record.list_operations(Effect.DEPLOYS, since_s))
         if not (is_immediate or record.list_operations(_INTERRUPTS_WEB, since_s) or self._returns_to_stop(since_s)):

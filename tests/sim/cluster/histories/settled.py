@@ -94,8 +94,10 @@ def _find_half_deploy(record: Record) -> Operation | None:
     """Return an atomic deploy that has failed although nothing disturbed it, and a working version preceded it."""
     others = [each for each in record.operations if each.status != "refused" and Effect.DEPLOYS not in each.effect]
     disturbed_s = min((each.began_s for each in others if each.effect or each.node), default=math.inf)
+    webs = [each for each in record.containers if (each.role, each.exit_code) == ("web", None)]
     for earlier, deploy in itertools.pairwise(record.list_operations(Effect.DEPLOYS)):
-        has_target = earlier.status in ("succeeded", "rolled_back")
+        has_served = any(web.started_s < deploy.began_s for web in webs)
+        has_target = has_served and earlier.status in ("succeeded", "rolled_back")
         if deploy.is_atomic and deploy.status == "failed" and has_target and deploy.ended_s < disturbed_s:
             return deploy
     return None
