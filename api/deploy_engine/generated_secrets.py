@@ -13,11 +13,13 @@ from msgspec.structs import replace
 
 from api.deploy_engine.changes import Planned
 from api.deploy_engine.database_specs import mount_password
+from api.deploy_engine.render.settings import map_generated_secrets
 from api.deploy_engine.settings_store import load_settings
-from api.deploy_engine.substitutions import name_references, name_secret
+from api.deploy_engine.substitutions import mount_variable, name_references
 from api.dispatch.batch import RecordWrite
 from api.dispatch.call import Call
 from api.resources.names import get_read_need
+from consensus.model.secret_references import REFERENCE
 from consensus.model.stack_settings import StackSettings
 from consensus.rights.access import SEE_ENV, Access, Need
 
@@ -52,11 +54,6 @@ def permit_generated_secrets(call: Call, planned: Sequence[Planned]) -> list[Pla
 def _map_values(settings: StackSettings) -> dict[str, str]:
     """Return the values that the stack's services may get, by the names of their secrets."""
     # Files get neither overridden values nor the key for encrypted files.
-    given, references = set(settings.file_variables.values()), name_references(settings.secret_variables)
-    values = {name_secret("variable", name): text for name, text in references.items() if f"$({name})" in given}
-    return values | {
-        name_secret("setting", f"{service}.{name}"): variable.value
-        for service, each in settings.services.items()
-        for name, variable in each.variables.items()
-        if variable.is_secret
-    }
+    given = {mount_variable(name).name for text in settings.file_variables.values() for name in REFERENCE.findall(text)}
+    withheld = {mount_variable(name).name for name in name_references(settings.secret_variables)} - given
+    return {name: value for name, value in map_generated_secrets(settings).items() if name not in withheld}

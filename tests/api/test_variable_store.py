@@ -11,8 +11,10 @@ from msgspec.structs import replace
 from api.deploy_engine.settings_store import SettingsStore, read_settings
 from api.deploy_engine.substitutions import name_secret
 from consensus import commands as c
+from consensus.apply.stack_rollouts import find_coming_spec
 from consensus.log.features import LEVEL
 from consensus.model.stack_settings import SETTINGS_SECRET
+from consensus.model.versions import version_id
 from tests.api.conftest import Client, World
 from tests.api.test_owners import must
 
@@ -206,23 +208,89 @@ async def test_a_deleted_stack_keeps_its_values_but_not_the_names_of_secrets(kin
     assert read_value(world) == ("plain" if kind == "plain" else None)
 
 
-async def test_a_deploy_without_permission_on_secrets_writes_only_the_values_of_the_settings():
+async def test_a_deploy_without_permission_on_secrets_gets_only_the_values_of_the_settings():
     world, admin = await make_world()
     deployer = await make_deployer(world, admin)
-    web = {"image": "x"}
+
+    async def deploy(defined=None, **web):
+        given = (await deployer.get("/stacks/shop/variables"))["variables"]
+        compose = {"services": {"web": {"image": "x", "environment": given} | web}, "secrets": defined or {}}
+        return await deployer.send("PUT", "/stacks/shop", {"compose": compose, "variables": given})
+
     for value in ("first-value", "second-value"):
-        secret = {"variables": {"KEY": {"value": value, "secret": True}}}
-        await must(admin, "PATCH", SETTINGS, secret | {"services": {"web": secret}})
-        await must(deployer, "PUT", "/stacks/shop", {"compose": {"services": {"web": web}}})
-        state = world.fsm.state
-        (app,) = state.apps.values()
-        rows = [state.secrets[each.name] for each in app.spec.secrets]
-        assert {world.deps.secret_values.open(state, row.name, row.version) for row in rows} == {value.encode()}
-        await must(admin, "DELETE", "/stacks/shop")
-    for name in (name_secret("variable", "HIVEMIND_SECRET_KEY"), "variable.other-123456"):
-        chosen = {
-            "services": {"it": {"image": "x", "secrets": [{"source": name}]}},
-            "secrets": {name: {"content": "a"}},
+        secret = {"value": value, "secret": True}
+        change = {
+            "variables": {"KEY": secret, "SOPS_AGE_KEY": secret},
+            "services": {"web": {"variables": {"A": secret}}},
         }
-        status, error = await deployer.send("PUT", "/stacks/shop", {"compose": chosen})
-        assert (status, "secrets:" in str(error)) == (403, True)
+        await must(admin, "PATCH", SETTINGS, change)
+        status, answer = await deploy()
+        assert status == 200, answer
+        state = world.fsm.state
+        rows = [state.secrets[each.name] for each in state.apps["shop/web"].spec.secrets]
+        assert [world.deps.secret_values.open(state, row.name, row.version) for row in rows] == [value.encode()] * 2
+        await must(admin, "DELETE", "/stacks/shop")
+
+    own, other = name_secret("variable", "HIVEMIND_SECRET_KEY"), "variable.other-123456"
+    for status, error in (
+        await deploy({own: {"content": "chosen"}}, environment={}, secrets=[{"source": own}]),
+        await deploy({other: {"content": "chosen"}}, secrets=[{"source": other}]),
+        await deploy({"one": {"external": True}}, secrets=[{"source": "one"}]),
+        await deploy(environment={"STOLEN": "$(HIVEMIND_SECRET_SOPS_AGE_KEY)"}),
+    ):
+        assert (status, "secrets:" in str(error)) == (403, True), error
+
+
+async def test_a_deploy_without_permission_on_secrets_keeps_an_added_database_connected():
+    world, admin = await make_world()
+    await must(admin, "PATCH", SETTINGS, {"services": {"postgres": {"database": {"engine": "postgres"}}}})
+    body = {"compose": {"services": {"web": {"image": "x"}}}}
+    await must(await make_deployer(world, admin), "PUT", "/stacks/shop", body)
+    assert "DATABASE_URL" in world.fsm.state.apps["shop/web"].spec.env
+
+
+@pytest.mark.parametrize("origin", ["template", "decrypted"])
+async def test_a_new_value_keeps_a_secret_variable_of_the_files_secret(origin):
+    world, admin = await make_world()
+    value, body = "files-secret", {}
+    if origin == "template":
+        stored = {"name": "hivemind.variables", "namespace": "shop", "value": f"KEY={value}"}
+        await must(admin, "POST", "/security/secrets/create", stored)
+        text = REFERENCE
+    else:
+        body, text = {"decrypted": [{"name": "KEY", "value": value}]}, "$(HIVEMIND_SECRET_DECRYPTED_KEY)"
+    file = "services: {web: {image: x, environment: {KEY: '${KEY}'}}}"
+    compose = {"services": {"web": {"image": "x", "environment": {"KEY": value}}}}
+    source = {"file": file, "variables": f"KEY='{text}'"}
+    await must(admin, "PUT", "/stacks/shop", {"compose": compose, "source": source} | body)
+    await must(
+        admin,
+        "PATCH",
+        SETTINGS,
+        {"variables": {"KEY": "changed"}, "services": {"web": {"variables": {"KEY": "changed"}}}},
+    )
+    assert read(world).variables["KEY"].is_secret
+    assert "changed" not in str([await admin.get(SETTINGS), world.fsm.state.specs])
+
+
+@pytest.mark.parametrize("change", ["flags", "rotation"])
+async def test_a_change_of_settings_brings_all_variables_that_have_changed_without_a_deploy(change):
+    world, admin = await make_world()
+    await follow(admin, {"variables": {"PLAIN": "old"}, "secret_variables": {"KEY": "one"}})
+    web = {"image": "x", "environment": {"KEY": "${KEY}"}, "configs": ["plain", "secret"]}
+    configs = {"plain": {"content": "${PLAIN}"}, "secret": {"content": "key=${KEY}"}}
+    source = {"file": json.dumps({"services": {"web": web}, "configs": configs})}
+    compose = (await must(admin, "POST", "/stacks/shop/compose", source))["compose"]
+    given = (await admin.get("/stacks/shop/variables"))["variables"]
+    await must(admin, "PUT", "/stacks/shop", {"compose": compose, "source": source, "variables": given})
+    if change == "flags":
+        fields = {"variables": {"PLAIN": "new"}, "secret_variables": {"KEY": "two"}}
+        await must(admin, "PUT", PIPELINE, SPEC | {"stack_config": fields})
+    else:
+        await must(admin, "PUT", "/security/secrets/one?namespace=shop", {"value": "value-of-two"})
+    await must(admin, "PATCH", SETTINGS, {"services": {"web": {"variables": {"OTHER": "1"}}}})
+    state = world.fsm.state
+    spec = find_coming_spec(state, state.apps["shop/web"])
+    values = {world.deps.secret_values.open(state, each.name, each.used_version) for each in spec.secrets}
+    values |= {state.config_versions[version_id(each.name, each.used_version)].content for each in spec.configs}
+    assert values == {b"value-of-two", b"key=value-of-two", b"new" if change == "flags" else b"old"}

@@ -30,6 +30,7 @@ renderings.py        the source and the rendered specs from which a deploy start
 rollbacks.py         rolls a stack back, with its stored files
 routes.py            the routes of services: those in `x-hivemind`, or else what labels of Traefik ask for
 schedules.py         services with a schedule, which become jobs
+secrecy.py           keeps the secret variables of files and services secret when they are set
 secret_fields.py     fills secret variables into the fields that cannot hide them
 service.py           turns a service of a compose file into an app
 settings_change.py   changes a stack's settings by a deploy of its stored source

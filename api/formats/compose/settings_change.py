@@ -27,6 +27,7 @@ from api.deploy_engine.wanted import Owner, Wanted
 from api.dispatch.call import Call
 from api.formats.compose.deploying import StackAnswer
 from api.formats.compose.renderings import describe_running, load_rendering
+from api.formats.compose.secrecy import keep_secret
 from api.formats.compose.settings_render import render_change
 from api.http.errors import Conflict, InvalidRequest, NotFound, translate_refusal
 from api.views.stack import LABEL
@@ -71,6 +72,7 @@ async def _change_once(call: Call, stack: str, body: StackSettingsChange) -> Dep
     _check_removals("variables", body.variables, present.variables)
     body = complete_databases(state, stack, body, present, running)
     _check_services(stack, body, present, running)
+    body = await keep_secret(call, stack, body, present, running)
     settings = _retain_images(present, patch_settings(present, body), running)
     warnings = list(_warn_of_short_secrets(settings, body.variables))
     if not (running.workloads or any(isinstance(each.spec, AppSpec) for each in body.services.values())):

@@ -19,13 +19,17 @@ from api.deploy_engine.render.manual import keep_manual_changes, keep_versions
 from api.deploy_engine.render.stack import Rendered
 from api.deploy_engine.rendering import choose_hidden, complete_render, describe_render
 from api.deploy_engine.route_guards import name_route
+from api.deploy_engine.secret_rows import find_secret
 from api.deploy_engine.settings_patch import StackSettingsChange
+from api.deploy_engine.settings_store import load_version
 from api.deploy_engine.substitutions import name_references
+from api.deploy_engine.variable_secrets import find_named_secrets
 from api.deploy_engine.wanted import Wanted
 from api.dispatch.call import Call
 from api.formats.compose.rollbacks import rely_on_mounted_data
 from api.formats.compose.stored_stack import StoredStack
 from api.http.errors import InvalidRequest
+from api.specs.secret_values import has_value
 from api.specs.stored_inputs import rely_on
 from api.views.stack import LABEL, find_files_secret
 from consensus.apply.manual_changes import follow_newest, normalize
@@ -38,7 +42,8 @@ from consensus.model.stack_deploy import StackDeployStatus
 from consensus.model.stack_rendering import Rendering, StoredSource
 from consensus.model.stack_settings import StackSettings
 from consensus.queries.data_uses import FIELDS, list_data_mounts
-from consensus.queries.stack_deploys import find_newest_deploy
+from consensus.queries.stack_deploys import find_newest_deploy, find_settings_version
+from consensus.queries.stack_state import find_current_deploy
 from consensus.store.state import State
 from consensus.store.tables import list_labelled
 
@@ -60,9 +65,11 @@ async def render_change(
     previous = _adopt_named(previous, running, body, present)
     stored = StoredStack(call, stack, previous.source)
     is_pending = any(each.kind in ("update", "setting") for each in previous.unapplied)
+    is_pending = is_pending or _has_undeployed_variables(call, stack, present)
+    follows_secrets = bool(find_named_secrets(call.state, stack, present))
     if body.variables:
         rely_on(call, find_files_secret(call.state, stack), stack)
-    has_contents = bool(body.variables) or is_pending
+    has_contents = bool(body.variables) or is_pending or follows_secrets
     new = await stored.render(changed, has_contents=has_contents)
     old = await stored.describe(present, has_contents=has_contents)
     notes = tuple(note for note in new.objects.notes if note.refused or note not in old.objects.notes)
@@ -75,7 +82,12 @@ async def render_change(
         )
         with suppress(InvalidRequest):
             others.append(await stored.render(without))
-    merge = _Merge(call.state, stack, body, previous, running)
+    outdated = set[_Data]()
+    if is_pending:
+        outdated = {(table, name) for table in FIELDS for name in new.derived}
+    elif follows_secrets:
+        outdated = _list_rotated(call, stack, rendered, new.derived)
+    merge = _Merge(call.state, stack, body, previous, running, outdated)
     wanted = await trio.to_thread.run_sync(merge.select_changes, rendered, new, others)
     unproven = {name: spec for name, spec in wanted.apps.items() if name in merge.unapplied or name not in running.apps}
     rely_on_mounted_data(call, stack, ReplacedObjects(apps=dict(unproven)))
@@ -95,6 +107,25 @@ async def render_change(
     ]
     rendering = describe_render(source, new, rendered, Rendering())
     return replace(wanted, settings=choose_hidden(call.state, changed, rendered), rendering=rendering), warnings
+
+
+def _has_undeployed_variables(call: Call, stack: str, settings: StackSettings) -> bool:
+    """Return whether stack variables have changed without a deploy, as by the flags of a run that has failed."""
+    current = find_current_deploy(call.state, stack) or find_newest_deploy(call.state, stack)
+    if current is None or current.objects.settings_version == find_settings_version(call.state, stack):
+        return False
+    deployed = load_version(call, stack, current.objects.settings_version)
+    return deployed is not None and deployed.all_variables != settings.all_variables
+
+
+def _list_rotated(call: Call, stack: str, rendered: Wanted, derived: Collection[str]) -> set[_Data]:
+    """Return the `derived` secrets that lack their values, because a secret that a variable names has a new one."""
+    return {
+        ("secrets", name)
+        for name, each in rendered.secrets.items()
+        if name in derived and each.encoding == "text" and (row := find_secret(call.state, stack, name)) is not None
+        if not has_value(call, row, (each.content or "").encode())
+    }
 
 
 def _adopt_named(previous: Rendering, running: Wanted, body: StackSettingsChange, settings: StackSettings) -> Rendering:
@@ -130,12 +161,22 @@ async def _find_stale_secrets(stored: StoredStack, present: StackSettings, chang
 
 
 class _Merge:
-    """Combines a new render with the `running` services, which `previous` has rendered. Its methods block."""
+    """Combines a new render with the `running` services, which `previous` has rendered. Its methods block.
+
+    `outdated`: the contents that depend on variables which changed before this request.
+    """
 
     def __init__(
-        self, state: State, stack: str, body: StackSettingsChange, previous: Rendering, running: Wanted
+        self,
+        state: State,
+        stack: str,
+        body: StackSettingsChange,
+        previous: Rendering,
+        running: Wanted,
+        outdated: Collection[_Data],
     ) -> None:
         self.warnings: list[str] = []
+        self._outdated = outdated
         self.unapplied = {each.service for each in previous.unapplied if each.kind == "update"}
         self._state, self._stack, self._body, self._previous = state, stack, body, previous
         self._applied, self._running = previous.apps | previous.jobs, running.specs
@@ -220,19 +261,18 @@ class _Merge:
 
     def _list_renewed(self, rendered: Wanted, new: Rendered, old: Rendered, specs: Mapping[str, Any]) -> set[_Data]:
         """Return the contents to store. Others stay as they are, so that a `secret update` survives."""
-        is_pending = any(each.kind in ("update", "setting") for each in self._previous.unapplied)
         # The newest version of a generated secret may be from a change that was rolled back.
         gained = {
             data
             for name, spec in specs.items()
             for data in _list_data(spec) - (_list_data(self._running[name]) if name in self._running else set())
         }
+        due = gained.union(self._outdated)
         return {
             (table, name)
             for table, field in FIELDS.items()
             for name, content in getattr(rendered, field).items()
-            if content != getattr(old.objects, field).get(name)
-            or (name in new.derived and (is_pending or (table, name) in gained))
+            if content != getattr(old.objects, field).get(name) or (name in new.derived and (table, name) in due)
         }
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from contextlib import suppress
 from typing import Any, Literal
 
 import msgspec
@@ -11,19 +10,16 @@ import trio
 from msgspec import Struct
 
 from api.deploy_engine.database_specs import mount_password, name_volume
-from api.deploy_engine.settings_store import find_git_config
 from api.deploy_engine.wanted import Wanted
 from api.dispatch.call import Call
 from api.formats.compose.files import ComposeFiles
-from api.formats.compose.loader.env_file import parse_env_variables
-from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.sources import find_names
 from api.formats.compose.renderings import describe_running, render_running
+from api.formats.compose.secrecy import parse_dot_env
 from api.formats.compose.stored_files import load_files
 from api.formats.compose.stored_variables import list_secret_variables
 from consensus.model.app_spec import AppSpec
 from consensus.model.catalog_source import TEMPLATE_SECRET
-from consensus.model.expansion import TooLarge
 from consensus.model.http_route import HttpRoute
 from consensus.model.secret_references import PREFIX, REFERENCE, SHORTEST
 from consensus.model.side_container import SideContainer
@@ -111,14 +107,11 @@ async def describe_settings(call: Call, stack: str) -> StackSettingsAnswer:
     (settings, rendering), files = await render_running(call, stack), await load_files(call, stack)
     state, deployed = call.state, rendering.apps
     hidden = {value for _, value in list_secret_variables(call, stack) if len(value) >= SHORTEST}
-    config = find_git_config(state, stack)
     origin: Source = "files" if find_row(state, "secrets", stack, TEMPLATE_SECRET) is None else "template"
 
     def describe() -> StackSettingsAnswer:
         running = describe_running(state, stack)
         variables = _describe_stack_variables(settings, files, origin, hidden)
-        for name in config.secret_variables if config else ():
-            variables[name] = StackVariable(name=name, value=None, secret=True, source="secret")
         return StackSettingsAnswer(
             name=stack,
             variables=[
@@ -159,9 +152,7 @@ def _describe_stack_variables(
 ) -> dict[str, StackVariable]:
     given, used = {}, None
     if files is not None:
-        # A deploy has read this text, but `source` may come from any client.
-        with suppress(ComposeError, TooLarge):
-            given = parse_env_variables(files.variables, files.environment)
+        given = parse_dot_env(files)
         texts = [files.file, files.variables, *(each.content for each in files.files.values())]
         if not any("env_file" in text and ".env" in text for text in texts):
             used = {name for text in texts for name in find_names(text)} | {"COMPOSE_PROFILES", "COMPOSE_FILE"}
@@ -185,7 +176,7 @@ def _describe_setting(
         service=service,
         value=None if each.is_secret else each.value,
         secret=each.is_secret,
-        source="setting",
+        source="secret" if each.secret else "setting",
         overrides=overrides,
         unused=unused,
     )

@@ -165,9 +165,9 @@ def test_a_failed_run_keeps_the_variables_of_its_flags(shop):
     shop.commit(CRASH="1")
     shop.run("stack", "deploy", shop.name, "--variable", "PLAIN=new-plain", "--secret-variable", "NAMED=next", "-d")
     shop.wait_for_run("failed")
-    shop.trigger()
-    shop.wait_for_run()
-    view = OLD_VIEW | {"variables": {"PLAIN": "new-plain"}, "secret_variables": {"NAMED": "next"}}
+    # Every deploy has all variables, and never mixes the new plain one with the old secret.
+    shop.env("set", "OTHER=1")
+    view = OLD_VIEW | {"variables": {"PLAIN": "new-plain", "OTHER": "1"}, "secret_variables": {"NAMED": "next"}}
     shop.check(OLD | {"PLAIN": "new-plain", "NAMED": "new-named"}, view)
 
 

@@ -1,0 +1,56 @@
+"""Finds the variables of a stack's files and services that are secret, and keeps them secret when they are set."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from contextlib import suppress
+
+from msgspec.structs import replace
+
+from api.deploy_engine.settings_patch import StackSettingsChange, VariableChange, VariableChanges
+from api.deploy_engine.wanted import Wanted
+from api.dispatch.call import Call
+from api.formats.compose.files import ComposeFiles
+from api.formats.compose.loader.env_file import parse_env_variables
+from api.formats.compose.loader.errors import ComposeError
+from api.formats.compose.stored_files import load_files
+from consensus.model.expansion import TooLarge
+from consensus.model.secret_references import REFERENCE
+from consensus.model.stack_settings import StackSettings
+
+
+def parse_dot_env(files: ComposeFiles) -> dict[str, str]:
+    """Return the variables of the stored ``.env``."""
+    # A deploy has read this text, but `source` may come from any client.
+    with suppress(ComposeError, TooLarge):
+        return parse_env_variables(files.variables, files.environment)
+    return {}
+
+
+async def keep_secret(
+    call: Call, stack: str, body: StackSettingsChange, settings: StackSettings, running: Wanted
+) -> StackSettingsChange:
+    """Return `body` with `secret` for the new settings that replace a secret value, such as a template's password.
+
+    Raises ApiError.
+    """
+    of_files: set[str] = set()
+    if body.variables.keys() - settings.all_variables.keys() and (files := await load_files(call, stack)) is not None:
+        of_files = {name for name, text in (parse_dot_env(files) | files.environment).items() if REFERENCE.search(text)}
+    containers = {each.name: each for spec in running.workloads for each in (*spec.sidecars, spec)}
+    services = dict(body.services)
+    for name in services.keys() & containers.keys():
+        own = {key for key, text in containers[name].env.items() if REFERENCE.search(text)}
+        own |= {mount.env for mount in containers[name].secrets if mount.env}
+        variables = _mark(services[name].variables, own - settings.get_service(name).variables.keys())
+        services[name] = replace(services[name], variables=variables)
+    return replace(body, variables=_mark(body.variables, of_files - settings.all_variables.keys()), services=services)
+
+
+def _mark(changes: VariableChanges, secret: Collection[str]) -> VariableChanges:
+    marked = dict(changes)
+    for name, given in changes.items():
+        change = VariableChange(value=given) if isinstance(given, str) else given
+        if name in secret and change is not None and change.secret is None:
+            marked[name] = replace(change, secret=True)
+    return marked
