@@ -294,3 +294,25 @@ async def test_a_change_of_settings_brings_all_variables_that_have_changed_witho
     values = {world.deps.secret_values.open(state, each.name, each.used_version) for each in spec.secrets}
     values |= {state.config_versions[version_id(each.name, each.used_version)].content for each in spec.configs}
     assert values == {b"value-of-two", b"key=value-of-two", b"new" if change == "flags" else b"old"}
+
+
+@pytest.mark.parametrize("kind", ["named", "shared"])
+@pytest.mark.parametrize("end", ["detached before the upgrade", "replaced after it"])
+async def test_a_value_that_an_earlier_run_has_stored_with_the_files_stays_hidden(kind, end):
+    world, admin = await start(kind, 7)
+    value = KINDS[kind][2]
+    environment = {"KEY": "${KEY}", "OTHER": "${OTHER:-none}"}
+    source = {"file": json.dumps({"services": {"web": {"image": "x", "environment": environment}}})}
+    given = (await admin.get("/stacks/shop/variables"))["variables"]
+    compose = (await must(admin, "POST", "/stacks/shop/compose", source))["compose"]
+    body = {"compose": compose, "source": source | {"environment": {"KEY": value}}, "variables": given}
+    await must(admin, "PUT", "/stacks/shop", body)
+    if end.startswith("detached"):
+        await must(admin, "DELETE", "/stacks/shop/source")
+    await upgrade(world)
+    if end.startswith("replaced"):
+        await must(admin, "PUT", PIPELINE, SPEC | {"stack_config": {"secret_variables": {"KEY": "two"}}})
+    await must(admin, "PATCH", SETTINGS, {"variables": {"OTHER": "set"}})
+    state = world.fsm.state
+    assert find_coming_spec(state, state.apps["shop/web"]).env == {"KEY": REFERENCE, "OTHER": "set"}
+    assert value not in str([await admin.get(SETTINGS), await admin.get("/stacks/shop/file")])

@@ -10,6 +10,9 @@ import trio
 import zstandard
 from msgspec.structs import replace
 
+from api.deploy_engine.secret_rows import find_secret
+from api.deploy_engine.settings_store import translate_unavailable
+from api.deploy_engine.substitutions import mount_variable, name_references
 from api.dispatch.batch import Operation, RecordWrite
 from api.dispatch.call import Call
 from api.formats import bounded_zstd
@@ -49,7 +52,23 @@ async def load_files(call: Call, stack: str, version: int = 0) -> ComposeFiles |
     Raises Unavailable if this node cannot open them.
     """
     files = await _load_stored(call, stack, version)
-    return None if files is None else _omit_decrypted(files)
+    if files is None:
+        return None
+    environment = {name: _hide_value(call, stack, name, text) for name, text in files.environment.items()}
+    return replace(_omit_decrypted(files), environment=environment)
+
+
+def _hide_value(call: Call, stack: str, name: str, text: str) -> str:
+    """Return the reference for a variable whose value the services have got as a secret, or else the value.
+
+    Runs of version 0.7.0 have stored such values with the files, and the stack's variables may no longer have them.
+    """
+    for reference in name_references([(name, text)]):
+        if (row := find_secret(call.state, stack, mount_variable(reference).name)) is not None:
+            with translate_unavailable():
+                values = [call.deps.secret_values.open(call.state, row.name, version) for version in row.versions]
+            return f"$({reference})" if text.encode() in values else text
+    return text
 
 
 async def load_decrypted(call: Call, stack: str) -> dict[str, str]:
