@@ -121,6 +121,7 @@ async def render_files(
         apps=dict(base.apps),
         jobs=dict(base.jobs),
         unsized=tuple(sorted(base.unsized)),
+        volume_policies={name: each for name, each in objects.volume_policies.items() if name in base.volume_policies},
         frozen=tuple(sorted({*frozen, *found})),
     )
     return replace(objects, settings=recorded, rendering=describe_render(kept, rendered, objects, previous))

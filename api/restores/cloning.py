@@ -81,7 +81,8 @@ def isolate_contents(contents: StackContents, target: str) -> tuple[StackContent
     rendering = contents.rendering
     if rendering is not None:
         unapplied = tuple(each for each in rendering.unapplied if each.kind != "domain")
-        rendering = replace(isolate(rendering), source=isolate(rendering.source), unapplied=unapplied)
+        source = replace(isolate(rendering.source), volume_policies={})
+        rendering = replace(isolate(rendering), source=source, unapplied=unapplied)
     workloads = isolate(contents)
     volumes = {
         name: replace(clones.isolate_volume(volume), namespace=target, labels=relabel(volume.labels))

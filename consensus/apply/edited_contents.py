@@ -1,4 +1,4 @@
-"""Finds the secrets and config files of a stack's files to which a user has given another value."""
+"""Finds the manual changes that no spec shows: those of the secrets, config files and volumes in a stack's files."""
 
 from __future__ import annotations
 
@@ -14,11 +14,12 @@ from consensus.queries.data_uses import FIELDS, list_data_mounts
 from consensus.queries.new_versions import awaits_version
 from consensus.queries.stack_deploys import find_row
 from consensus.queries.stack_rendering import find_rendering
+from consensus.queries.volume_groups import find_policy
 from consensus.store.state import State
 
 
 def map_edited_contents(state: State, stack: str) -> dict[str, list[str]]:
-    """Return by service the contents that the next deploy of the files replaces, such as ``secrets.password``."""
+    """Return by service what the next deploy of the files reverts, such as ``secrets.password`` or ``volumes.data``."""
     if (rendering := find_rendering(state, stack)) is None:
         return {}
     # A failed update explains an earlier version.
@@ -28,6 +29,10 @@ def map_edited_contents(state: State, stack: str) -> dict[str, list[str]]:
         for table, name, version in sorted(set(_list_used_versions(state, stack, service))):
             if getattr(rendering.source, FIELDS[table]).get(name, version) != version:
                 edited.setdefault(service, []).append(f"{FIELDS[table]}.{name}")
+    for name in _list_edited_volumes(state, stack, rendering):
+        for service, spec in rendering.apps.items():
+            if any(mount.name == name for mount in spec.all_volumes):
+                edited.setdefault(service, []).append(f"volumes.{name}")
     return edited
 
 
@@ -43,6 +48,16 @@ def renumber_contents(state: State, stack: str, saved: StackContents) -> Renderi
             if any((each.name, each.used_version) == (name, own) for each in list_data_mounts(spec, table)):
                 numbers[table][name] = version
     return replace(rendering, source=replace(source, **{field: numbers[table] for table, field in FIELDS.items()}))
+
+
+def _list_edited_volumes(state: State, stack: str, rendering: Rendering) -> Iterator[str]:
+    """Yield the volumes whose policy differs from the files'. Moving one into the pool restarts its services."""
+    for name, request in sorted(rendering.source.volume_policies.items()):
+        volume = find_row(state, "volumes", stack, name)
+        if volume is not None and volume.type == "local" and not volume.snapshot:
+            present = find_policy(state, volume.name)
+            if request.apply_to(present) != present:
+                yield name
 
 
 def _list_used_versions(state: State, stack: str, service: str) -> Iterator[tuple[str, str, int]]:

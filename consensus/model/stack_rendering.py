@@ -12,6 +12,7 @@ from msgspec import Struct, field
 
 from consensus.model.app_spec import AppSpec
 from consensus.model.job import JobSpec
+from consensus.model.volume_group import PolicyRequest
 
 BuildMethod = Literal["", "compose", "dockerfile", "kubernetes", "helm"]
 """How a stack's files become services. Empty if it is unknown, or if the stack has only added services."""
@@ -25,6 +26,7 @@ class StoredSource(Struct, frozen=True, kw_only=True, omit_defaults=True):
         apps, jobs: by bare name, with their image digests.
         unsized: the apps whose replica count the files leave open.
         secrets, configs: by bare name, the versions that have the files' contents; 0 if no service has that version.
+        volume_policies: by bare name, what the files ask of their volumes.
         variables: the stack variables with which the files were read. Secret ones are references.
         revealed: the values of the secret variables that the specs show, in fields that cannot have a reference.
         frozen: the references that replace values which were found by their text. They never follow a variable.
@@ -40,6 +42,7 @@ class StoredSource(Struct, frozen=True, kw_only=True, omit_defaults=True):
     unsized: tuple[str, ...] = ()
     secrets: dict[str, int] = field(default_factory=dict)
     configs: dict[str, int] = field(default_factory=dict)
+    volume_policies: dict[str, PolicyRequest] = field(default_factory=dict)
     variables: dict[str, str] = field(default_factory=dict)
     revealed: dict[str, str] = field(default_factory=dict)
     frozen: tuple[str, ...] = ()

@@ -36,9 +36,15 @@ async def find_own_version(user: User) -> int | None:
     return files and yaml.safe_load(files["file"])[VERSION_KEY]
 
 
+async def is_replacing(user: User) -> bool:
+    apps = [await user.get(f"/apps/{name}", namespace=STACK) or {} for name in await _list_services(user)]
+    is_retiring = any(each.get("retired") for app in apps for each in app.get("containers", ()))
+    return is_retiring or any(app.get("deployment_id") or app.get("outdated_replicas") for app in apps)
+
+
 async def take_snapshot(user: User) -> Snapshot:
     specs, generations = {}, {}
-    for name in (each["name"] for each in await user.list("/apps", namespace=STACK, consistent="true")):
+    for name in await _list_services(user):
         app = await user.get(f"/apps/{name}", namespace=STACK, consistent="true") or {}
         specs[name] = {field: value for field, value in app.items() if field not in _OBSERVED}
         generations[name] = app.get("generation", 0)
@@ -80,6 +86,10 @@ def find_stale_report(after: Snapshot) -> Complaint | None:
     if stale := [*after.stack.get("manual_changes", ()), *unapplied]:
         return "status-is-true", f"the files were deployed, but the status still reports {stale}"
     return None
+
+
+async def _list_services(user: User) -> list[str]:
+    return [each["name"] for each in await user.list("/apps", namespace=STACK, consistent="true")]
 
 
 def _list_set(spec: dict[str, Any]) -> set[str]:

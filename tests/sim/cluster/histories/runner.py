@@ -33,6 +33,7 @@ from tests.sim.cluster.histories.own_source import (
     find_own_version,
     find_stale_report,
     find_unreported_change,
+    is_replacing,
     take_snapshot,
 )
 from tests.sim.cluster.histories.phases import PHASES
@@ -218,6 +219,10 @@ class Run:
     async def _redeploy_own_source(self) -> None:
         if (version := await find_own_version(self._user)) is None:
             return
+        # A restart has no result of its own, and may still be replacing containers.
+        with trio.move_on_after(_CONVERGENCE_S):
+            while await is_replacing(self._user):  # noqa: ASYNC110
+                await trio.sleep(2)
         before = await take_snapshot(self._user)
         deploy = self._send(("deploy-again", str(version)))
         await self._settle()
