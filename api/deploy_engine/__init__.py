@@ -14,6 +14,7 @@ endpoints.py  adapts service names to clusters that cannot give them stable addr
 free_ports.py assigns the node ports that a file leaves unspecified
 fields.py     the field-level diff of a plan, for display
 generated_secrets.py  lets every deploy write and mount the secrets that hold the values of settings
+held_services.py  records that a deploy has left a held database as it is
 moves.py      the domains and ports that move from one app to another
 notes.py      notes on where Hivemind deviates from a file
 older_mounts.py  the mounts in a cluster with nodes of an older version

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from api.admission.host_access.programs import Author
 from api.deploy_engine.changes import Planned
+from api.deploy_engine.held_services import find_applied_rendering
 from api.deploy_engine.stages import FirstStage, Plan
 from consensus.apply.naming import as_written
 from consensus.commands import BeginStackDeploy, SetStackRendering
@@ -61,7 +62,7 @@ def plan_begin(plan: Plan, row: StackDeploy, pending: Sequence[Planned] = ()) ->
             jobs=objects["jobs"],
             policies=objects["policies"],
             completed=sorted(plan.wanted.completed),
-            rendering=plan.wanted.rendering if plan.state.feature_level >= STORED_SOURCES else None,
+            rendering=find_applied_rendering(plan) if plan.state.feature_level >= STORED_SOURCES else None,
         ),
         previous_version=0 if newest is None else newest.version,
     )
@@ -69,7 +70,7 @@ def plan_begin(plan: Plan, row: StackDeploy, pending: Sequence[Planned] = ()) ->
 
 def plan_rendering(plan: Plan, first: FirstStage | None = None) -> list[SetStackRendering]:
     """Return the command that records the plan's rendering, or the part that its `first` stage applies."""
-    state, rendering = plan.state, plan.wanted.rendering
+    state, rendering = plan.state, find_applied_rendering(plan)
     if state.feature_level < STORED_SOURCES:
         return []
     if rendering is not None and first is not None:

@@ -14,9 +14,10 @@ from consensus.model.pipeline import Pipeline
 from consensus.model.pipeline_run import PipelineRunStatus
 from consensus.model.stack_deploy import StackDeployStatus
 from consensus.model.stack_rendering import Unapplied
+from consensus.queries.data_holds import explain_hold, is_held
 from consensus.queries.git_stacks import find_stack_pipeline, find_wanted_run, list_newest_runs, map_rotated_secrets
 from consensus.queries.restores import list_restores
-from consensus.queries.stack_deploys import list_deploys
+from consensus.queries.stack_deploys import find_row, list_deploys
 from consensus.queries.stack_rendering import find_rendering
 from consensus.queries.stack_state import find_current_deploy
 from consensus.queries.unserved_domains import explain_unserved_domain, list_unserved_domains, name_deploy_command
@@ -66,7 +67,9 @@ def describe_unapplied(state: State, stack: str, *, shows_variables: bool) -> li
     remedy = f"{name_deploy_command(state, stack)} deploys it" if others or rotated else ""
     for each in others:
         name = each.name if shows_variables else _hide_variables(each)
-        found.append(_convert(each, name, f"{_describe_setting(each, name)}; {remedy}"))
+        app = find_row(state, "apps", stack, each.service) if each.service else None
+        hold = explain_hold(app.name) if app is not None and is_held(state, app.name) else ""
+        found.append(_convert(each, name, hold or f"{_describe_setting(each, name)}; {remedy}"))
     for variable, secret in rotated.items():
         name = variable if shows_variables else ""
         subject = f"secret {secret}" + f" of the variable {name}" * bool(name) if shows_variables else "a secret"

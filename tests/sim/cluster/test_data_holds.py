@@ -66,6 +66,8 @@ def test_the_container_outlasts_every_change_until_the_dump_is_confirmed(simulat
     assert HELD in shop.deploy(version=2)
     assert [each.env["VERSION"] for each in shop.cluster.list_running() if each is not server] == ["2"]
     assert HELD in shop.deploy(version=2)
+    assert HELD in shop.run("stack info shop")
+    (held_deploy, *_) = json.loads(shop.run("stack history shop -o json"))
     (secret,) = (each["name"] for each in json.loads(shop.run("app info shop/db -o json"))["secrets"])
     shop.run(f"secret update {secret} {tmp_path}/value -n shop")
     for line in (
@@ -93,6 +95,8 @@ def test_the_container_outlasts_every_change_until_the_dump_is_confirmed(simulat
     assert [each.env["PGDATA"] for each in shop.list_servers()] == [DIRECTORY]
     wait_until(lambda: not shop.list_holds(), 30, "the end of the alert")
 
+    shop.run(f"stack rollback shop --to {held_deploy['number']}")
+    assert [each.env["PGDATA"] for each in shop.list_servers()] == [DIRECTORY]
     assert "db wrote outside its volume" in shop.run("backup restore shop --yes")
     assert [each.env["PGDATA"] for each in shop.list_servers()] == [DIRECTORY]
 

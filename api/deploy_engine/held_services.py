@@ -1,0 +1,29 @@
+"""Records that a deploy leaves held databases as they are (`consensus.queries.data_holds`). Pure."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from api.deploy_engine.stages import Plan
+from consensus.apply.manual_changes import follow_newest, list_changed_fields
+from consensus.apply.naming import as_written
+from consensus.model.namespace import short
+from consensus.model.stack_rendering import Rendering, Unapplied
+from consensus.queries.data_holds import list_held_apps
+
+
+def find_applied_rendering(plan: Plan) -> Rendering | None:
+    """Return the plan's rendering, in which each held app has its running spec and a pending update.
+
+    Otherwise its damage would count as a manual change, which settings changes keep and rollbacks bring back.
+    """
+    state, rendering = plan.state, plan.wanted.rendering
+    for app in map(state.apps.__getitem__, list_held_apps(state)):
+        name = short(app.name)
+        if rendering is None or app.spec.namespace != plan.stack or name not in rendering.apps:
+            continue
+        running = follow_newest(as_written(state, app.spec, pins=True))
+        if fields := list_changed_fields(running, rendering.apps[name]):
+            unapplied = {*rendering.unapplied, Unapplied(kind="update", service=name, name=", ".join(fields))}
+            rendering = replace(rendering, apps=rendering.apps | {name: running}, unapplied=tuple(sorted(unapplied)))
+    return rendering
