@@ -63,7 +63,12 @@ def site(docker_host, tmp_path):
 @pytest.mark.parametrize("kind", PROJECTS)
 def test_the_advice_saves_the_rows_outside_the_volume(site, kind):
     create_shop(site, kind)
-    site.run("env set DB_USER=hunter2 -n shop")
+    if kind == "added":
+        site.run("env set DB_USER=hunter2 -n shop")
+    else:
+        # In version 0.7.0, `env set` does not move a service of the files.
+        (mount,) = site.ask("GET", "/apps/db?namespace=shop")["secrets"]
+        site.ask("PUT", f"/security/secrets/{mount['name']}?namespace=shop", {"value": "hunter2"})
     moved = "/var/lib/hunter2ql/data"
     wait_until(lambda: moved in query(site, "SHOW data_directory")[0], 120, "the move", errors=(AssertionError,))
     wait_until(lambda: site.ask("GET", "/apps/db?namespace=shop")["status"] == "running", 120, "the rollout's end")

@@ -76,11 +76,11 @@ def create_forum(site, git):
 
 
 def create_unfinished(site):
-    """Version 0.7.0 never gives this service both of its settings."""
+    """The service needs two settings. Its first deploy fails, and so does the one with the first setting."""
     picky = IDLE | {"command": ["sh", "-c", '[ "$$A" ] && [ "$$B" ] && exec sleep 100000'], "restart": "always"}
+    picky["environment"] = {"A": "${A:-}", "B": "${B:-}"}
     site.deploy("unfinished", {"services": {"web": picky}}, fails=True)
-    for name in "AB":
-        site.run(f"env set {name}=1 --service web -n unfinished", fails=True)
+    site.run("env set A=1 -n unfinished", fails=True)
 
 
 @soak
@@ -112,6 +112,7 @@ def test_every_kind_of_stack_keeps_its_containers(docker_host, tmp_path, monkeyp
                 site.upgrade(number)
                 assert site.list_restarted(before) <= {"unfinished/web"}
             assert f"web: this deploy {REVERTS}" in site.deploy("manual")
+            site.run("env set B=1 -n unfinished")
             for stack in ("kiosk", "shop", "unfinished"):
                 assert REVERTS not in site.deploy(stack)
             site.run("pipeline trigger forum --follow")
