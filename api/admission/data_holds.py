@@ -8,9 +8,11 @@ from __future__ import annotations
 
 from api.http.errors import Conflict
 from consensus.apply import apply_command
+from consensus.apply.data_pins import newest_versions
 from consensus.apply.draft import Draft
 from consensus.commands import AnyCommand
 from consensus.log.entry import CommandId
+from consensus.log.features import DATA_HOLDS
 from consensus.outcomes import Refusal
 from consensus.queries.data_holds import explain_hold, list_held_apps, list_held_tasks
 from consensus.rights.reach import Reach
@@ -33,6 +35,10 @@ def admit_holds(state: State, reach: Reach, command: AnyCommand, now_s: float) -
 def _is_replaced(before: State, after: State, key: str) -> bool:
     old, new = before.apps[key], after.apps.get(key)
     if new is None or new.spec.replicas < old.spec.replicas or new.rollout not in ("", old.rollout):
+        return True
+    is_rotated = newest_versions(before, old.spec) != newest_versions(after, old.spec)
+    if is_rotated and before.feature_level < DATA_HOLDS:
+        # A leader of the previous version would replace the container for the new version.
         return True
     kept = {task.id for task in list_held_tasks(after, key)}
     is_ended = any(task.id not in kept for task in list_held_tasks(before, key))

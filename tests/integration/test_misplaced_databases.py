@@ -80,7 +80,7 @@ def test_the_advice_saves_the_rows_outside_the_volume(site, kind):
     site.upgrade(2)
     site.entry = 2
     (alert,) = wait_until(lambda: list_holds(site), 60, "the alert in a mixed cluster")
-    assert HELD in site.deploy("shop")
+    assert HELD in site.run("env set DB_USER=third -n shop", fails=True)
     assert HELD in site.run("app restart shop/db", fails=True)
     site.upgrade(3, 1)
     assert site.list_restarted(before) == set()
