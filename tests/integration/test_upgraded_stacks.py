@@ -214,6 +214,7 @@ def test_a_released_client_deploys_and_changes_settings(tmp_path, level):
         site.run("env unset MODE --service web -n shop")
         site.client = released
         site.deploy("shop", describe_shop(3))
+        assert site.list_restarted(before) == {"shop/web"}
+        # A rollback also replaces the worker, to remove its false reference.
         site.run("stack rollback shop")
         assert read_web(site, "VERSION", "TITLE", "TOKEN", "MODE") == ["2", "second", "first-token", "from the file"]
-        assert site.list_restarted(before) == {"shop/web"}
