@@ -12,6 +12,7 @@ from api.deploy_engine.changes import Planned, as_request, name_old_versions, pl
 from api.deploy_engine.second_writers import check_writers
 from api.deploy_engine.stages import Plan
 from api.deploy_engine.wanted import ComposeContent, Wanted
+from consensus.apply.manual_changes import list_changed_fields
 from consensus.apply.naming import as_written
 from consensus.apply.stack_objects import list_rows
 from consensus.apply.stack_rollouts import find_coming_spec
@@ -21,10 +22,12 @@ from consensus.model.mounts import DataMount
 from consensus.model.namespace import short
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
+from consensus.model.stack_rendering import Unapplied
 from consensus.model.stack_state import CurrentDeploy
 from consensus.queries import data_uses
 from consensus.queries.endings import is_stopped, was_one_shot
 from consensus.queries.stack_deploys import find_row, is_migration, list_deploys
+from consensus.queries.stack_rendering import find_rendering
 from consensus.queries.stack_state import find_current_deploy, has_completed, has_succeeded
 from consensus.store.state import State
 
@@ -106,6 +109,7 @@ def plan_rollback(
         elif not is_requested and name in replaced.down:
             warnings.append(f"{name} keeps its new version, because the previous one was down")
             del apps[name]
+            replaced = _record_kept_version(state, stack, replaced, name)
         elif old is not None and old.pinned_image != app.spec.pinned_image and app.spec.written_volumes:
             volumes = ", ".join(sorted(each if each[0] == "/" else short(each) for each in app.spec.written_volumes))
             warnings.append(f"{name} is rolled back to its earlier image, but the data in {volumes} is not")
@@ -118,6 +122,18 @@ def plan_rollback(
     objects = replace(replaced, apps=apps, jobs=jobs)
     plan = plan_objects(state, stack, objects, pins=True, unsized=unsized, completed=completed, secrets=secrets)
     return plan, [*warnings, *plan.warnings]
+
+
+def _record_kept_version(state: State, stack: str, target: ReplacedObjects, name: str) -> ReplacedObjects:
+    """Return a rollback target in which an app's newer render is an update to undo, and no manual change."""
+    present, earlier = find_rendering(state, stack), target.rendering
+    if present is None or earlier is None or name not in present.apps.keys() & earlier.apps.keys():
+        return target
+    fields = ", ".join(list_changed_fields(present.apps[name], earlier.apps[name]))
+    unapplied = tuple(sorted({*earlier.unapplied, Unapplied(kind="update", service=name, name=fields)}))
+    return replace(
+        target, rendering=replace(earlier, apps=earlier.apps | {name: present.apps[name]}, unapplied=unapplied)
+    )
 
 
 def _is_unproven_migration(state: State, app: App) -> bool:

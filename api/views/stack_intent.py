@@ -114,7 +114,7 @@ def _describe_commit(state: State, pipeline: Pipeline) -> Iterator[StackUnapplie
 def _find_read_at_s(state: State, pipeline: Pipeline) -> float:
     """Return when the named secrets were read for the running version; infinity if none runs.
 
-    A change of settings does not read them again, and a rollback returns to the values of its target.
+    A change of settings brings them only to a source that refers to them. A rollback has the values of its target.
     """
     stack, deployed = pipeline.namespace, pipeline.deployed
     if (current := find_current_deploy(state, stack)) is None or deployed is None:
@@ -123,12 +123,13 @@ def _find_read_at_s(state: State, pipeline: Pipeline) -> float:
     # The deploy of the last run may have been pruned.
     run = next((each for each in list_newest_runs(state, pipeline) if each.has_deployed), None)
     at_s = next((row.created_at_s for row in rows if run and row.source.run_id == run.id), deployed.at_s)
-    target = current.number
+    target, rendering = current.number, find_rendering(state, stack)
+    follows = rendering is not None and not rendering.source.frozen
     for row in reversed(rows):
-        if row.number > target or row.source.settings or row.status is StackDeployStatus.ROLLED_BACK:
+        if row.number > target or (row.source.settings and not follows) or row.status is StackDeployStatus.ROLLED_BACK:
             continue
         if not row.source.restores:
-            at_s = at_s if target == current.number else row.created_at_s
+            at_s = at_s if target == current.number and not row.source.settings else row.created_at_s
             break
         target = row.source.restores
     # A restore writes the secrets together with the services that use them.

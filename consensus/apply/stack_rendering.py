@@ -1,6 +1,6 @@
 """Records a stack's source, and the rendered spec that each of its services has.
 
-An app's entry moves only when the app is created or its rollout completes. Otherwise a failed update would look like a
+An app's entry moves only when the app is created or its update takes over. Otherwise a failed update would look like a
 manual change that has undone it.
 """
 
@@ -13,7 +13,7 @@ from consensus.apply.draft import Draft
 from consensus.apply.manual_changes import follow_newest, list_changed_fields
 from consensus.apply.naming import as_written
 from consensus.commands import SetStackRendering
-from consensus.model.deployment import DeploymentStatus
+from consensus.model.deployment import Deployment, DeploymentStatus
 from consensus.model.stack_rendering import RenderedUpdate, Rendering, Unapplied
 from consensus.outcomes import AnyOutcome, Done
 from consensus.queries.stack_deploys import find_row, find_settings_version
@@ -60,7 +60,7 @@ def settle_updates(draft: Draft, stack: str) -> None:
     for name in row.updates.keys() - updates.keys():
         update = row.updates[name]
         deployment = state.deployments.get(update.deployment_id)
-        if deployment is not None and deployment.status is DeploymentStatus.COMPLETED:
+        if deployment is not None and _has_taken_over(deployment):
             apps[name] = update.spec
         else:
             fields = list_changed_fields(apps[name], update.spec)
@@ -68,6 +68,12 @@ def settle_updates(draft: Draft, stack: str) -> None:
     if updates != row.updates:
         rendering = replace(row.rendering, apps=apps, unapplied=tuple(sorted(unapplied)))
         stack_state.update(draft, stack, rendering=rendering, updates=updates)
+
+
+def _has_taken_over(deployment: Deployment) -> bool:
+    """A failed one-shot keeps its new spec, too."""
+    is_kept = deployment.status is DeploymentStatus.FAILED and deployment.promoted
+    return is_kept or deployment.status is DeploymentStatus.COMPLETED
 
 
 def _is_running(state: State, deployment_id: str) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import msgspec
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
@@ -11,6 +12,7 @@ from api.deploy_engine.database_specs import make_spec
 from api.deploy_engine.render.manual import keep_manual_changes
 from api.deploy_engine.render.stack import Source, render
 from api.deploy_engine.render.variables import Readings
+from api.deploy_engine.route_guards import find_serving, list_missing_guards
 from api.deploy_engine.settings_patch import StackSettingsChange, patch_settings
 from api.deploy_engine.substitutions import name_references
 from api.deploy_engine.wanted import Wanted
@@ -19,7 +21,7 @@ from consensus.model.app_spec import STACK_LABEL, AppSpec, Port
 from consensus.model.http_route import HttpRoute
 from consensus.model.mounts import VolumeMount
 from consensus.model.spec_merge import apply_changes, list_differences
-from consensus.model.stack_settings import StackSettings
+from consensus.model.stack_settings import ServiceSettings, StackSettings
 
 POSTGRES = msgspec.to_builtins(make_spec("postgres", "postgres", "postgres:17"))
 CHANGES = [
@@ -139,3 +141,19 @@ def test_a_digest_is_kept_only_if_it_has_changed_since_the_last_render():
     assert keep_manual_changes(second, first, first) == second
     assert keep_manual_changes(first, first, third) == third
     assert keep_manual_changes(replace(second, image="new"), first, third) == replace(second, image="new")
+
+
+@pytest.mark.parametrize("guard", [{"login": "staff"}, {"allow_from": ("192.0.2.0/24",)}, {"basic_auth": "users"}])
+@pytest.mark.parametrize("outer", [{"domain": "a.example"}, {"domain": "*.example"}, None])
+def test_a_guarded_path_stays_guarded_after_its_service_is_renamed(guard, outer):
+    domain = "own.example" if outer is None else "a.example"
+    admin = HttpRoute(domain=domain, path="/admin", port=9, **guard)
+    services = {
+        "old": ServiceSettings(routes=(admin,)),
+        "web": ServiceSettings(routes=(HttpRoute(**outer),) if outer else ()),
+    }
+    base = read({})
+    base = replace(base, apps={"web": replace(base.apps["web"], routes=[HttpRoute(domain="own.example")])})
+    web = render("shop", Source(objects=base, labels={}), StackSettings(services=services), {}).objects.apps["web"]
+    serving = find_serving({route.key: route for route in web.routes}, replace(admin, path="/admin/users"))
+    assert (list_missing_guards(serving, admin), web.port_of(serving)) == ([], 80)

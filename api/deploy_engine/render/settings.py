@@ -17,6 +17,7 @@ from api.specs.image_pins import Pins
 from consensus.model.app_spec import STACK_LABEL, AppSpec, Port
 from consensus.model.database import POSTGRES_IMAGES
 from consensus.model.dependency import Dependency
+from consensus.model.http_route import HttpRoute
 from consensus.model.image import repository
 from consensus.model.image_pin import map_tags
 from consensus.model.job import JobSpec
@@ -125,6 +126,23 @@ class ServiceSpecs:
             if routes != spec.routes or ports:
                 self.specs[name] = replace(spec, routes=routes, ports=[*spec.ports, *map(Port, ports)])
             self._hide(name, routes=tuple(replaced), added_ports=tuple(ports))
+        # The outer paths first, because the inner ones inherit their guards.
+        for route in sorted(orphans.values(), key=lambda each: len(each.path)):
+            self._keep_guarded(route)
+
+    def _keep_guarded(self, orphan: HttpRoute) -> None:
+        """Keep the guards of a saved path whose service is gone, if a route for a shorter path would now serve it."""
+        owners = {route.key: name for name, spec in self.apps.items() for route in spec.routes}
+        serving = find_serving({route.key: route for spec in self.apps.values() for route in spec.routes}, orphan)
+        if serving is None or serving.redirect is not None or not (missing := list_missing_guards(serving, orphan)):
+            return
+        spec = self.apps[owners[serving.key]]
+        narrowed = replace(serving, domain=orphan.domain, path=orphan.path, exact=orphan.exact)
+        guarded = inherit_guards(replace(narrowed, strip_path=False, strip_prefix=serving.stripped), orphan)
+        self.specs[spec.name] = replace(
+            spec, routes=[*(each for each in spec.routes if each.key != orphan.key), guarded]
+        )
+        self.notes.append(Note(spec.name, f"{name_route(orphan)} keeps its guards: {', '.join(missing)}"))
 
     def list_unserved_domains(self) -> Iterator[Unapplied]:
         """Yield the saved domains that no service serves."""

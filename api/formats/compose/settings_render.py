@@ -33,8 +33,9 @@ from api.specs.secret_values import has_value
 from api.specs.stored_inputs import rely_on
 from api.views.stack import LABEL, find_files_secret
 from consensus.apply.manual_changes import follow_newest, normalize
+from consensus.apply.stack_objects import list_rows
 from consensus.model.app_spec import AppSpec
-from consensus.model.namespace import in_command
+from consensus.model.namespace import in_command, short
 from consensus.model.secret_references import PREFIX
 from consensus.model.spec_merge import Path, list_differences
 from consensus.model.stack_checkpoint import ReplacedObjects
@@ -199,10 +200,15 @@ class _Merge:
         newest = find_newest_deploy(self._state, self._stack)
         # After an unfinished or failed deploy, success must mean that the whole stack serves.
         is_proven = newest is None or newest.status in (StackDeployStatus.SUCCEEDED, StackDeployStatus.ROLLED_BACK)
+        # The deploy also dismisses the failed updates of services that are as wanted.
+        failed = {short(app.name) for app in list_rows(self._state, "apps", self._stack) if app.failed_rollout}
         chosen = {
             name: spec
             for name, spec in specs.items()
-            if not is_proven or spec != self._running.get(name) or not renewed.isdisjoint(_list_data(spec))
+            if not is_proven
+            or name in failed
+            or spec != self._running.get(name)
+            or not renewed.isdisjoint(_list_data(spec))
         }
         dropped = {*self._applied, *self._previous.obsolete} - rendered.specs.keys()
         spared = {(kind, name) for kind in ("app", "job") for name in self._running.keys() - dropped - chosen.keys()}

@@ -95,7 +95,8 @@ def test_a_saved_domain_without_its_service(site, ports):
     [route] = site.app("app")["routes"]
     assert (route["domain"], route["allow_from"], route["compress"]) == (site.domain, ["10.0.0.0/8"], True)
 
-    site.run("stack", "rollback", site.name, "--to", 2)
+    # No service of the first deploy has had the domain.
+    site.run("stack", "rollback", site.name, "--to", 1)
     site.follow(site.check("unapplied", ("domain", site.domain), alerts=["domain-unserved"]), index=1)
     site.check("running")
 
@@ -188,12 +189,18 @@ def test_rotated_secrets_drift_and_the_undo_of_a_variable(site):
     site.check("running")
     assert site.read("KEY") == ["second-key"]
 
+    site.run("secret", "update", "api-key", "-", "-n", site.name, stdin="third-key")
+    site.check("unapplied", ("variable", "KEY"))
+    site.env("set", "--service", "web", "MORE=1")
+    site.check("running", sync="in sync")
+    assert site.read("KEY") == ["third-key"]
+
     site.env("set", "MODE=bad")
     site.check("running", sync="in sync")
     assert "variable MODE" in site.run("stack", "history", site.name)
     assert all(each["id"] for each in json.loads(site.run("stack", "history", site.name, "-o", "json")))
     site.follow(site.run("stack", "rollback", site.name, fails=True))
-    assert site.read("MODE", "KEY") == ["a", "second-key"]
+    assert site.read("MODE", "KEY") == ["a", "third-key"]
     site.check("running", sync="in sync")
 
     site.run("app", "update", "web", "-n", site.name, "--env", "DEBUG=1", "--replicas", "2")

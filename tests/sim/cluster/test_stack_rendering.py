@@ -38,6 +38,7 @@ def test_settings_repair_a_failed_first_deploy_in_any_order(shop, order):
     shop.deploy(1, environment=environment, fails=True)
     for index, name in enumerate(order):
         shop.run(*REPAIRS[name], "-n", shop.name, fails=not {"database", "variable"} <= {*order[: index + 1]})
+        assert shop.request("GET", f"/stacks/{shop.name}")["manual_changes"] == []
     assert shop.read("KEY", "CRASH") == ["the-key", ""]
     assert test_added_databases.SERVERS[shop.name, "mariadb"] in shop.read_url()
     assert shop.request("GET", f"/stacks/{shop.name}")["unapplied"] == []
@@ -134,3 +135,20 @@ def test_a_rollback_across_a_rename_keeps_serving_the_saved_domain(shop):
         (route,) = shop.app(service)["routes"]
         assert (route["domain"], route["allow_from"]) == (shop.domain, ["10.0.0.0/8"])
         assert shop.request("GET", f"/stacks/{shop.name}")["unapplied"] == []
+
+
+@pytest.mark.soak
+def test_a_failed_update_of_a_service_that_exits_is_no_manual_change(shop):
+    shop.deploy(1, restart="no", environment={"CRASH": "${BROKEN-1}"}, fails=True)
+    shop.database("add", "mariadb", fails=True)
+    assert shop.request("GET", f"/stacks/{shop.name}")["manual_changes"] == []
+    shop.env("set", "BROKEN=")
+    assert shop.request("GET", f"/stacks/{shop.name}")["summary"]["status"] == "running"
+
+
+@pytest.mark.soak
+def test_a_successful_change_ends_the_failure_of_the_one_before(shop):
+    shop.deploy(1)
+    shop.env("set", "--service", "web", "CRASH=1", fails=True)
+    shop.env("set", "UNUSED=1")
+    assert shop.request("GET", f"/stacks/{shop.name}")["summary"]["status"] == "running"
