@@ -15,7 +15,7 @@ from consensus.rights.access import SEE_ENV
 def select_secret_values(call: Call, namespace: str, document: object, variables: Variables) -> dict[str, str]:
     """Return the values of those `variables` that `document` refers to, by name, to fill its fields. Raises ApiError.
 
-    The caller must be able to give them to the namespace's containers, and keeps at most the rights of their authors.
+    The caller must be able to give them to containers, and keeps at most the permissions of their authors.
     """
     known = name_references(variables)
     names = list_variables(msgspec.json.encode(document).decode()) if known else []

@@ -91,7 +91,7 @@ def render(
         readings: of the stored files; None if they cannot be read, or if no stack variable has changed.
         absent_databases: the added databases whose URL no service gets, because a partial deploy does not create them.
     """
-    base, derived, deferred = _apply_stack_variables(source, settings, readings)
+    base, derived, deferred = _interpolate(source, settings, readings)
     specs = ServiceSpecs(stack, base, settings)
     if source.labels is not None:
         specs.add_services(source.labels)
@@ -112,7 +112,7 @@ def render(
     )
 
 
-def _apply_stack_variables(
+def _interpolate(
     source: Source, settings: StackSettings, readings: Readings | None
 ) -> tuple[Wanted, set[str], dict[str, str]]:
     """Return the fields `base`, `derived` and `deferred` of `Rendered`."""

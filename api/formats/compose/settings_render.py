@@ -68,8 +68,6 @@ async def render_change(
     is_pending = any(each.kind in ("update", "setting") for each in previous.unapplied)
     is_pending = is_pending or _has_undeployed_variables(call, stack, present)
     follows_secrets = bool(find_named_secrets(call.state, stack, present))
-    if body.variables:
-        rely_on(call, find_files_secret(call.state, stack), stack)
     has_contents = bool(body.variables) or is_pending or follows_secrets
     new = await stored.render(changed, has_contents=has_contents)
     old = await stored.describe(present, has_contents=has_contents)
@@ -88,6 +86,10 @@ async def render_change(
         outdated = {(table, name) for table in FIELDS for name in new.derived}
     elif follows_secrets:
         outdated = _list_rotated(call, stack, rendered, new.derived)
+    if is_pending or outdated or (follows_secrets and previous.source.revealed):
+        stored.rely_on_inputs(call, present)
+    elif body.variables:
+        rely_on(call, find_files_secret(call.state, stack), stack)
     merge = _Merge(call.state, stack, body, previous, running, outdated)
     wanted = await trio.to_thread.run_sync(merge.select_changes, rendered, new, others)
     unproven = {name: spec for name, spec in wanted.apps.items() if name in merge.unapplied or name not in running.apps}

@@ -34,6 +34,7 @@ from api.formats.compose.stored_files import load_files
 from api.formats.compose.stored_stack import StoredStack
 from api.specs.secret_values import has_value
 from api.views.stack import find_files_secret
+from consensus.apply.manual_changes import list_changed_fields
 from consensus.log.features import STACK_SETTINGS, STORED_SOURCES
 from consensus.model.spec_merge import apply_changes
 from consensus.model.stack_checkpoint import ReplacedObjects
@@ -84,10 +85,15 @@ async def restore_settings(
     previous = await load_rendering(call, stack)
     stored = StoredStack(call.follow_up(), stack, target.source, objects.files_version)
     rendered = await stored.describe(settings)
+    base = (await stored.describe(earlier)).objects
     if rendered.deferred:
         # The files may be gone. What the variables have changed then stays, as a manual change.
-        base = (await stored.describe(earlier)).objects
         target = replace(target, apps=dict(base.apps), jobs=dict(base.jobs))
+    applied, own = target.apps | target.jobs, base.select(base.specs.keys() - earlier.added_services).specs
+    if stored.is_outdated(earlier) and any(
+        list_changed_fields(applied.get(name, spec), spec) for name, spec in own.items()
+    ):
+        stored.rely_on_inputs(call, earlier, objects.settings_version)
     specs = await complete_render(call, stack, replace(rendered.objects, notes=()))
     objects = await trio.to_thread.run_sync(
         _merge_target, call.state, stack, objects, (target, previous), specs, earlier

@@ -11,7 +11,9 @@ from api.deploy_engine.decrypted import NAME_PREFIX
 from api.deploy_engine.render.stack import Rendered, load_source, render
 from api.deploy_engine.render.variables import Readings
 from api.deploy_engine.rendering import may_search
+from api.deploy_engine.secret_rows import find_secret
 from api.deploy_engine.substitutions import Variables, move_configs, name_references, replace_values
+from api.deploy_engine.variable_secrets import find_named_secrets
 from api.dispatch.call import Call
 from api.formats.compose.decrypted_files import separate_decrypted
 from api.formats.compose.files import ComposeFiles
@@ -19,10 +21,12 @@ from api.formats.compose.readings import Reading, compare_readings, read_files
 from api.formats.compose.stored_files import load_files
 from api.formats.compose.stored_variables import list_other_secret_variables
 from api.http.errors import InvalidRequest
+from api.specs.stored_inputs import rely_on
 from api.views.stack import find_files_secret
+from consensus.model.app_spec import STACK_LABEL
 from consensus.model.secret_references import PREFIX
 from consensus.model.stack_rendering import StoredSource
-from consensus.model.stack_settings import StackSettings
+from consensus.model.stack_settings import SETTINGS_SECRET, StackSettings
 
 
 class StoredStack:
@@ -55,6 +59,19 @@ class StoredStack:
         except InvalidRequest:
             source, values = load_source(self._stack, self.source), name_references(settings.secret_variables)
             return await trio.to_thread.run_sync(render, self._stack, source, settings, values)
+
+    def rely_on_inputs(self, call: Call, settings: StackSettings, version: int = 0) -> None:
+        """Limit a request that deploys variables for the first time to the permissions of the inputs' authors.
+
+        A git stack's variables can change without a deploy, so nothing has admitted what the files make of them.
+        `version`: of `settings`.
+        """
+        stack = self._stack
+        for name, number in ((STACK_LABEL, self._files_version), (SETTINGS_SECRET, version)):
+            if (row := find_secret(call.state, stack, name)) is not None and number in (0, *row.versions):
+                rely_on(call, row, stack, number)
+        for row in find_named_secrets(call.state, stack, settings):
+            rely_on(call, row, stack)
 
     def is_outdated(self, settings: StackSettings) -> bool:
         """Return whether the variables of `settings` may give other specs than those of the source."""

@@ -209,6 +209,27 @@ async def test_a_source_must_be_one_that_its_sender_may_deploy(team: Team, bind:
         assert (await team.refuse(team.member, (method, path, body | {"dry_run": dry_run}))).startswith("source: ")
 
 
+@pytest.mark.parametrize("author", ["member", "admin"])
+@pytest.mark.parametrize("by_rollback", [False, True])
+async def test_an_admin_gives_no_power_to_a_members_undeployed_variable(
+    team: Team, author: str, by_rollback: bool
+) -> None:
+    source = {"file": 'services: {web: {image: "web:1", privileged: "${POWER:-false}"}}'}
+    read = await team.send(team.member, ("POST", "/stacks/shop/compose", source))
+    await team.send(getattr(team, author), ("PUT", "/stacks/shop", {"compose": read["compose"], "source": source}))
+    follow = {"repository_url": "https://a.test/shop", "stack_config": {"variables": {"POWER": "true"}}}
+    await team.send(team.member, ("PUT", "/stacks/shop/source", follow))
+    change: Request = ("PATCH", "/stacks/shop/settings", {"services": {"web": {"variables": {"A": "b"}}}})
+    if by_rollback:
+        other = {
+            "compose": {"services": {"web": {"image": "web:2"}}},
+            "source": {"file": "services: {web: {image: 'web:2'}}"},
+        }
+        await team.send(team.member, ("PUT", "/stacks/shop", other))
+        change = ("POST", "/stacks/shop/revert", None)
+    assert "hivemind.settings" in await team.refuse(team.admin, change)
+
+
 async def test_a_member_still_edits_the_other_services_of_a_stack_with_power(team: Team) -> None:
     await team.send(team.admin, install(bind=True))
     await team.send(team.member, await team.edit_files(team.member, "other:1", "other:2"))
