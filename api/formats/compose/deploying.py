@@ -263,9 +263,9 @@ async def _translate_request(
     original = reading = None
     if files is not None:
         with suppress(InvalidRequest):
-            original = await read_files(call, stack, files, body.variables, secret_variables)
+            original = await read_files(call, stack, files, body.variables, secret_variables, objects.secrets)
         try:
-            reading = await read_files(call, stack, files, present, secret_variables)
+            reading = await read_files(call, stack, files, present, secret_variables, objects.secrets)
         except InvalidRequest:
             if original is not None:
                 raise

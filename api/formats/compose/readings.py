@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from functools import partial
 from typing import Any
 
@@ -45,11 +45,20 @@ class Reading(Struct, frozen=True, kw_only=True):
 
 
 async def read_files(
-    call: Call, stack: str, files: ComposeFiles, variables: Mapping[str, str], secret_variables: Variables
+    call: Call,
+    stack: str,
+    files: ComposeFiles,
+    variables: Mapping[str, str],
+    secret_variables: Variables,
+    new_secrets: Collection[str] = (),
 ) -> Reading:
-    """Read and translate files without building. Raises InvalidRequest if the node cannot, or if they are invalid."""
+    """Read and translate files without building. Raises InvalidRequest if the node cannot, or if they are invalid.
+
+    `new_secrets`: those that the request creates. Like those that exist, they need no file.
+    """
     state = call.state
     present = {**list_present(state, stack), "images": (), "builds": ()}
+    present["secrets"] = {*present["secrets"], *new_secrets}
     # The same for all readings, so the fields that the loader fills with them change only at the next deploy.
     known = load_settings(call, stack).git_secret_values
     read = await trio.to_thread.run_sync(

@@ -58,6 +58,7 @@ SLOW_REGRESSIONS = [
     "1 plain git; set domain; settle; deploy rename",
     "1 plain git invalid; set database",
     "1 plain; secret-update; own-source",
+    "1 plain empty; set stack-variable; deploy; settle; set no-stack-variable",
     "1 plain+; secret-update; settle; backup; settle; deploy; settle; restore; own-source",
     "1 plain+; deploy secret; settle; rollback; own-source",
     "1 pooled; volume-rm force; restart; own-source",
