@@ -9,11 +9,12 @@ from msgspec.structs import replace
 
 from consensus.apply import released_conflicts
 from consensus.apply.rollout import is_only_watched, target_spec
+from consensus.log.features import STORED_SOURCES
 from consensus.model.app import App
 from consensus.model.app_spec import AppSpec
 from consensus.model.deployment import Deployment, DeploymentStatus
 from consensus.model.operation import Activity, Step
-from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
+from consensus.model.stack_deploy import ObjectChange, StackDeploy, StackDeployStatus
 from consensus.model.strategy import ABTesting
 from consensus.queries.migrations import find_lost_node, list_running_migrations
 from consensus.queries.operations import list_conflicts
@@ -61,7 +62,7 @@ def find_blockers(state: State, stack: str, updated: Collection[str]) -> Blocker
         known.update(each.deployment_id for each in (*row.changes, *(row.rollback_changes or ())))
         # Aborting a rollback would bring back the version that it removes.
         if row.mode == "atomic" or row.source.kind != "rollback":
-            abortable.update(each.deployment_id for each in row.changes)
+            abortable.update(each.deployment_id for each in row.changes if not _is_serving_repair(state, row, each))
     awaited, aborts, has_foreign = list(_list_migrations(state, stack)), list[str](), False
     later_aborts, is_migrating = list[str](), bool(list_running_migrations(state, stack))
     for name in sorted(updated):
@@ -92,6 +93,15 @@ def find_step_blockers(state: State, row: StackDeploy) -> Blockers:
     blockers = find_blockers(state, row.stack, set(names).difference(row.overridden))
     claims = list_conflicts(state, Step.DEPLOY, row.stack) if row.status is StackDeployStatus.QUEUED else ()
     return replace(blockers, awaited=tuple(dict.fromkeys((*(each.describe() for each in claims), *blockers.awaited))))
+
+
+def _is_serving_repair(state: State, row: StackDeploy, change: ObjectChange) -> bool:
+    """Return whether the change's rollout has brought up an app that was down. An abort would take it down again."""
+    rollout = state.deployments.get(change.deployment_id)
+    if state.feature_level < STORED_SOURCES or rollout is None or change.name not in row.down:
+        return False
+    serving = {task.revision for task in state.list_app_tasks(rollout.app) if task.serving}
+    return bool(serving) and serving.issubset(rollout.new_revisions)
 
 
 def _may_abort(state: State, app: App, rollout: Deployment) -> bool:

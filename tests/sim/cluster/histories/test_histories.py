@@ -45,6 +45,8 @@ REGRESSIONS = [
     "1 plain; deploy secret broken; own-source",
 ]
 SLOW_REGRESSIONS = [
+    "1 pooled git broken seed=24107; deploy secret db; until building; deploy secret rename-db; until building;"
+    " deploy no-migration secret migration; wait 3; freeze spare; deploy-again; until building; deploy bad-migration",
     "1 plain+; deploy db; until migrating; deploy db",
     "1 plain; deploy migration secret; until migrating; restore; settle; undo",
     "1 plain; set postgres; settle; set stack-secret postgres; settle; deploy; settle; set stack-secret",
