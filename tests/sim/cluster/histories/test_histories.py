@@ -46,7 +46,8 @@ REGRESSIONS = [
 ]
 SLOW_REGRESSIONS = [
     "1 pooled git broken seed=24107; deploy secret db; until building; deploy secret rename-db; until building;"
-    " deploy no-migration secret migration; wait 3; freeze spare; deploy-again; until building; deploy bad-migration",
+    " deploy no-migration secret migration; wait 3; freeze spare; deploy-again; until building; deploy bad-migration;"
+    " until migrating",
     "1 plain+; deploy db; until migrating; deploy db",
     "1 plain; deploy migration secret; until migrating; restore; settle; undo",
     "1 plain; set postgres; settle; set stack-secret postgres; settle; deploy; settle; set stack-secret",
