@@ -34,6 +34,8 @@ def list_possible_values(record: Record, key: Key, at_s: float) -> Values:
                 values = changed
             elif operation.status != "refused" and not (is_over and operation.status == "rolled_back"):
                 values |= changed
+        elif operation.status != "refused" and (restore := _find_awaited_restore(record, operation)):
+            values |= list_possible_values(record, key, restore.began_s - _JUST_AFTER_S)
         elif operation.status != "refused" and (restored := _list_restored(record, key, operation, at_s)):
             is_certain = is_over and (operation.status in ("succeeded", "done") or operation.is_applied)
             values = restored if is_certain and not _overlaps_change(record, key, operation) else values | restored
@@ -51,6 +53,14 @@ def may_fail_to_start(record: Record, version: int, at_s: float) -> bool:
 
 def _get_start(operation: Operation) -> float:
     return operation.began_s if operation.change is None else operation.change.at_s
+
+
+def _find_awaited_restore(record: Record, deploy: Operation) -> Operation | None:
+    """Return the restore behind which a deploy of files was queued, with the settings of that time."""
+    restores = (each for each in record.operations if Effect.RESTORES in each.effect and each.status != "refused")
+    return next(
+        (each for each in restores if deploy.reads_files and each.began_s <= deploy.began_s < each.ended_s), None
+    )
 
 
 def _list_restored(record: Record, key: Key, operation: Operation, at_s: float) -> Values:
