@@ -114,7 +114,9 @@ def _add_last_successes(state: State, stack: str, before: ReplacedObjects) -> Re
     unproven = set(row.baseline.completed).difference(before.completed)
     names = sorted(name for name in unproven if name not in before.apps or before.apps[name] is not None)
     apps = before.apps | {name: row.baseline.apps[name] for name in names}
-    return replace(before, apps=apps, completed=[*before.completed, *names])
+    # With the source of the failed one-shots, a change of settings would start their dependents without them.
+    rendering = row.baseline.rendering if names else before.rendering
+    return replace(before, apps=apps, completed=[*before.completed, *names], rendering=rendering)
 
 
 async def undo_last_deploy(call: Call, stack: str, checkpoint: str | None, failed: list[str] | None) -> Deployed | None:

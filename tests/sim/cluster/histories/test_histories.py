@@ -45,6 +45,8 @@ REGRESSIONS = [
     "1 plain; deploy secret broken; own-source",
 ]
 SLOW_REGRESSIONS = [
+    "1 pooled+ seed=24276; deploy slow-migration; until migrating; deploy bad-migration slow-migration now;"
+    " until rolling-back; set stack-variable; set database; settle; set stack-secret shop",
     "1 plain; set domain; settle; restore; until fetching; deploy",
     "1 pooled git broken seed=24107; deploy secret db; until building; deploy secret rename-db; until building;"
     " deploy no-migration secret migration; wait 3; freeze spare; deploy-again; until building; deploy bad-migration;"
