@@ -13,7 +13,7 @@ import math
 import os
 import sys
 from collections.abc import Awaitable, Callable, Iterator, Mapping
-from contextlib import chdir, contextmanager
+from contextlib import AbstractContextManager, chdir, contextmanager
 from pathlib import Path
 from typing import Any, TextIO
 
@@ -142,12 +142,17 @@ class _Child:
 
 class _Connection(main.LoopbackConnection, frozen=True):
     def ask(self, work: Any) -> Any:
-        with _current_child.get().wait_outside():
+        with self._wait_outside():
             return super().ask(work)
 
     def run(self, work: Any) -> Any:
-        with _current_child.get().wait_outside():
+        with self._wait_outside():
             return super().run(work)
+
+    def _wait_outside(self) -> AbstractContextManager[None]:
+        child = _current_child.get()
+        assert child is not None
+        return child.wait_outside()
 
     @property
     def _url(self) -> str:
