@@ -25,6 +25,7 @@ HARMLESS = PASSING | {
 """Functions that look only at names, or accept a path that does not exist."""
 TOLERANT = frozenset({"missing_ok", "ignore_errors"})
 EXCEPTIONS = {
+    "api/formats/detection/formats.py:list_manifests": "`Folder` reads a missing file as an empty one",
     "api/formats/detection/generation.py:list_project_folders": "it looks only at names",
     "api/formats/detection/node_install.py:plan_installation": "`Folder` reads a missing file as an empty one",
     "runtime/backups/host_paths/exchange.py:_move_in": "it lists a private folder, which nothing else changes",

@@ -26,7 +26,6 @@ from consensus.model.stack_rendering import Unapplied
 from consensus.model.stack_settings import AddedDatabase, Connection, FileValues, ServiceSettings, StackSettings
 from consensus.model.volume import Volume
 
-UNUSED = "the stack has no such service, so its settings are unused"
 _PLAIN_NAME = re.compile(r"[\w.-]+")
 _SERVER_IMAGES = re.compile(f"{POSTGRES_IMAGES.pattern}|mysql|mariadb|redis|valkey|mongo(db)?|memcached")
 
@@ -41,6 +40,7 @@ class ServiceSpecs:
         self.specs: dict[str, AppSpec | JobSpec] = {**wanted.apps, **wanted.jobs}
         self.hidden = dict(settings.hidden) if keeps_hidden else {}
         self.notes: list[Note] = []
+        self.unused: list[Note] = []
         self._stack, self._wanted, self._settings = stack, wanted, settings
         self._secrets, self._volumes, self._unsized = dict(wanted.secrets), dict(wanted.volumes), set(wanted.unsized)
         # A service that shares another one's network is a sidecar of that one.
@@ -250,7 +250,8 @@ class ServiceSpecs:
         for name, each in sorted(self._settings.services.items()):
             if not self.has_service(name) and name not in spared:
                 unused = ", ".join(describe_settings(each))
-                self.notes.append(Note(name, f"{UNUSED}: {unused}"))
+                self.unused.append(Note(name, f"the stack has no such service, so its settings are unused: {unused}"))
+                self.notes.append(self.unused[-1])
             for client in each.database.services or () if each.database else ():
                 if client not in self.specs and client not in spared:
                     self.notes.append(

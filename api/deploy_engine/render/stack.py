@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterator, Mapping
 from msgspec import Struct
 from msgspec.structs import replace
 
+from api.deploy_engine.notes import Note
 from api.deploy_engine.render.settings import ServiceSpecs
 from api.deploy_engine.render.variables import Readings, apply_variables
 from api.deploy_engine.substitutions import bind_references, has_reference, list_used_references
@@ -44,6 +45,7 @@ class Rendered(Struct, frozen=True, kw_only=True):
         base: the source's objects with the present stack variables, and without the settings of services.
         derived: the secrets and config files whose content depends on a variable.
         deferred: by stack variable, why it takes full effect only with the next deploy of the files.
+        unused: the objects' warnings about the settings of services that are gone.
     """
 
     objects: Wanted
@@ -51,6 +53,7 @@ class Rendered(Struct, frozen=True, kw_only=True):
     base: Wanted
     derived: frozenset[str]
     deferred: Mapping[str, str]
+    unused: tuple[Note, ...]
     unapplied: tuple[Unapplied, ...]
 
 
@@ -96,6 +99,7 @@ def render(
     if source.labels is not None:
         specs.add_services(source.labels)
     specs.add_routes()
+    unused = tuple(specs.unused)
     bound = bind_references(specs.finish(), secret_values, existing=source.bound, frozen=source.frozen)
     specs = ServiceSpecs(stack, bound, specs.settings, keeps_hidden=True)
     specs.add_values(absent_databases)
@@ -108,6 +112,7 @@ def render(
         base=base,
         derived=frozenset({*derived, *generated}),
         deferred=deferred,
+        unused=unused,
         unapplied=tuple(sorted(unapplied)),
     )
 

@@ -11,7 +11,7 @@ from msgspec.structs import asdict, replace
 
 from api.deploy_engine.added_databases import keep_database_images
 from api.deploy_engine.render.manual import keep_manual_changes, keep_versions
-from api.deploy_engine.render.settings import UNUSED, map_generated_secrets
+from api.deploy_engine.render.settings import map_generated_secrets
 from api.deploy_engine.rendering import choose_hidden, complete_render, describe_render
 from api.deploy_engine.route_guards import name_route
 from api.deploy_engine.secret_rows import find_secret
@@ -107,7 +107,7 @@ async def restore_settings(
     changed = ", ".join(_describe_variables(today, settings))
     sized = {name for each in (today, settings) for name, own in each.services.items() if own.replicas is not None}
     warnings = [f"the rollback changes these variables: {changed}"] * bool(changed)
-    warnings += (str(note) for note in rendered.objects.notes if note.message.startswith(UNUSED))
+    warnings += map(str, rendered.unused)
     operations, secrets = plan_settings(call, stack, settings), _restore_values(call, stack, objects, settings)
     return RestoredSettings(objects, operations, warnings, frozenset(sized), settings, secrets)
 

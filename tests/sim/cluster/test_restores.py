@@ -11,6 +11,7 @@ import msgspec
 import pytest
 import trio
 import yaml
+from msgspec.structs import replace
 
 from api.restores.contents import collect_contents
 from consensus.model.alert import AlertKind
@@ -97,6 +98,15 @@ class Shop(Owner):
         for key, app in self.state.apps.items():
             for mount in app.spec.secrets:
                 assert mount.version or mount.pinned == self.state.secrets[mount.name].version, key
+        source = contents.rendering.source
+        # A restore gives the same values new version numbers.
+        values = {
+            field: {
+                name: getattr(contents, field)[name].get_value(each) for name, each in getattr(source, field).items()
+            }
+            for field in ("secrets", "configs")
+        }
+        contents = replace(contents, rendering=replace(contents.rendering, source=replace(source, **values)))
         return omit(contents, {"pinned", "number", "created_at_s", "restored_line", "node_id"})
 
     def check(self, version):
