@@ -101,6 +101,7 @@ def test_the_container_outlasts_every_change_until_the_dump_is_confirmed(simulat
     assert [each.env["PGDATA"] for each in shop.list_servers()] == [DIRECTORY]
 
 
+@pytest.mark.soak
 def test_a_move_into_the_pool_waits_for_the_confirmation(simulate, tmp_path):
     shop = Shop(simulate(nodes=1), tmp_path)
     (server,) = shop.list_servers()

@@ -116,6 +116,7 @@ def shop(cluster, git, tmp_path):
         cluster.cli(1, "stack", "rm", name)
 
 
+@pytest.mark.soak
 def test_a_rolled_back_change_and_an_exact_rollback_bring_all_kinds_back(shop):
     assert "rolled back" in shop.env("set", *CHANGES, "CRASH=1", fails=True)
     assert shop.get_view() == OLD_VIEW
@@ -171,7 +172,8 @@ def test_a_failed_run_keeps_the_variables_of_its_flags(shop):
     shop.check(OLD | {"PLAIN": "new-plain", "NAMED": "new-named"}, view)
 
 
-@pytest.mark.parametrize("verb", ["unset", pytest.param("set", marks=pytest.mark.soak)])
+@pytest.mark.soak
+@pytest.mark.parametrize("verb", ["unset", "set"])
 def test_a_change_during_a_build_stays(shop, verb):
     with hold_run(shop):
         shop.env(verb, *(CHANGES if verb == "set" else NAMES[:3]))

@@ -45,6 +45,7 @@ def test_settings_repair_a_failed_first_deploy_in_any_order(shop, order):
     redeploy_changes_nothing(shop, 1, environment=environment)
 
 
+@pytest.mark.soak
 def test_a_secret_variable_leaves_equal_texts_alone(shop):
     environment = {"USER": "${DB_USER:-}", "DRIVER": "postgres"}
     shop.deploy(1, environment=environment)

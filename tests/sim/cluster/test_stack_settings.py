@@ -404,6 +404,7 @@ def describe_shown(shop):
     return app["image"].partition("@")[0], app["resources"]["memory_limit"], ports, shop.list_domains()
 
 
+@pytest.mark.soak
 def test_secret_variables_fill_the_fields_that_cannot_hide_them(shop):
     shop.deploy(1, **_SHOWN_FIELDS)
     lines = f"MEMORY=128m\nPUBLISHED=18071\nDOMAIN={shop.domain}\nIMAGE_TAG=local\nKEY=stack-secret\n"
