@@ -45,12 +45,7 @@ SLOW_REGRESSIONS = [
     "1 plain+; cordon data; deploy; settle; activate data; wait 3",
     "1 plain+; deploy pool; until migrating; deploy secret bad-migration",
     "1 plain+; deploy; until migrating; rollback",
-    "1 pooled+ seed=24276; deploy slow-migration; until migrating; deploy bad-migration slow-migration now;"
-    " until rolling-back; set stack-variable; set database; settle; set stack-secret shop",
     "1 plain; set domain; settle; restore; until fetching; deploy",
-    "1 pooled git broken seed=24107; deploy secret db; until building; deploy secret rename-db; until building;"
-    " deploy no-migration secret migration; wait 3; freeze spare; deploy-again; until building; deploy bad-migration;"
-    " until migrating",
     "1 plain+; deploy db; until migrating; deploy db",
     "1 plain; deploy migration secret; until migrating; restore; settle; undo",
     "1 plain; set postgres; settle; set stack-secret postgres; settle; deploy; settle; set stack-secret",
@@ -137,6 +132,22 @@ def check_invariants(result: Result) -> None:
 def test_regression(text):
     result = run_history(parse_history(text), closes=False)
     assert (result.record.violation, result.missed) == (None, []), describe(result)
+
+
+DRAWN_REGRESSIONS = [
+    "1 pooled+ seed=24276; deploy slow-migration; until migrating; deploy bad-migration slow-migration now;"
+    " until rolling-back; set stack-variable; set database; settle; set stack-secret shop",
+    "1 pooled git broken seed=24107; deploy secret db; until building; deploy secret rename-db; until building;"
+    " deploy no-migration secret migration; wait 3; freeze spare; deploy-again; until building; deploy bad-migration;"
+    " until migrating",
+]
+"""These depend on the time that passes while a step waits for a phase that never comes."""
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("text", DRAWN_REGRESSIONS, ids=["source of a failed migration", "repairing rollout"])
+def test_drawn_regression(text):
+    check_invariants(run_history(parse_history(text)))
 
 
 DROPPED_MIGRATIONS = [
