@@ -148,7 +148,8 @@ async def set_backup_settings(call: Call) -> Response:
         authorise_host_paths(call, "include")
     # A deploy has checked the names, and may create their volumes later.
     allowed = (settings if settings.from_file else present).named_volumes
-    refuse_problems(settings.list_problems({*allowed, *map(short, list_keys(call.state, "volumes", stack))}))
+    refuse_problems(settings.list_size_problems(present))
+    await call.refuse(settings.list_problems({*allowed, *map(short, list_keys(call.state, "volumes", stack))}))
     refuse_problems(_list_selection_problems(call.state, stack, settings, present))
     approves = settings.include and call.author.may_change_nodes
     await call.propose(

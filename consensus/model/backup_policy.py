@@ -34,6 +34,7 @@ NEW_KEEP_HOURS = 48
 NEW_VERIFY_BUDGET_BYTES = 50 << 30
 """Half of the traffic that AWS includes each month."""
 _LONGEST_FREEZE_S = 60.0
+_MAX_EXCLUDE_CHARS = 256 * 1024
 
 Hours = Annotated[int, Meta(ge=0, le=100_000)]
 Schedule = Annotated[str, Meta(min_length=1, max_length=200)]
@@ -119,6 +120,12 @@ class StackBackupSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     @property
     def named_volumes(self) -> list[str]:
         return [each.partition(":")[0] for each in self.exclude if not each.startswith("/")]
+
+    def list_size_problems(self, present: StackBackupSettings) -> Iterator[tuple[str, str]]:
+        """Limit the total size of the exclusions. Larger ones that are stored stay valid, but cannot grow."""
+        size, before = (sum(map(len, each.exclude)) for each in (self, present))
+        if size > max(_MAX_EXCLUDE_CHARS, before):
+            yield "exclude", f"expected at most {_MAX_EXCLUDE_CHARS:,} characters in all, got {size:,}"
 
     def list_problems(self, volumes: Collection[str]) -> Iterator[tuple[str, str]]:
         """`volumes` are the bare names that may be excluded."""

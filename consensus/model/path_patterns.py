@@ -9,6 +9,8 @@ from __future__ import annotations
 import posixpath
 import re
 from collections.abc import Iterable, Sequence
+from functools import cached_property
+from re import _parser  # type: ignore[attr-defined]
 
 from msgspec import Struct
 
@@ -23,23 +25,27 @@ class PatternError(ValueError):
     """A pattern is wrong; the text names it."""
 
 
-class Pattern(Struct, frozen=True):
+class Pattern(Struct, frozen=True, dict=True):
     """One line. `text` is its normalized path, without the ``!`` that `excludes` stands for.
 
-    `parts` are the regular expressions of the pattern's characters and wildcards; `whole` is all of them.
+    `parts` are the regular expressions of the pattern's characters and wildcards.
     """
 
     text: str
     parts: tuple[str, ...]
-    whole: re.Pattern[str]
     stars: int
     excludes: bool
+
+    @cached_property
+    def _whole(self) -> re.Pattern[str]:
+        """Compiled at its first use, because requests only validate patterns, and compiling takes far longer."""
+        return re.compile("".join(self.parts), re.DOTALL)
 
     def matches(self, places: Sequence[str]) -> bool:
         """Whether one of `places` matches: a path, followed by any of its directories."""
         # The regular expression tries every way to share the path among the stars.
         if len(places) * (len(places[0]) + 1) ** min(self.stars, 20) <= _MAX_BACKTRACKING:
-            return any(map(self.whole.fullmatch, places))
+            return any(map(self._whole.fullmatch, places))
         return not _find_ends(self.parts, places[0]).isdisjoint(map(len, places))
 
 
@@ -95,11 +101,10 @@ def parse_pattern(line: str) -> Pattern | None:
     text = text.lstrip("/") or text
     try:
         parts = _translate(text)
-        # Each part must be an expression by itself, too.
-        for part in set(parts):
-            re.compile(part)
-        whole = re.compile("".join(parts), re.DOTALL)
-        return Pattern(text, parts, whole, sum(part in _STARS for part in parts), excludes)
+        # Only character classes can be invalid. Compiling a wide range would take milliseconds.
+        for part in {part for part in parts if part[0] == "["}:
+            _parser.parse(part)
+        return Pattern(text, parts, sum(part in _STARS for part in parts), excludes)
     except re.error as error:
         raise PatternError(f"pattern {line.strip()!r}: {error}") from None
 

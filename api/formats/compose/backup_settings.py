@@ -45,7 +45,8 @@ def plan_backup_settings(
         wanted = replace(wanted, exclude=exclude, include=wanted.include or UNSET, from_file=True)
         wanted = replace(wanted, images=False if wanted.images is False else UNSET)
         known = {*volumes, *map(short, list_keys(state, "volumes", stack))}
-        refuse_problems((f"{_PLACE}.{field}", text) for field, text in wanted.list_problems(known))
+        for problems in (wanted.list_size_problems(present), wanted.list_problems(known)):
+            refuse_problems((f"{_PLACE}.{field}", text) for field, text in problems)
     if wanted == present or stack in state.previews:
         return {}
     if present.include:

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
+from consensus.model.backup_policy import StackBackupSettings
 from consensus.model.path_patterns import PathPatterns, PatternError
 
 
@@ -42,3 +45,16 @@ def test_patterns(lines: str, ignored: str, kept: str) -> None:
 def test_wrong_patterns_are_named(line: str) -> None:
     with pytest.raises(PatternError, match="pattern"):
         PathPatterns([line])
+
+
+def test_validating_patterns_compiles_none(monkeypatch):
+    """Requests validate on the event loop, and compiling has taken seconds."""
+    monkeypatch.setattr(re, "compile", None)
+    PathPatterns(["*a" * 2000, "[!-\uffff]"])
+
+
+def test_oversized_backup_exclusions_stay_valid_but_cannot_grow():
+    stored = StackBackupSettings(exclude=tuple(f"data:{number}{'a' * 4000}" for number in range(70)))
+    grown = StackBackupSettings(exclude=(*stored.exclude, "data:b"))
+    assert [*stored.list_size_problems(stored), *stored.list_problems(["data"])] == []
+    assert [field for field, _ in grown.list_size_problems(stored)] == ["exclude"]

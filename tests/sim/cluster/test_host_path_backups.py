@@ -137,6 +137,7 @@ def test_only_a_user_with_power_over_nodes_reads_or_writes_a_host_path(simulate,
     assert shop.send("ann", "PUT", settings, include)[0] == 200
     refuse("PUT", settings, {"include": [f"other:{shop.path}"]})
     assert shop.send("otto", "PUT", settings, {"exclude": ["uploads:*.log", str(shop.file)]})[0] == 200
+    assert "characters in all" in shop.send("otto", "PUT", settings, {"exclude": [f"uploads:{'*a' * 2000}"] * 200})[1]
     point = shop.read("backup", "run")[0]["point"]
     only = {"host_paths": [str(shop.path)], "only_host_paths": True}
     refuse("POST", "/stacks/shop/restores", only)
