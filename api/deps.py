@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from msgspec import Struct
 
@@ -38,6 +38,9 @@ from runtime.tasks.image_pulls import ImageRequest
 from runtime.user_urls import Network, UserUrls
 from runtime.volumes.folders.store import FolderStore
 from runtime.volumes.gateway import VolumeGateway
+
+if TYPE_CHECKING:
+    from api.formats.detection.inspection import InspectionRequest, ProjectDescription
 
 # -- the cluster as this node sees it
 
@@ -336,6 +339,7 @@ class Deps(Struct, frozen=True, kw_only=True):
         plan_deploy: `(spec, namespaces, updates)` → the plan of a deploy, without executing it. It mentions only apps
             in these namespaces (None: all). `updates`: whether the app may exist.
         resolve_image: resolves an image's name to a digest.
+        inspect_checkout: describes a git checkout, in a child process with limits on CPU time and memory.
         logins: the logins to image registries, which serve Helm charts, too.
         urls: checks where the URLs of users lead.
         backup_cache: the directory in which this node caches the index of the backup repository.
@@ -382,6 +386,7 @@ class Deps(Struct, frozen=True, kw_only=True):
     compare_images: CompareImages
     image_volumes: ImageVolumes
     inspect_image: InspectImage
+    inspect_checkout: Callable[[InspectionRequest], Awaitable[ProjectDescription]]
     logins: RegistryLogins
     urls: UserUrls
     backup_cache: Path | None = None

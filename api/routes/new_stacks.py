@@ -6,7 +6,6 @@ import os
 import shutil
 import tempfile
 from contextlib import suppress
-from functools import partial
 from itertools import count
 from pathlib import Path
 
@@ -17,7 +16,7 @@ from msgspec.structs import asdict
 from api.deploy_engine.secret_rows import find_secret
 from api.deploy_engine.settings_store import load_settings
 from api.dispatch.call import Call, refuse_problems
-from api.formats.detection.inspection import ProjectDescription, describe_checkout
+from api.formats.detection.inspection import InspectionRequest, ProjectDescription
 from api.formats.detection.stored_method import StoredMethods
 from api.http.errors import InvalidRequest, NotFound, Unavailable
 from api.http.responses import Response
@@ -111,8 +110,10 @@ async def inspect_repository(call: Call) -> Response:
                 default, branches = await repository.list_branches(folder)
                 branch = body.branch or default
                 commit_hash, message = await _check_out(repository, branch, folder)
-                describe = partial(describe_checkout, folder, body.path, kind, images, variables)
-                found = asdict(await trio.to_thread.run_sync(describe))
+                request = InspectionRequest(
+                    checkout=str(folder), path=body.path, format=kind, images=images, variables=dict(variables)
+                )
+                found = asdict(await call.deps.inspect_checkout(request))
             except CheckoutFailed as error:
                 reason = str(error)
                 has_field = reason.startswith("repository_secret:")

@@ -35,8 +35,11 @@ _ALL_ACCESS = (1 << 13) - 1
 """The rights of Landlock's first version, from Linux 5.13."""
 
 
-def confine(checkout: Path, scratch: Path, api: tuple[str, int]) -> None:
-    """Confine this process for good. It must have no other thread yet. Raises OSError."""
+def confine(checkout: Path, scratch: Path | None, api: tuple[str, int] | None) -> None:
+    """Confine this process for good. It must have no other thread yet. Raises OSError.
+
+    Without `scratch` it can write nowhere, and without `api` it can connect nowhere.
+    """
     sys.dont_write_bytecode = True
     program = _list_program_folders()
     libraries = [Path(each) for each in (*_LIBRARIES, f"{sys.base_prefix}/lib")]
@@ -51,12 +54,12 @@ def _list_program_folders() -> list[Path]:
     return [Path(os.path.realpath(each)) for each in (*own, *python, *site.getsitepackages())]
 
 
-def restrict_by_hook(checkout: Path, program: list[Path], scratch: Path, api: tuple[str, int]) -> None:
+def restrict_by_hook(checkout: Path, program: list[Path], scratch: Path | None, api: tuple[str, int] | None) -> None:
     """Have Python raise PermissionError for other files, for new processes, and for connections to other servers."""
 
     def is_allowed(path: str, *, writes: bool) -> bool:
         real = Path(os.path.realpath(path))
-        if real.is_relative_to(scratch):
+        if scratch is not None and real.is_relative_to(scratch):
             return True
         # A link of the repository may not even lead to the program.
         places = [checkout] if Path(os.getcwd(), path).is_relative_to(checkout) else program
@@ -75,7 +78,7 @@ def restrict_by_hook(checkout: Path, program: list[Path], scratch: Path, api: tu
     sys.addaudithook(check)
 
 
-def restrict_by_kernel(readable: Iterable[Path], scratch: Path) -> bool:
+def restrict_by_kernel(readable: Iterable[Path], scratch: Path | None) -> bool:
     """Allow only to read `readable` and to change `scratch`. Returns False if the kernel has no Landlock.
 
     Raises OSError.
@@ -99,7 +102,9 @@ def restrict_by_kernel(readable: Iterable[Path], scratch: Path) -> bool:
             return False
         raise
     rules = {path: _READ_FILE | _READ_DIRECTORY * path.is_dir() for path in readable if path.exists()}
-    for path, access in {**rules, scratch: _ALL_ACCESS & ~_EXECUTE}.items():
+    if scratch is not None:
+        rules[scratch] = _ALL_ACCESS & ~_EXECUTE
+    for path, access in rules.items():
         descriptor = os.open(path, os.O_PATH)
         call(_ADD_RULE, ruleset, _PATH_BENEATH, struct.pack("=Qi", access, descriptor), 0)
         os.close(descriptor)

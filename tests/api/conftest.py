@@ -48,6 +48,7 @@ from hivemind.certificates.uploads import Uploads
 from hivemind.credentials.data_keys import DataKeys
 from hivemind.credentials.sealing import MemberKeys
 from hivemind.credentials.secret_values import SecretValues
+from hivemind.node.repository_inspection import inspect_checkout
 from hivemind.orchestrator.dry_run import explain_homeless
 from hivemind.orchestrator.restore_forecast import foresee_restore
 from runtime.addresses.services import ADDRESS_PROBE, ADDRESS_STATUS
@@ -679,6 +680,7 @@ class World:
             installer=None,
             compare_images=self.registry.compare,
             inspect_image=self.registry.inspect,
+            inspect_checkout=inspect_checkout,
             image_volumes=self._find_image_volumes,
             exports=self.exports,
             cloud=self.cloud,

@@ -7,8 +7,9 @@ from ipaddress import ip_network
 
 import pytest
 
-from api.formats.detection.inspection import describe_checkout
+from api.formats.detection.inspection import InspectionRequest, describe_checkout
 from consensus.model.build_settings import BuildSettings
+from hivemind.node.repository_inspection import inspect_checkout
 from runtime.user_urls import UserUrls
 from tests.api import conftest
 from tests.api.conftest import Client
@@ -95,6 +96,22 @@ def test_no_link_leads_out_of_the_checkout(tmp_path, name):
     write_files(tmp_path, {"outside": "PRIVATE=1", "checkout/index.html": ""})
     (tmp_path / "checkout" / name).symlink_to(tmp_path / "outside")
     assert describe(tmp_path / "checkout", {}).problem == f"{name}: leads out of the repository"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("files", "limits"),
+    [
+        ({"package.json": f'{{"main": [{"{}," * 999_000}1]}}'}, {"memory_bytes": 64 * 1024**2}),
+        pytest.param({"pyproject.toml": f"a = [{'1,' * 999_000}]"}, {"cpu_s": 1}, marks=pytest.mark.soak),
+    ],
+)
+async def test_an_inspection_ends_at_its_limits(tmp_path, files, limits):
+    write_files(tmp_path, files)
+    request = InspectionRequest(
+        checkout=str(tmp_path.resolve()), path="", format="auto", images=BuildSettings(), variables={}, **limits
+    )
+    assert (await inspect_checkout(request)).problem == request.describe_limits()
 
 
 async def test_a_free_name_is_offered_an_unused_domain(world, admin):

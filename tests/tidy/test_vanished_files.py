@@ -27,7 +27,7 @@ TOLERANT = frozenset({"missing_ok", "ignore_errors"})
 EXCEPTIONS = {
     "api/formats/detection/formats.py:list_manifests": "`Folder` reads a missing file as an empty one",
     "api/formats/detection/generation.py:list_project_folders": "it looks only at names",
-    "api/formats/detection/node_install.py:plan_installation": "`Folder` reads a missing file as an empty one",
+    "api/formats/detection/node_install.py:read_members": "`Folder` reads a missing file as an empty one",
     "runtime/backups/host_paths/exchange.py:_move_in": "it lists a private folder, which nothing else changes",
     "api/formats/helm/charts/folder.py:_walk": "a chart that lacked a file would delete its objects",
     "consensus/raft/offline.py:copy_to": "no daemon runs, and a copy that lacks a file must fail",

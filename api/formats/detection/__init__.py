@@ -11,6 +11,7 @@ dockerfile.py     the port and the arguments of an existing Dockerfile
 static.py         static sites
 node.py           how a Node project is built and started
 node_install.py   its Node version, package manager and dependency layer
+workspaces.py     the packages of its workspace
 python.py         how a Python project is started
 python_install.py its Python version, package manager and dependency layer
 """

@@ -12,6 +12,10 @@ from runtime.builds.base_images import expand_variables, list_instructions
 
 NAMES = ("Dockerfile", "dockerfile", "Containerfile")
 _DEFAULT_PORT = 8080
+_MAX_VALUE_CHARS = 100
+"""Only ports are of interest, and each use of a variable copies its value."""
+_MAX_IMAGE_CHARS = 500
+_ASSIGNMENT = re.compile(r"\b(\w++)=(\S+)")
 _SERVER_ON_80 = re.compile(r"(?:^|/)(?:nginx|httpd|caddy|wordpress)(?:[:@]|\Z)|(?:^|/)php:\S*apache")
 
 
@@ -20,12 +24,12 @@ def describe_dockerfile(folder: Folder, name: str, inputs: Inputs) -> Recipe:
     instructions = list(list_instructions(folder.read_source(name)))
     base, final = _trace_last_stage(instructions)
     declared = [word.partition("=") for key, rest in instructions if key == "ARG" for word in rest.split()]
-    known = {argument: default.strip("\"'") for argument, _, default in declared if default}
+    known = {argument: default.strip("\"'")[:_MAX_VALUE_CHARS] for argument, _, default in declared if default}
     exposed: list[int] = []
     for key, rest in final:
         if key == "ENV":
-            pairs = re.findall(r"(\w+)=(\S+)", rest) if "=" in rest.partition(" ")[0] else [rest.partition(" ")[::2]]
-            known |= {variable: expand_variables(value, known)[:100] for variable, value in pairs}
+            pairs = _ASSIGNMENT.findall(rest) if "=" in rest.partition(" ")[0] else [rest.partition(" ")[::2]]
+            known |= {variable: expand_variables(value, known)[:_MAX_VALUE_CHARS] for variable, value in pairs}
         elif key == "EXPOSE":
             ports = (parse_port(word.removesuffix("/tcp")) for word in expand_variables(rest, known).split())
             exposed += filter(None, ports)
@@ -35,7 +39,7 @@ def describe_dockerfile(folder: Folder, name: str, inputs: Inputs) -> Recipe:
     own = parse_port(known.get("PORT", ""))
     port = next((each for each in (own, *HTTP_PORTS, *exposed) if each in exposed), None) or own
     port = port or find_port_flag(command or inputs.processes.get(WEB, ""))
-    port = port or (80 if _SERVER_ON_80.search(base) else None)
+    port = port or (80 if _SERVER_ON_80.search(base[:_MAX_IMAGE_CHARS]) else None)
     warning = f"{name} has no EXPOSE, so the service must listen on $PORT, which is {_DEFAULT_PORT} unless you set it"
     return Recipe(
         method="dockerfile",
@@ -57,7 +61,9 @@ def _trace_last_stage(instructions: list[tuple[str, str]]) -> tuple[str, list[tu
         elif stages:
             stages[-1][2].append((key, rest))
     _, base, final = stages.pop() if stages else ("", "", [])
+    parts = [final]
     for name, parent, own in reversed(stages):
         if name == base:
-            base, final = parent, own + final
-    return base, final
+            base = parent
+            parts.append(own)
+    return base, [instruction for part in reversed(parts) for instruction in part]

@@ -13,11 +13,13 @@ import msgspec
 
 from api.formats import bounded_toml
 from api.formats.text_files import decode_file
+from consensus.model.expansion import MAX_DEPTH, MAX_VALUES
 
 T = TypeVar("T")
 _MAX_FILE_BYTES = 32 * 1024**2
 _MAX_FOLDERS = 2000
 _MAX_SOURCE_CHARS = 200_000
+_MAX_SOURCE_BYTES = 4 * _MAX_SOURCE_CHARS
 _SKIPPED = frozenset({"node_modules", "venv", "env", "__pycache__", "site-packages", "tests", "test"})
 
 
@@ -35,12 +37,27 @@ class Folder:
         # Links are not followed here, so that the result says nothing about files outside of a checkout.
         return os.path.lexists(self.path / name)
 
+    def is_inside(self, name: str) -> bool:
+        """Return whether `name` exists, and is in the folder when all links are followed."""
+        return self.has(name) and Path(os.path.realpath(self.path / name)).is_relative_to(os.path.realpath(self.path))
+
     def find(self, *names: str) -> str:
         """Return the first of `names` that exists, or ""."""
         return next(filter(self.has, names), "")
 
     def list_names(self) -> list[str]:
         return sorted(os.listdir(self.path))
+
+    def list_folders(self, place: str) -> list[str]:
+        """Return the names of the folders and links in the folder `place`; none if it is unreadable."""
+        if not os.access(self.path / place, os.R_OK):
+            return []
+        with os.scandir(self.path / place) as entries:
+            return sorted(each.name for each in entries if each.is_symlink() or each.is_dir())
+
+    def is_too_large(self, name: str) -> bool:
+        """Return whether the file is too large to be parsed."""
+        return (self.path / name).is_file() and (self.path / name).stat().st_size > _MAX_FILE_BYTES
 
     def walk(self, depth: int) -> Iterator[str]:
         """Yield the files up to `depth` folders down, shallow ones first. Hidden folders and libraries are skipped."""
@@ -66,31 +83,45 @@ class Folder:
 
     def read_source(self, name: str) -> str:
         """Return the start of a file that is only searched, and may have any encoding; "" if it is missing."""
-        data = self._read_bytes(name)
+        path = self.path / name
+        # `read` returns whole files, and decides whether a link may lead out of the folder.
+        if self.is_inside(name) and os.path.isfile(path) and path.stat().st_size > _MAX_SOURCE_BYTES:
+            with path.open("rb") as file:
+                data = file.read(_MAX_SOURCE_BYTES)
+        else:
+            data = self._read_bytes(name)
         try:
             text = decode_file(data)
         except ValueError:
-            text = data.decode(errors="replace")
+            text = data.decode("utf-8-sig", errors="replace")
         return text[:_MAX_SOURCE_CHARS].replace("\r\n", "\n")
 
     def read_json(self, name: str, kind: type[T]) -> T:
-        try:
-            return msgspec.json.decode(self.read_text(name) or "{}", type=kind)
-        except (msgspec.DecodeError, RecursionError) as error:
-            raise DetectionError(f"{name}: {error}") from None
+        return self._parse(name, lambda text: msgspec.json.decode(text or "{}", type=kind))
 
     def read_toml(self, name: str, kind: type[T]) -> T:
+        return self._parse(name, lambda text: msgspec.convert(bounded_toml.load(text), kind))
+
+    def _parse(self, name: str, parse: Callable[[str], T]) -> T:
+        text = self.read_text(name)
+        # Each value follows a comma, starts a line, or is the first one in its list or table.
+        if max(map(text.count, ",\n[{")) > MAX_VALUES:
+            raise DetectionError(f"{name}: expected at most {MAX_VALUES:,} values")
         try:
-            return msgspec.convert(bounded_toml.load(self.read_text(name)), kind)
-        except (ValueError, msgspec.ValidationError, RecursionError) as error:
+            return parse(text)
+        except RecursionError:
+            raise DetectionError(f"{name}: nested too deeply; expected at most {MAX_DEPTH} levels") from None
+        except (ValueError, msgspec.DecodeError) as error:
             raise DetectionError(f"{name}: {error}") from None
 
     def _read_bytes(self, name: str) -> bytes:
         path = self.path / name
         if not self.has(name) or (path.is_dir() and not path.is_symlink()):
             return b""
-        if path.is_file() and path.stat().st_size > _MAX_FILE_BYTES:
-            raise DetectionError(f"{name}: expected at most {_MAX_FILE_BYTES >> 20} MiB")
+        if self.is_too_large(name):
+            raise DetectionError(
+                f"{name}: expected at most {_MAX_FILE_BYTES >> 20} MiB in a file that configures the build"
+            )
         return self.read(path)
 
 

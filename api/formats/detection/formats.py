@@ -73,7 +73,12 @@ def _is_of_other_format(folder: Folder, path: Path) -> bool:
 
 
 def _has_objects(folder: Folder, path: Path) -> bool:
-    return path.is_dir() or _KIND.search(folder.read_source(path.name)) is not None
+    if path.is_dir():
+        return True
+    # No manifest may be that large, so it is the application's data.
+    if folder.is_too_large(path.name) and is_application(folder):
+        return False
+    return _KIND.search(folder.read_source(path.name)) is not None
 
 
 def _read_env(folder: Folder) -> dict[str, str]:

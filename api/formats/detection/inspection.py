@@ -52,10 +52,31 @@ class ProjectDescription(Struct, frozen=True, kw_only=True):
     warnings: list[str] = []
 
 
+class InspectionRequest(Struct, frozen=True, kw_only=True):
+    """The arguments of `describe_checkout` for a child process, and the limits of that process."""
+
+    checkout: str
+    path: str
+    format: StackFormat
+    images: BuildSettings
+    variables: dict[str, str]
+    cpu_s: int = 20
+    memory_bytes: int = 1024**3
+
+    def describe_limits(self) -> str:
+        return (
+            f"the project's files are too large to inspect within {self.cpu_s} s of CPU time and"
+            f" {self.memory_bytes >> 20} MiB of memory; `hivemind stack deploy --repository` needs no inspection"
+        )
+
+
 def describe_checkout(
     root: Path, path: str, kind: StackFormat, images: BuildSettings, variables: Mapping[str, str]
 ) -> ProjectDescription:
-    """Describe the folder `path` of the checkout `root`, which has no links in its own path. This blocks."""
+    """Describe the folder `path` of the checkout `root`, which has no links in its own path.
+
+    Its time and memory depend on the files, so the daemon calls it only through `Deps.inspect_checkout`.
+    """
     try:
         folder = open_checkout(root, path)
         found = _describe(folder, detect_format(folder) if kind == "auto" else kind, images, variables)

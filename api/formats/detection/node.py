@@ -20,10 +20,11 @@ from api.formats.detection.recipe import (
 )
 
 _PORT = 3000
+_MAX_WORDS = 50
 _DEVELOPMENT_SERVER = re.compile(
     r"(?:^|[\s;&/])(?:vite(?:\s+(?:dev|serve|preview|--\S+)|\s*\Z)|(?:react-scripts|craco|react-app-rewired|docusaurus)"
     r" start|(?:ng|vue-cli-service|webpack) serve|(?:astro|next|nuxt|nuxi|vitepress) dev|gatsby develop"
-    r"|webpack-dev-server|parcel(?! build)|eleventy\s.*--serve|live-server)"
+    r"|webpack-dev-server|parcel(?! build)|eleventy\s.{0,200}--serve|live-server)"
 )
 _SITE_BUILDERS = {
     "next": ("out", False),
@@ -135,7 +136,7 @@ def _describe_server(folder: Folder, package: Package, inputs: Inputs, start: st
 
 def _find_fixed_port(folder: Folder, command: str) -> int | None:
     """Return the port of a server whose code ignores PORT."""
-    for name in (word for word in command.split()[1:] if is_plain_path(word)):
+    for name in filter(is_plain_path, command.split()[1:_MAX_WORDS]):
         source = folder.read_source(name)
         if "env.PORT" not in source and (found := _FIXED_PORT.search(source)):
             return parse_port(found[1])

@@ -18,6 +18,7 @@ from api.formats.detection.recipe import (
     read_version_file,
     switch_user,
 )
+from api.formats.detection.workspaces import find_members, get_patterns, list_patterns
 
 _MAJORS = (24, 22, 20, 18, 16, 26, 25, 23, 21, 19, 17, 14)
 """In the order of preference: the default, then releases with long-term support."""
@@ -32,6 +33,8 @@ _LOCK_FILES = {
 }
 _CONFIGURATION = (".yarnrc", ".yarnrc.yml", "pnpm-workspace.yaml", ".pnpmfile.cjs", "bunfig.toml")
 _INSTALL_FOLDERS = ("patches", ".yarn/releases", ".yarn/plugins", ".yarn/patches")
+_MAX_COPIED_MEMBERS = 90
+"""Each takes a layer, and overlay2 allows about 125 with those of the base image."""
 _LIFECYCLE = ("preinstall", "install", "postinstall", "prepare")
 _GIT_HOOKS = re.compile(r"husky|lefthook|git-hooks|hooksPath|only-allow")
 _NEED_TOOLS = frozenset({"prisma", "@prisma/client", "node-gyp", "better-sqlite3", "sqlite3", "bcrypt", "canvas"})
@@ -72,9 +75,8 @@ def plan_installation(folder: Folder, package: Package, template: str) -> Instal
     """Raises DetectionError."""
     version = _choose_version(folder, package)
     manager, lock, tool = _choose_manager(folder, package)
-    has_workspaces = bool(package.workspaces) or "packages:" in folder.read_text("pnpm-workspace.yaml")
-    members = [name for name in folder.walk(4) if name.endswith("/package.json")] if has_workspaces else []
-    others = [folder.read_json(name, Package) for name in members]
+    members, is_complete = read_members(folder, package)
+    others, has_workspaces = members.values(), bool(list_patterns(folder, package.workspaces))
     libraries = [each for one in (package, *others) for each in one.libraries.items()]
     for name, source in package.libraries.items():
         if (source.startswith("workspace:") and not has_workspaces) or re.match(r"(file:|link:)?\.\./", source):
@@ -86,6 +88,8 @@ def plan_installation(folder: Folder, package: Package, template: str) -> Instal
         any(re.match(r"file:|link:|portal:|\./", source) for _, source in libraries)
         or any(other.get_script(name) for other in others for name in _LIFECYCLE)
         or not all(map(is_plain_path, members))
+        or not is_complete
+        or len(members) > _MAX_COPIED_MEMBERS
     )
     scripts = [name for name in _LIFECYCLE if package.get_script(name)]
     install = _make_install_command(manager, tool, is_locked=bool(lock))
@@ -108,6 +112,20 @@ def plan_installation(folder: Folder, package: Package, template: str) -> Instal
     warnings += ["local packages need their sources, so each edit reinstalls the dependencies"] * needs_sources
     image = choose_image(template, version, needs_tools=needs_tools)
     return Installation(version=version, manager=manager, image=image, lines=lines, hooks=hooks, warnings=warnings)
+
+
+def read_members(folder: Folder, package: Package) -> tuple[dict[str, Package], bool]:
+    """Return the packages of the workspace by the paths of their package.json, and whether these are certainly all."""
+    names = find_members(folder, list_patterns(folder, package.workspaces))
+    is_complete, members = names is not None, {}
+    for name in (each for each in folder.walk(4) if each.endswith("/package.json")) if names is None else names:
+        try:
+            members[name] = folder.read_json(name, Package)
+        except DetectionError:
+            # It may be an excluded template or test fixture. Otherwise, the package manager reports it.
+            members[name] = Package()
+    # Yarn allows nested workspaces.
+    return members, is_complete and not any(get_patterns(each.workspaces) for each in members.values())
 
 
 def _choose_manager(folder: Folder, package: Package) -> tuple[str, str, str]:

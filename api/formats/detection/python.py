@@ -26,7 +26,7 @@ _MODULES = ("main", "app", "wsgi", "asgi", "server", "api", "application", "run"
 """The usual names of the file with the application, in the order of preference."""
 _MODULE_PATH = re.compile(r"(?:[A-Za-z_][A-Za-z0-9_-]*/)*[A-Za-z_][A-Za-z0-9_]*\.py")
 _APPLICATION = re.compile(
-    r"^([A-Za-z_][A-Za-z0-9_]*)(?::[^=\n]+)? *= *(?:\w+\.)?(FastAPI|Starlette|Litestar|Quart|Flask|create_app)\(",
+    r"^([A-Za-z_][A-Za-z0-9_]*)(?::[^=\n]++)? *= *(?:\w+\.)?(FastAPI|Starlette|Litestar|Quart|Flask|create_app)\(",
     re.MULTILINE,
 )
 _ASGI = ("fastapi", "starlette", "litestar", "quart")

@@ -11,7 +11,7 @@ from typing import Literal
 from msgspec import Struct
 
 from api.formats.compose.loader.built_images import MARKER
-from api.formats.detection.folder import Folder
+from api.formats.detection.folder import DetectionError, Folder
 from consensus.model.build_settings import BuildSettings
 
 IGNORED = """\
@@ -30,6 +30,8 @@ IGNORED = """\
 OWNER = "1000:1000"
 """Numeric, so that the base image needs no such account."""
 COPY_ALL = f"COPY --chown={OWNER} . ."
+_MAX_COMMAND_CHARS = 128 * 1024
+"""Linux starts no program with a longer argument."""
 _PLAIN_PATH = re.compile(r"[\w@.][\w@.+ /-]*")
 _PORT_FLAG = re.compile(r"(?:(?:--port|\s-p|\bPORT)[= ]|(?:0\.0\.0\.0|\[::\]|\s|=):)([0-9]{2,5})\b")
 
@@ -100,7 +102,12 @@ def is_plain_path(name: str) -> bool:
 
 
 def make_command(script: str) -> list[str]:
-    """Return the arguments that run a shell command. A single program replaces the shell, so that it gets signals."""
+    """Return the arguments that run a shell command. A single program replaces the shell, so that it gets signals.
+
+    Raises DetectionError.
+    """
+    if len(script) > _MAX_COMMAND_CHARS:
+        raise DetectionError(f"the command {script[:40]!r}…: expected at most {_MAX_COMMAND_CHARS >> 10} KiB")
     if not re.search(r"[;&|()`\n]|^\s*(exec|cd|export|source|\.)\s", script):
         script = f"exec env {script}" if re.match(r"\s*\w+=", script) else f"exec {script}"
     return ["sh", "-c", script]
@@ -108,7 +115,7 @@ def make_command(script: str) -> list[str]:
 
 def finish(summary: str, lines: Iterable[str], port: int, command: list[str] | None) -> str:
     """Return the text of a Dockerfile."""
-    start = [] if command is None else [f"CMD {json.dumps(command, ensure_ascii=False)}"]
+    start = [] if command is None else [f"CMD {json.dumps(command)}"]
     return "\n".join([f"{MARKER}: {summary}", *lines, f"ENV PORT={port}", f"EXPOSE {port}", *start, ""])
 
 

@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import itertools
 import json
+import os
 import subprocess
 
 import pytest
-from hypothesis import HealthCheck, given, settings
+from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
 from api.formats.compose import reading
 from api.formats.compose.files import ComposeFiles
 from api.formats.compose.readings import take_builds
 from api.formats.detection.folder import DetectionError, Folder
+from api.formats.detection.formats import detect_format
 from api.formats.detection.generation import generate_project
 from consensus.model.build_settings import BuildSettings
 from hivemind.deploying.build_context import read_context
@@ -242,7 +244,8 @@ def test_a_procfile_names_services_and_a_migration(make, monkeypatch, base):
 
 
 @settings(max_examples=25, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
-@given(st.text("a $'\"\\{}#:é`\t\n", max_size=12))
+@given(st.text("a $'\"\\{}#:é`\t\n\r\x85\u2028\ufeff\x7f😀", max_size=12))
+@example("\x85RUN false #")
 def test_a_start_script_reaches_the_shell_unchanged(make, monkeypatch, text):
     quoted = text.replace("'", "'\\''")
     project, _ = load(make({"package.json": package({"start": f"printf %s '{quoted}'"})}), monkeypatch)
@@ -250,6 +253,47 @@ def test_a_start_script_reaches_the_shell_unchanged(make, monkeypatch, text):
     assert (
         subprocess.run(json.loads(last.removeprefix("CMD ")), capture_output=True, check=True).stdout.decode() == text
     )
+
+
+def test_yaml_changes_no_character_of_a_command(make, monkeypatch):
+    command = (
+        f"echo {''.join(chr(code) for code in (*range(1, 0xA1), 0x2028, 0x2029, 0xFEFF) if code not in (10, 13))}."
+    )
+    folder = make({**SERVER, "Procfile": f"web: {command}\nworker: {command}\nother: a\x85b"})
+    services = load(folder, monkeypatch)[0].document["services"]
+    assert services["web"]["build"]["dockerfile_inline"] == generate(folder).recipe.dockerfile
+    assert [services[name]["command"][-1] for name in ("worker", "other")] == [command, "exec a\x85b"]
+
+
+MEMBERS = ("packages/env", "packages/test", "packages/ui", "deep/a/b/c/d/e", ".hidden/tool")
+
+
+@pytest.mark.parametrize("place", ["list", "object", "pnpm"])
+def test_the_installation_gets_each_package_that_the_workspace_declares(make, place):
+    patterns = ["./packages/*/", "deep/**", ".hidden/tool", "!**/fixtures", "ignored/*"]
+    files = {f"{name}/package.json": "{}" for name in (*MEMBERS, "other", "deep/node_modules/a", "ignored/a")}
+    declared = {"list": patterns, "object": {"packages": patterns}}.get(place)
+    files["package.json"] = package({"start": "node a"}, workspaces=declared)
+    files |= {"pnpm-workspace.yaml": f"packages: {json.dumps(patterns)}"} if place == "pnpm" else {}
+    text = check_layers(make({**files, ".dockerignore": "ignored"}), "npm install", "")
+    copied = [name for name in list_context_sources(text) if name.endswith("/package.json")]
+    assert sorted(copied) == sorted(f"{name}/package.json" for name in MEMBERS)
+
+
+@pytest.mark.parametrize(("pattern", "count"), [("p/*", 130), ("p/{0,1}", 2)])
+def test_a_workspace_that_cannot_be_listed_is_copied_whole(make, pattern, count):
+    files = {f"p/{number}/package.json": "{}" for number in range(count)}
+    generated = generate(make({**files, "package.json": package({"start": "node a"}, workspaces=[pattern])}))
+    assert list_context_sources(generated.recipe.dockerfile.partition("npm install")[0]) == ["."]
+    assert "each edit reinstalls" in " ".join(generated.warnings)
+
+
+@pytest.mark.parametrize("name", ["index.html", "Dockerfile"])
+def test_a_large_data_file_is_content(make, name):
+    folder = make({name: "", "data.json": '[{"kind": "cat"}'})
+    os.truncate(folder / "data.json", 34_000_000)
+    assert detect_format(Folder(folder)) == "dockerfile"
+    assert len(Folder(folder).read_source("data.json")) == 200_000
 
 
 def test_builds_get_plain_variables_after_the_installation_and_no_secret_ones(make):
@@ -288,6 +332,12 @@ def test_git_data_and_variables_stay_out_of_the_image(make):
         ({"package.json": "{}"}, "found package.json, but nothing to start"),
         ({"package.json": "{,}"}, "package.json: JSON is malformed"),
         ({"package.json": '{"scripts": []}'}, "package.json: Expected `object`.*scripts"),
+        ({"package.json": f'{{"main": [{"{}," * 1_000_001}1]}}'}, "package.json: expected at most 1,000,000 values"),
+        ({"pyproject.toml": f"a = [{'1,' * 1_000_001}]"}, "pyproject.toml: expected at most 1,000,000 values"),
+        ({"package.json": f'{{"main": {"[" * 100_000}'}, "package.json: nested too deeply"),
+        ({"pyproject.toml": f"a = {'[' * 100_000}"}, "pyproject.toml: nested too deeply"),
+        ({**SERVER, "Procfile": f"web: {'a' * 200_000}"}, "expected at most 128 KiB"),
+        ({**SERVER, "pnpm-workspace.yaml": "["}, "pnpm-workspace.yaml: "),
         ({**SERVER, ".nvmrc": "a;b"}, ".nvmrc: expected a Node version"),
         ({"main.py": "", ".python-version": "myenv"}, ".python-version: expected a Python version"),
         ({"main.py": "", "pyproject.toml": "["}, "pyproject.toml: "),

@@ -1,0 +1,67 @@
+"""Finds the packages of an npm, pnpm, Yarn or Bun workspace, by the patterns that the workspace declares."""
+
+from __future__ import annotations
+
+import posixpath
+import re
+from fnmatch import fnmatchcase
+from typing import Any
+
+import yaml
+
+from api.formats import go_yaml
+from api.formats.detection.folder import DetectionError, Folder
+from consensus.model.path_patterns import PatternError
+from runtime.builds.ignore_rules import IGNORE_FILE, IgnoreRules
+
+_SIMPLE_PATTERN = re.compile(r"[\w@.+*/ -]{1,200}")
+_MAX_STEPS = 20_000
+_MAX_MEMBERS = 1000
+
+
+def list_patterns(folder: Folder, declared: Any) -> list[Any]:
+    """Return the patterns of the workspace; none for a single package. `declared`: `workspaces` of package.json."""
+    try:
+        of_pnpm = go_yaml.load(folder.read_text("pnpm-workspace.yaml"))
+    except (yaml.YAMLError, ValueError) as error:
+        raise DetectionError(f"pnpm-workspace.yaml: {error}") from None
+    return [*get_patterns(declared), *get_patterns(of_pnpm)]
+
+
+def get_patterns(declared: Any) -> list[Any]:
+    """Return the patterns in a list, or in the `packages` of a mapping."""
+    patterns = declared.get("packages") if isinstance(declared, dict) else declared
+    return patterns if isinstance(patterns, list) else []
+
+
+def find_members(folder: Folder, patterns: list[Any]) -> list[str] | None:
+    """Return the package.json files that match and reach the build; None if the list might be incomplete.
+
+    Exclusions are not applied, because copying a further package.json is harmless. Raises DetectionError and OSError.
+    """
+    wanted = [each for each in patterns if not (isinstance(each, str) and each.startswith("!"))]
+    if not all(isinstance(each, str) and _SIMPLE_PATTERN.fullmatch(each) and ".." not in each for each in wanted):
+        return None
+    waiting = [("", tuple(part for part in each.split("/") if part not in ("", "."))) for each in wanted]
+    found, steps = set[str](), 0
+    for place, parts in waiting:
+        if steps > _MAX_STEPS or len(found) > _MAX_MEMBERS or (place and (folder.path / place).is_symlink()):
+            return None
+        if not parts:
+            found.add(posixpath.join(place, "package.json"))
+            continue
+        first, folders = parts[0], folder.list_folders(place)
+        steps += 1 + len(folders)
+        waiting += [(place, parts[1:])] * (first == "**")
+        # As in the package managers, wildcards match neither hidden folders nor installed libraries.
+        names = (name for name in folders if name == first or _matches(name, first))
+        waiting += [(posixpath.join(place, name), parts if first == "**" else parts[1:]) for name in names]
+    try:
+        ignored = IgnoreRules(folder.read_source(IGNORE_FILE).encode())
+    except PatternError as error:
+        raise DetectionError(f"{IGNORE_FILE}: {error}") from None
+    return [name for name in sorted(found - {"package.json"}) if folder.has(name) and not ignored.ignores(name)]
+
+
+def _matches(name: str, pattern: str) -> bool:
+    return name[0] != "." and name != "node_modules" and fnmatchcase(name, pattern)

@@ -1,0 +1,36 @@
+"""Describes the checkout that the `InspectionRequest` on standard input names. The output is msgpack."""
+
+from __future__ import annotations
+
+import os
+import resource
+import sys
+from pathlib import Path
+
+import msgspec
+
+from api.formats.detection.inspection import InspectionRequest, ProjectDescription, describe_checkout
+from hivemind.from_checkout import confinement
+from hivemind.from_checkout.paths import HOME
+
+_MAX_OUTPUT_BYTES = 4 * 1024**2
+
+
+def main() -> None:
+    request = msgspec.msgpack.decode(sys.stdin.buffer.read(), type=InspectionRequest)
+    # With equal limits, the kernel sends SIGKILL, which leaves no core dump.
+    resource.setrlimit(resource.RLIMIT_CPU, (request.cpu_s, request.cpu_s))
+    resource.setrlimit(resource.RLIMIT_DATA, (request.memory_bytes, request.memory_bytes))
+    os.environ.clear()
+    os.environ.update(HOME=str(HOME))
+    root = Path(request.checkout)
+    confinement.confine(root, None, None)
+    try:
+        found = describe_checkout(root, request.path, request.format, request.images, request.variables)
+        output = msgspec.msgpack.encode(found)
+    except MemoryError:
+        output = b""
+    # The daemon has no such limit on its memory.
+    if not 0 < len(output) <= _MAX_OUTPUT_BYTES:
+        output = msgspec.msgpack.encode(ProjectDescription(problem=request.describe_limits()))
+    sys.stdout.buffer.write(output)
