@@ -17,6 +17,7 @@ from api.resources.route import Route
 from api.routes.stacks import parse_stack_name, require_visible_apps
 from api.views.stack import LABEL
 from consensus.model.build_settings import BuildSettings
+from consensus.model.missing_database import URL_ENGINES
 from consensus.model.namespace import short
 from consensus.model.setting import section_of
 from consensus.queries.stack_deploys import find_settings_version
@@ -30,11 +31,14 @@ class StackVariablesAnswer(Struct, frozen=True):
     Attributes:
         base_images: the settings `builds.*`, for generated Dockerfiles.
         has_own_files: whether the stack has services from files that were not generated.
+        unset_database_urls: the usual variables for a database's URL that no setting provides. Empty after the first
+            deploy of the files, because a running app may not need them.
     """
 
     variables: dict[str, str]
     base_images: BuildSettings = BuildSettings()
     has_own_files: bool = False
+    unset_database_urls: list[str] = []
 
 
 async def get_stack_settings(call: Call) -> Response:
@@ -69,9 +73,12 @@ async def get_stack_variables(call: Call) -> Response:
     members = [app.spec.name for app in list_labelled(call.state, "apps", name, LABEL, name)]
     members += [job.spec.name for job in list_labelled(call.state, "jobs", name, LABEL, name)]
     has_own_files = any(settings.get_service(short(member)).spec is None for member in members)
+    given = {*settings.all_variables, *(each.variable for each in settings.databases.values())}
+    given.update(key for each in settings.services.values() for key in each.variables)
+    unset = [] if has_own_files else [key for key in URL_ENGINES if key not in given]
     if has_own_files and (files := await load_files(call, name)) is not None:
         has_own_files = not files.file.startswith(MARKER)
-    return Response(StackVariablesAnswer(settings.file_variables, images, has_own_files))
+    return Response(StackVariablesAnswer(settings.file_variables, images, has_own_files, unset))
 
 
 ROUTES = (

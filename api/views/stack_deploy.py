@@ -13,13 +13,23 @@ from consensus.apply.stack_rollouts import find_step_blockers
 from consensus.encoding.timestamp import format_utc
 from consensus.log.features import STACK_STATES
 from consensus.model.adoption import Adoption, AdoptionStage
-from consensus.model.stack_deploy import MigrationStatus, ObjectChange, SourceKind, StackDeploy, StackDeployStatus
+from consensus.model.missing_database import URL_ENGINES, advise_database, list_logged_variables
+from consensus.model.namespace import short
+from consensus.model.stack_deploy import (
+    DeployFailure,
+    MigrationStatus,
+    ObjectChange,
+    SourceKind,
+    StackDeploy,
+    StackDeployStatus,
+)
 from consensus.queries.adoptions import describe_awaited_step
 from consensus.queries.deploy_progress import ServiceProgress, ServiceState, observe_services
 from consensus.queries.inferred_state import infer_current_deploy
-from consensus.queries.stack_deploys import find_newest_deploy
+from consensus.queries.stack_deploys import find_newest_deploy, find_row
 from consensus.queries.stack_state import find_current_deploy
 from consensus.store.state import State
+from consensus.store.tables import list_keys
 
 _MOST_NAMED = 3
 
@@ -105,12 +115,17 @@ class StackDeployService(Struct, frozen=True, kw_only=True):
 
 
 class StackDeployFailure(Struct, frozen=True, kw_only=True):
-    """An app or job that made a deploy or its rollback fail."""
+    """An app or job that made a deploy or its rollback fail.
+
+    Attributes:
+        advice: the command that probably fixes it, if its logs show that it lacks a database.
+    """
 
     name: str
     message: str
     deployment_id: str | None
     failed_replicas: list[FailedReplicaItem]
+    advice: str = ""
 
 
 class StackDeployAdoption(Struct, frozen=True, kw_only=True):
@@ -168,6 +183,7 @@ def deploy_detail(
             message=each.message,
             deployment_id=each.deployment_id or None,
             failed_replicas=describe_failed_replicas(each.replicas if shows_logs else ()),
+            advice=_advise(state, row.stack, each) if shows_logs else "",
         )
         for each in row.failures
     ]
@@ -179,6 +195,23 @@ def deploy_detail(
         adoption=None if row.adoption is None else _describe_adoption(row.adoption),
         migrations=[StackDeployMigration(name=name, status=each.status) for name, each in row.migrations.items()],
     )
+
+
+def _advise(state: State, stack: str, failure: DeployFailure) -> str:
+    for replica in failure.replicas:
+        # The replica may be that of a migration for which the failed service waits. Its row may be gone.
+        task = state.tasks.get(replica.container_id)
+        name = failure.name if task is None or task.run else short(task.app)
+        row = find_row(state, "apps", stack, name) or find_row(state, "jobs", stack, name)
+        if row is None:
+            continue
+        given = {*row.spec.env, *(mount.env for mount in (*row.spec.secrets, *row.spec.configs))}
+        for variable in list_logged_variables(replica.last_lines):
+            # A stack with a server of its own needs only the variable.
+            apps = (state.apps[key] for key in list_keys(state, "apps", stack))
+            if variable not in given and not any(URL_ENGINES[variable] in app.spec.image for app in apps):
+                return f"{name} has no {variable}; {advise_database(stack, variable)}"
+    return ""
 
 
 def _describe_adoption(adoption: Adoption) -> StackDeployAdoption:

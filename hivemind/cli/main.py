@@ -44,8 +44,8 @@ def cli() -> None:
 
     \b
     hivemind login --server http://127.0.0.1:4483
-    hivemind stack deploy shop --repository https://github.com/you/shop
     hivemind database add postgres -n shop
+    hivemind stack deploy shop --repository https://github.com/you/shop
     hivemind domain add shop.example.com web -n shop --save
     """
 

@@ -53,6 +53,20 @@ def generate(
         raise InvalidInput(f"{error.filename}: {error.strerror}") from None
 
 
+def explain_missing_databases(stack: str, folder: Path, unset: Collection[str]) -> list[str]:
+    """Return a warning for each of the `unset` database URLs that the code reads."""
+    from api.formats.detection.database_use import find_database_variables
+    from api.formats.detection.folder import Folder
+    from consensus.model.missing_database import advise_database
+
+    found = find_database_variables(Folder(folder)) if unset else {}
+    return [
+        f"{file} reads {name}, which is not set; {advise_database(stack, name)}"
+        for name, file in found.items()
+        if name in unset
+    ]
+
+
 def require_application(folder: Path) -> None:
     """Raise InvalidInput for a local chart or manifests, which have their own commands."""
     from api.formats.detection.folder import DetectionError, Folder

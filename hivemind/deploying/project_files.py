@@ -16,7 +16,7 @@ from hivemind.deploying.compose_files import list_default_files, name_folder
 from hivemind.deploying.connection import Connection, fetch_all_rows
 from hivemind.deploying.errors import InvalidInput
 from hivemind.deploying.events import DeployWarning, Notice, Report
-from hivemind.deploying.generated_project import generate, require_application
+from hivemind.deploying.generated_project import explain_missing_databases, generate, require_application
 from hivemind.deploying.input_files import read
 from hivemind.deploying.sops import Keyring
 from hivemind.deploying.stack_inputs import StackInputs, fetch_stack_variables
@@ -98,7 +98,9 @@ def read_project(
             contents[chosen[0]] = generated.compose.encode()
             port = "" if generated.port is None else f"; service web listens on port {generated.port}"
             report(Notice(f"detected: {generated.recipe.summary}{port}"))
-            for warning in generated.warnings:
+            of_file = read_project_variables(here, None, remembered, {**variables, **inputs.variables})
+            unset = set(inputs.unset_database_urls).difference(variables, of_file)
+            for warning in (*generated.warnings, *explain_missing_databases(name, here, unset)):
                 report(DeployWarning(warning))
         elif connection is not None:
             name = name or find_name(chosen, read=remembered, environment=environment, env_files=env_files or None)

@@ -40,6 +40,7 @@ class DeployFailure(Struct, frozen=True, kw_only=True):
     message: str
     deployment_id: str | None = None
     failed_replicas: tuple[FailedReplica, ...] = ()
+    advice: str = ""
 
 
 class DeploySource(Struct, frozen=True):

@@ -17,6 +17,7 @@ class StackInputs(Struct, frozen=True):
     variables: dict[str, str] = {}
     base_images: BuildSettings = BuildSettings()
     has_own_files: bool | None = None
+    unset_database_urls: tuple[str, ...] = ()
 
 
 def fetch_stack_variables(connection: Connection, stack: str) -> StackInputs:

@@ -242,6 +242,8 @@ def _suggest_next_step(stack: str, deploy: StackDeploy) -> str:
             f"if the data was migrated, run `hivemind stack rollback {stack} --with-data`, which needs a snapshot or"
             " a backup. Otherwise, fix the cause and deploy again."
         )
+    if advice := next((each.advice for each in deploy.failures if each.advice), ""):
+        return advice
     failure: DeployFailure = deploy.failures[0]
     reason, logs = next(((each.message, each.logs) for each in failure.failed_replicas), (failure.message, ""))
     if deploy.status == "rolled_back" or failure.deployment_id:

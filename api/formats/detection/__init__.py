@@ -6,6 +6,7 @@ generation.py     the compose file of an application
 inspection.py     what a deploy of a checkout would do, for the New stack page
 folder.py         reads the application's files
 recipe.py         the result of a detector, and the parts that all Dockerfiles share
+database_use.py   the database URLs that the source code reads
 procfile.py       the processes in a Procfile
 dockerfile.py     the port and the arguments of an existing Dockerfile
 static.py         static sites

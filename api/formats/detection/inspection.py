@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.loading import FILE_NAMES, Project, find_files_in, load, read_project_variables
 from api.formats.compose.web_ports import WebPort, list_web_ports
+from api.formats.detection.database_use import find_database_variables
 from api.formats.detection.folder import DetectionError, Folder, open_checkout
 from api.formats.detection.formats import detect_format
 from api.formats.detection.generation import generate_project, list_project_folders
@@ -36,7 +37,8 @@ class ProjectDescription(Struct, frozen=True, kw_only=True):
         problem: why a deploy would fail; empty if no reason is known.
         dockerfile, dockerignore: the generated files; empty for other methods.
         web_ports: where a domain could lead, the likeliest first. Empty if the files have domains.
-        missing_variables: those that the files use, or that ``.env.example`` lists, and that have no value.
+        missing_variables: those without a value that the files use or ``.env.example`` lists, and the database URLs
+            that the code reads.
         folders: subfolders that look like projects.
     """
 
@@ -105,7 +107,9 @@ def _describe(folder: Folder, kind: str, images: BuildSettings, variables: Mappi
         dockerignore=f"{folder.read_source('.dockerignore')}\n{IGNORED}".lstrip() if recipe.dockerfile else "",
         services=generated.services,
         web_ports=[] if generated.port is None else [WebPort("web", generated.port)],
-        missing_variables=_list_missing(_read_example(folder), {*of_file, *variables, "PORT"}),
+        missing_variables=_list_missing(
+            [*_read_example(folder), *find_database_variables(folder)], {*of_file, *variables, "PORT"}
+        ),
         warnings=generated.warnings,
     )
 

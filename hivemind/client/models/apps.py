@@ -486,12 +486,17 @@ class FailedReplica(Struct, frozen=True, kw_only=True):
 
 
 class StackDeployFailure(Struct, frozen=True, kw_only=True):
-    """An app or job that made a deploy or its rollback fail."""
+    """An app or job that made a deploy or its rollback fail.
+
+    Attributes:
+        advice: the command that probably fixes it, if its logs show that it lacks a database.
+    """
 
     name: str
     message: str
     deployment_id: str | None
     failed_replicas: list[FailedReplica]
+    advice: str = ""
 
 
 class StackDeployMigration(Struct, frozen=True, kw_only=True):

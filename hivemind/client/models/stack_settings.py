@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 
 class StackDatabase(Struct, frozen=True, kw_only=True):
@@ -94,8 +94,11 @@ class StackVariables(Struct, frozen=True, kw_only=True):
     Attributes:
         base_images: the settings `builds.*`, for generated Dockerfiles.
         has_own_files: whether the stack has services from files that were not generated.
+        unset_database_urls: the usual variables for a database's URL that no setting provides. Empty after the first
+            deploy of the files, because a running app may not need them.
     """
 
     variables: dict[str, str]
     base_images: BuildSettings | None = None
     has_own_files: bool = False
+    unset_database_urls: list[str] = field(default_factory=list)

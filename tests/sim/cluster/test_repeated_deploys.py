@@ -318,3 +318,12 @@ def test_a_start_brings_back_the_replicas_from_before_the_first_stop(stack):
     assert {each["change"] for each in answer["objects"]} == {"none"}
     stack.run("stack", "restart", stack.name)
     assert before.isdisjoint(each["id"] for each in stack.get("/containers")["containers"])
+
+
+def test_a_service_that_lacks_its_database_is_told_to_add_one(stack):
+    migration = service("echo KeyError: DATABASE_URL; exit 1")
+    stack.write({"migrate": migration, "web": service("sleep 600", depends_on=AFTER_MIGRATION)})
+    advice = f"Next: migrate has no DATABASE_URL; `hivemind database add postgres -n {stack.name}`"
+    assert advice in stack.deploy(code=1)
+    stack.write({"migrate": migration | {"environment": {"DATABASE_URL": "wrong"}}})
+    assert "database add" not in stack.deploy(code=1)

@@ -95,6 +95,8 @@ type StackDeployFailure struct {
 	Message        string          `json:"message"`
 	DeploymentID   string          `json:"deployment_id"`
 	FailedReplicas []FailedReplica `json:"failed_replicas"`
+	// Advice: the command that probably fixes it, if its logs show that it lacks a database.
+	Advice string `json:"advice"`
 }
 
 // FailedReplica is a new replica that made the deployment fail.

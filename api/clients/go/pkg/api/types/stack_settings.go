@@ -119,6 +119,9 @@ type StackVariables struct {
 	BaseImages BuildSettings `json:"base_images"`
 	// HasOwnFiles: whether the stack has services from files that were not generated.
 	HasOwnFiles bool `json:"has_own_files"`
+	// UnsetDatabaseUrls: the usual variables for a database's URL that no setting provides. Empty after the first
+	// deploy of the files, because a running app may not need them.
+	UnsetDatabaseUrls []string `json:"unset_database_urls"`
 }
 
 // BuildSettings is part of what GET /stacks/{stack_name}/variables returns. Each field is a separate setting, whose

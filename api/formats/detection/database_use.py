@@ -1,0 +1,28 @@
+"""Finds the database URLs that an application's source code reads from its environment."""
+
+from __future__ import annotations
+
+import re
+from contextlib import suppress
+from itertools import islice
+
+from api.formats.detection.folder import DetectionError, Folder
+from consensus.model.missing_database import URL_ENGINES
+
+_SOURCES = (".py", ".js", ".mjs", ".cjs", ".ts", ".mts", ".prisma", ".rb", ".go", ".rs", ".php", ".exs")
+_MAX_FILES = 300
+_READ = re.compile(rf"(?i:env\w*)(?:\.\w+|::var)?(?:\.|[(\[]\s*[\"'])({'|'.join(URL_ENGINES)})\b")
+_READ_BY_LIBRARY = re.compile(r"\bdj_database_url\.config\(|\benv\.db(?:_url)?\((?![\"'])")
+"""These Django helpers read DATABASE_URL without naming it."""
+
+
+def find_database_variables(folder: Folder) -> dict[str, str]:
+    """Return the first file that reads each variable. The result is only advice, so unreadable files are skipped."""
+    found: dict[str, str] = {}
+    with suppress(OSError):
+        for name in islice((name for name in folder.walk(3) if name.endswith(_SOURCES)), _MAX_FILES):
+            with suppress(DetectionError, OSError):
+                source = folder.read_source(name)
+                for variable in (*_READ.findall(source), *["DATABASE_URL"] * bool(_READ_BY_LIBRARY.search(source))):
+                    found.setdefault(variable, name)
+    return found

@@ -1,0 +1,62 @@
+"""An app's code or log shows which database it needs."""
+
+from __future__ import annotations
+
+import pytest
+
+from consensus.model.missing_database import list_logged_variables
+from hivemind.deploying.generated_project import explain_missing_databases
+from tests.api.test_new_stacks import describe
+
+POSTGRES, REDIS = ["DATABASE_URL"], ["REDIS_URL"]
+
+
+@pytest.mark.parametrize(
+    ("name", "source", "expected"),
+    [
+        ("app.py", 'os.environ["DATABASE_URL"]', POSTGRES),
+        ("shop/conf.py", "os.getenv(\n    'REDIS_URL')", REDIS),
+        ("shop/settings.py", 'os.environ.get("DATABASE_URL", "")', POSTGRES),
+        ("shop/settings.py", "dj_database_url.config(conn_max_age=600)", POSTGRES),
+        ("shop/settings.py", "env.db()", POSTGRES),
+        ("src/db.ts", "new Pool({ connectionString: process.env.DATABASE_URL })", POSTGRES),
+        ("prisma/schema.prisma", 'url = env("DATABASE_URL")', POSTGRES),
+        ("main.go", 'os.Getenv("DATABASE_URL")', POSTGRES),
+        ("app.py", 'DATABASE_URL = "sqlite://"; env.db("OTHER_URL"); os.environ["DATABASE_URL_TEST"]', []),
+        ("README.md", 'os.environ["DATABASE_URL"]', []),
+        ("node_modules/pg/index.js", "process.env.DATABASE_URL", []),
+    ],
+)
+def test_a_url_that_the_code_reads_is_a_missing_variable(tmp_path, name, source, expected):
+    assert describe(tmp_path, {"Dockerfile": "FROM a", name: source}).missing_variables == expected
+
+
+@pytest.mark.parametrize(
+    ("line", "expected"),
+    [
+        ("KeyError: 'DATABASE_URL'", POSTGRES),
+        ("Error: connect ECONNREFUSED 127.0.0.1:5432", POSTGRES),
+        ('connection to server on socket "/var/run/postgresql/.s.PGSQL.5432" failed: No such file', POSTGRES),
+        ("Error 111 connecting to localhost:6379. Connection refused.", REDIS),
+        ('LOG:  listening on Unix socket "/var/run/postgresql/.s.PGSQL.5432"', []),
+        ("Error: connect ECONNREFUSED 10.0.0.7:5432", []),
+        ("KeyError: 'REPLICA_DATABASE_URL'", []),
+    ],
+)
+def test_the_symptoms_in_a_log(line, expected):
+    assert list_logged_variables(["starting", line]) == expected
+
+
+async def test_a_first_deploy_is_warned_only_of_the_urls_that_no_setting_provides(admin, tmp_path):
+    async def list_warnings():
+        unset = (await admin.get("/stacks/shop/variables"))["unset_database_urls"]
+        return explain_missing_databases("shop", tmp_path, unset)
+
+    (tmp_path / "app.py").write_text('os.environ["DATABASE_URL"], os.environ["REDIS_URL"]')
+    assert len(await list_warnings()) == 2
+    change = {"services": {"postgres": {"database": {"engine": "postgres"}}}}
+    assert (await admin.send("PATCH", "/stacks/shop/settings", change))[0] == 200
+    (warning,) = await list_warnings()
+    assert warning.startswith("app.py reads REDIS_URL, which is not set; `hivemind database add redis -n shop`")
+    assert (await admin.send("PUT", "/stacks/shop", {"compose": {"services": {"web": {"image": "web:1"}}}}))[0] == 200
+    assert await list_warnings() == []
