@@ -30,6 +30,8 @@ settings_store.py  reads and writes a stack's settings
 losses.py          warnings about the services and stack variables that other kinds of files take away
 added_databases.py the password, volume and image of added databases; database_specs.py: their specs and URLs
 settings_patch.py  the request that changes the settings
+field_changes.py   resolves its patches and edits into stored settings; field_checks.py: refuses invalid ones
+rollback_settings.py  what a rollback keeps of today's settings
 pipeline_variables.py  stores the variables that a client writes into a stack's pipeline
 variable_secrets.py  reads the secrets that variables name; variable_import.py: reads git variables of version 0.7.0
 stack_jobs.py stops and starts a stack's scheduled jobs with the stack

@@ -41,7 +41,7 @@ def complete_databases(
             continue
         own = settings.get_service(name)
         if own.database is None or own.spec is None:
-            _check_new(state, stack, name, given, is_taken=own.spec is not None or running.has_service(name))
+            _check_new(state, stack, name, given, is_taken=own.is_added or running.has_service(name))
             default = getattr(section_of(state.settings, DatabaseSettings), f"{given.engine}_image")
             has_data = find_row(state, "volumes", stack, name_volume(name)) is not None
             retained = has_data and settings.retained_images.get(name)

@@ -74,4 +74,7 @@ def _advise(job: JobSpec, used: _Container, new: _Container) -> str:
     text = f"still uses the replaced image {used.image}; after the deploy, {way} updates it"
     if job.schedule is None:
         return text
-    return f"{text}. To deploy it with the stack, make it a service with a schedule: see `hivemind help scheduled-jobs`"
+    return (
+        f"{text}. To deploy it with the stack, replace it by `hivemind set NAME --extends SERVICE --schedule CRON`: see"
+        " `hivemind help scheduled-jobs`"
+    )

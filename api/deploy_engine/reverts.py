@@ -52,6 +52,6 @@ def warn_of_manual_changes(state: State, previous: Rendering, planned: Sequence[
         if fields := sorted(set(map(name_field, paths))):
             warnings.append(
                 f"{each.name}: this deploy reverts manual changes of {', '.join(fields)}; to keep a change, put it in"
-                " the files, or use `hivemind env set`, `hivemind domain add --save` or the dashboard"
+                " the files, or use `hivemind set`, `hivemind env set` or `hivemind domain add --save`"
             )
     return warnings

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterator, Mapping
-from typing import Annotated
+from typing import Annotated, Any
 
 import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
@@ -12,12 +12,15 @@ from msgspec.structs import replace
 
 from api.deploy_engine.route_guards import inherit_guards
 from api.deploy_engine.submission import Timeout
+from api.deploy_engine.wanted import OWNER_LABELS
 from consensus.model.app_spec import AppSpec
 from consensus.model.container import env_problems
 from consensus.model.http_route import HttpRoute, matches_route
 from consensus.model.namespace import Name
 from consensus.model.resources import Resources
 from consensus.model.secret_references import PREFIX
+from consensus.model.spec_merge import Path, identify_route, name_variable_mount
+from consensus.model.spec_patch import InvalidPatch, combine_patches, name_path, parse_patch
 from consensus.model.stack_settings import AddedDatabase, Amount, Engine, ServiceSettings, StackSettings, Variable
 
 _STACK_VARIABLE = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]*")
@@ -55,6 +58,13 @@ class DatabaseChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     image: Annotated[str, Meta(min_length=1, max_length=512)] | None = None
 
 
+class SpecEdit(Struct, frozen=True, forbid_unknown_fields=True):
+    """The whole spec of an app or job, before and after a user has edited it."""
+
+    before: dict[str, Any]
+    after: dict[str, Any]
+
+
 class ServiceChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
     """Changes to the settings of one service. Null removes a setting, so that the value in the files applies again.
 
@@ -64,7 +74,14 @@ class ServiceChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             that were saved with it for another service.
         remove_routes: as ``DOMAIN/PATH``, or as ``DOMAIN`` for all its paths.
         resources: `cpu`, `memory`, `cpu_limit` and `memory_limit`, as in an app.
-        spec: adds the service to the stack, or replaces an added one. Null deletes it, and keeps its volumes.
+        patch: a merge patch on any fields of its spec. Maps merge by entry, and so do mounts, ports, routes,
+            dependencies and sidecars; other fields are replaced. Here, null removes the value that the files have.
+        edit: in place of `patch`, saves the difference of two specs.
+        unset: the settings to remove, such as ``health_check``, ``volumes`` or ``volumes./app/uploads``.
+        extends: adds the service as a worker with the image, variables and databases of this one. With a `schedule` in
+            `patch`, it is a cron job.
+        spec: adds the service to the stack, or replaces an added one. Null deletes any added service, and keeps its
+            volumes.
         database: adds the service as a database, in place of `spec`. Adding a deleted one again finds its data.
     """
 
@@ -77,6 +94,23 @@ class ServiceChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     replicas: Annotated[int, Meta(ge=0)] | UnsetType | None = UNSET
     spec: AppSpec | UnsetType | None = UNSET
     database: DatabaseChange | None = None
+    patch: dict[str, Any] = {}
+    edit: SpecEdit | None = None
+    unset: list[str] = []
+    extends: Name | None = None
+
+    @property
+    def has_field_settings(self) -> bool:
+        return bool(self.patch or self.extends)
+
+    def list_paths(self) -> Iterator[Path]:
+        """Yield the fields of the spec that the change names, apart from those that it unsets."""
+        for key in self.variables:
+            yield from (("env", key), ("secrets", name_variable_mount(key)), ("configs", name_variable_mount(key)))
+        yield from (("routes", identify_route(route)) for route in self.routes)
+        yield from (("resources", key) for key in self.resources)
+        yield from [("replicas",)] * (self.replicas is not UNSET)
+        yield from (each.path for each in parse_patch(self.patch))
 
     def removes(self, route: HttpRoute) -> bool:
         return any(matches_route(text, route.domain, route.path) for text in self.remove_routes)
@@ -97,9 +131,13 @@ class StackSettingsChange(Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     dry_run: bool = False
     timeout: Timeout | None = None
 
+    @property
+    def is_empty(self) -> bool:
+        return not self.variables and all(each == ServiceChange() for each in self.services.values())
+
     def problems(self) -> Iterator[tuple[str, str]]:
         """Yield the errors that the types cannot catch, as pairs of field path and message."""
-        if not (self.variables or any(each != ServiceChange() for each in self.services.values())):
+        if self.is_empty:
             yield "variables", "expected at least one change here or in `services`"
         yield from env_problems("variables", _map_values(self.variables))
         for name, given in self.variables.items():
@@ -127,6 +165,7 @@ def _list_problems(name: str, change: ServiceChange) -> Iterator[tuple[str, str]
             yield from ((f"resources.{field}", text) for field, text in given.problems())
     if isinstance(change.spec, AppSpec) and change.spec.name != name:
         yield "spec.name", f"expected {name!r}, got {change.spec.name!r}"
+    yield from _list_field_problems(name, change)
     if change.database is not None:
         if change.spec is not UNSET:
             yield "database", "expected either this or `spec`"
@@ -135,6 +174,23 @@ def _list_problems(name: str, change: ServiceChange) -> Iterator[tuple[str, str]
         variable = change.database.variable
         if variable is not None and (not _SECRET_VARIABLE.fullmatch(variable) or variable.startswith(PREFIX)):
             yield "database.variable", f"expected a name such as DATABASE_URL, got {variable[:80]!r}"
+
+
+def _list_field_problems(name: str, change: ServiceChange) -> Iterator[tuple[str, str]]:
+    if change.edit is not None and change.patch:
+        yield "edit", "expected either this or `patch`"
+    if change.extends is not None and (change.spec is not UNSET or change.database is not None):
+        yield "extends", "expected none with `spec` or `database`"
+    if change.extends == name:
+        yield "extends", "expected another service"
+    try:
+        entries = parse_patch(change.patch)
+    except InvalidPatch as error:
+        yield f"patch.{name_path(error.path)}", str(error)
+        return
+    for each in entries:
+        if each.path[0] == "labels" and each.path[-1] in OWNER_LABELS:
+            yield f"patch.{name_path(each.path)}", "expected another label: this one belongs to the cluster"
 
 
 def _map_values(changes: VariableChanges) -> dict[str, str]:
@@ -169,6 +225,10 @@ def _patch_service(settings: ServiceSettings, change: ServiceChange) -> ServiceS
     if change.spec is None:
         return ServiceSettings()
     routes = {route.key: route for route in settings.routes if not change.removes(route)}
+    routes = {key: route for key, route in routes.items() if f"routes.{identify_route(route)}" not in change.unset}
+    # A new value replaces a stored removal.
+    named = set(change.list_paths())
+    kept = (each for each in settings.patch if each.path not in named and name_path(each.path) not in change.unset)
     resources = {key: each for key, each in {**settings.resources, **change.resources}.items() if each is not None}
     return ServiceSettings(
         variables=_patch_variables(settings.variables, change.variables),
@@ -176,6 +236,8 @@ def _patch_service(settings: ServiceSettings, change: ServiceChange) -> ServiceS
         resources=resources,
         replicas=settings.replicas if change.replicas is UNSET else change.replicas,
         spec=settings.spec if change.spec is UNSET else replace(change.spec, routes=[]),
+        extends=change.extends or (settings.extends if change.spec is UNSET else ""),
+        patch=combine_patches(kept, parse_patch(change.patch)),
         database=settings.database if change.database is None else _convert_database(change.database),
     )
 
@@ -206,8 +268,10 @@ def describe_changes(body: StackSettingsChange) -> Iterator[str]:
     """Yield the changed settings for the stack's history, without values."""
     yield from (f"variable {name}" for name in body.variables)
     for service, change in body.services.items():
-        yield from [f"{'database' if change.database else 'service'} {service}"] * (change.spec is not UNSET)
+        is_added = change.spec is not UNSET or change.extends is not None
+        yield from [f"{'database' if change.database else 'service'} {service}"] * is_added
         yield from (f"variable {name} of {service}" for name in change.variables)
         yield from (f"domain {name}" for name in (*(each.domain for each in change.routes), *change.remove_routes))
         yield from (f"{name} of {service}" for name in change.resources)
         yield from [f"replicas of {service}"] * (change.replicas is not UNSET)
+        yield from (f"{name.partition('.')[0]} of {service}" for name in (*change.patch, *change.unset))

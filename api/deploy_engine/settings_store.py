@@ -27,6 +27,8 @@ from consensus.model.app_spec import STACK_LABEL, AppSpec
 from consensus.model.ownership import AuthorRights
 from consensus.model.pipeline_stack import PipelineStack
 from consensus.model.secret import SecretUnavailable
+from consensus.model.spec_merge import SIDE_FIELDS
+from consensus.model.spec_patch import FieldValue
 from consensus.model.stack_settings import (
     SETTINGS_SECRET,
     AddedDatabase,
@@ -44,6 +46,7 @@ from consensus.queries.unresolved_references import OpenSecret
 from consensus.store.state import State
 
 DESCRIPTION = "The stack's settings"
+_PRIVATE_FIELDS = ("env", "secrets", "configs")
 
 
 def find_git_config(state: State, stack: str) -> PipelineStack | None:
@@ -225,10 +228,21 @@ def _select_for_preview(production: StackSettings) -> StackSettings:
             resources=each.resources,
             spec=each.spec and _select_spec(each.spec, each.database),
             database=each.database,
+            extends=each.extends,
+            patch=tuple(filter(None, map(_select_field, each.patch))),
         )
         for name, each in production.services.items()
     }
     return StackSettings(services=services).compact()
+
+
+def _select_field(entry: FieldValue) -> FieldValue | None:
+    """Leave out variables, secrets and config files, also in sidecars."""
+    path, value = entry.path, entry.value
+    if path[0] in SIDE_FIELDS and len(path) == 2 and value is not None:
+        return replace(entry, value={key: each for key, each in value.items() if key not in _PRIVATE_FIELDS})
+    field = path[2] if path[0] in SIDE_FIELDS and path[2:] else path[0]
+    return None if field in _PRIVATE_FIELDS and value is not None else entry
 
 
 def _select_spec(spec: AppSpec, database: AddedDatabase | None) -> AppSpec:

@@ -28,6 +28,8 @@ HOOK = HOOK_LABEL
 """Label of the apps and jobs that a hook of a Helm release created, which its deploys leave alone."""
 PROJECT_LABEL = "hivemind.project"
 """Label that tells apart the projects in one stack. The first project has none."""
+OWNER_LABELS = (STACK_LABEL, OWNER, HOOK, PROJECT_LABEL)
+"""These decide which deploy owns a service."""
 MountPaths = Mapping[str, frozenset[str] | None]
 """By service, the container paths of its writable mounts; None if the client has not sent them."""
 Texts = dict[str, str | None]

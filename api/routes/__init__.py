@@ -11,6 +11,7 @@ apps.py              apps; deployments.py: their changes and history; app_reques
 new_stacks.py        free names, offered domains, and reading a repository before a deploy
 stacks.py            compose projects; git_stacks.py: their repositories; manifests.py: Kubernetes manifests
 stack_deploys.py     a stack's deploys; stack_history.py: one list of them, its builds and its restores
+stack_undo.py        the rollback of a stack's last change
 variables.py         parses the text of a .env file
 stack_settings.py    the variables, domains and other settings that a stack keeps across deploys
 clones.py            rollbacks with data, clones of stacks, and restore tests

@@ -9,7 +9,7 @@ from msgspec import Meta, Struct
 
 from api.dispatch.batch import Operation, run_atomically
 from api.dispatch.call import Call, refuse_problems
-from api.formats.compose.settings_rollback import list_changed_variables
+from api.formats.compose.settings_rollback import list_newer_variables
 from api.http.errors import Conflict, InternalError, InvalidRequest, NotFound, translate_refusal
 from api.http.responses import Message, Response
 from api.resources.names import get_read_need
@@ -124,10 +124,7 @@ def _advise_settings_rollback(state: State, stack: str) -> str:
     good = [row for row in rows if row.number < last.number and row.status is StackDeployStatus.SUCCEEDED]
     if not good or good[-1].source.commit != last.source.commit:
         return ""
-    return (
-        f"deploy {last.number} changed the settings, and `hivemind stack rollback {stack} --to {good[-1].number}"
-        " --exact` undoes just that change"
-    )
+    return f"deploy {last.number} changed the settings, and `hivemind rollback {stack} --stack` undoes just that change"
 
 
 def _is_kept_by_rollback(row: StackDeploy) -> bool:
@@ -151,12 +148,12 @@ async def _warn_of_variables(
         warnings.append(f"commit {commit.hash[:10]} is already deployed, so this rollback does not change the code")
     if rows and call.identity.reach(SEE_ENV).holds(stack):
         row = rows[-1]
-        names = await list_changed_variables(call, stack, row.objects)
+        names = await list_newer_variables(call, stack, row.objects)
         rotated = map_rotated_secrets(call.state, pipeline, row.created_at_s)
         names += (name or f"those in secret {secret}" for name, secret in rotated.items())
         if names:
             text = f"these variables differ from deploy {row.number}, and keep their current values: {', '.join(names)}"
-            remedy = f"; `hivemind stack rollback {stack} --to {row.number} --exact` restores them"
+            remedy = f"; `hivemind rollback {stack} --stack --to {row.number}` restores them"
             warnings.append(text if has_advice else text + remedy)
     return warnings
 

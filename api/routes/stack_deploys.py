@@ -5,11 +5,11 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import asdict
 
-from api.deploy_engine.execution import rehearse_plan
+from api.deploy_engine.execution import Deployed, rehearse_plan
 from api.deploy_engine.submission import Timeout, replanning
 from api.dispatch.call import Call
 from api.formats.compose.deploying import StackAnswer
-from api.formats.compose.rollbacks import prepare_rollback, return_to_deploy
+from api.formats.compose.rollbacks import deploy_rollback, prepare_return, prepare_rollback
 from api.http.errors import Conflict, InvalidRequest, NotFound
 from api.http.responses import Response
 from api.resources.listing import Listing
@@ -54,7 +54,11 @@ async def redeploy_stack(call: Call) -> Response:
     body = await call.decode_body(StackRedeployBody) if await call.has_body() else StackRedeployBody()
     stack = _require_deploy(call).stack
     call.identity.authorise_in(Need(Access.OPERATE, "apps:update"), stack)
-    done = await replanning(call, stack, lambda: return_to_deploy(call, _require_deploy(call), body.timeout or 0.0))
+
+    async def attempt() -> Deployed:
+        return await deploy_rollback(call, await prepare_return(call, _require_deploy(call)), body.timeout or 0.0)
+
+    done = await replanning(call, stack, attempt)
     return Response(StackAnswer(name=stack, message="Stack rollback started", **asdict(done)))
 
 
@@ -80,7 +84,11 @@ def _require_deploy(call: Call) -> StackDeploy:
     stack, number = call.path["stack_name"], call.path["number"]
     if not (number.isascii() and number.isdecimal() and len(number) < 19):
         raise InvalidRequest(f"number: expected the number of a deploy, got {number[:40]!r}")
-    row = call.state.stack_deploys.get(make_deploy_id(stack, int(number)))
+    return require_numbered_deploy(call, stack, int(number))
+
+
+def require_numbered_deploy(call: Call, stack: str, number: int) -> StackDeploy:
+    row = call.state.stack_deploys.get(make_deploy_id(stack, number))
     if row is None:
         known = ", ".join(str(each.number) for each in list_deploys(call.state, stack)) or "none"
         raise NotFound(f"stack {stack!r} has no deploy {number}; the retained ones are: {known}")

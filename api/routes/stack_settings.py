@@ -72,7 +72,7 @@ async def get_stack_variables(call: Call) -> Response:
     settings, images = load_settings(call, name), section_of(call.state.settings, BuildSettings)
     members = [app.spec.name for app in list_labelled(call.state, "apps", name, LABEL, name)]
     members += [job.spec.name for job in list_labelled(call.state, "jobs", name, LABEL, name)]
-    has_own_files = any(settings.get_service(short(member)).spec is None for member in members)
+    has_own_files = not settings.added_services.issuperset(map(short, members))
     given = {*settings.all_variables, *(each.variable for each in settings.databases.values())}
     given.update(key for each in settings.services.values() for key in each.variables)
     unset = [] if has_own_files else [key for key in URL_ENGINES if key not in given]

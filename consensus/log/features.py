@@ -461,6 +461,8 @@ PREMISES = 8
 """An entry names the rows from which its command was derived, and is refused if one has changed."""
 ONE_VARIABLE_STORE = 8
 """The settings of a git stack have all its variables, and the fields of its pipeline only show them."""
+FIELD_SETTINGS = 8
+"""A stack's settings can have any field of a service, and services that extend others. Older nodes would drop both."""
 COMMANDS_SINCE: Mapping[type[Struct], int] = {
     CreateBackupSchedule: 2,
     UpdateBackupSchedule: 2,

@@ -8,62 +8,87 @@ combines parts of two health checks or of two routes.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Hashable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from operator import attrgetter
 from typing import Any, TypeVar
 
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
+from consensus.model.app_spec import Port
 from consensus.model.container_settings import ContainerSettings
+from consensus.model.http_route import HttpRoute
 from consensus.model.mounts import DataMount
 from consensus.model.resources import Resources
 
 T = TypeVar("T")
 C = TypeVar("C", bound=ContainerSettings)
-Path = tuple[Hashable, ...]
-"""The place of a value, such as ``("env", "DEBUG")``. An item's key is a pair: its identity and its occurrence."""
+Path = tuple[str, ...]
+"""The place of a value, such as ``("env", "DEBUG")``. Further items with the same key get ``#2``, ``#3`` and so on.
+
+Settings store paths, so the keys must not change.
+"""
+MOUNT_FIELDS = ("volumes", "binds", "scratch")
+SIDE_FIELDS = ("sidecars", "init_containers")
 _ABSENT: Any = object()
 
 
-def _identify_mount(mount: DataMount) -> Hashable:
-    return ("env", mount.env) if mount.env else ("file", mount.target or mount.name)
+def name_variable_mount(variable: str) -> str:
+    """Return the key of a secret or config file that sets a variable."""
+    return f"env:{variable}"
 
 
-_UNORDERED_KEYS: Mapping[str, Callable[[Any], Hashable]] = {
-    **dict.fromkeys(("volumes", "binds", "scratch", "data_directories"), attrgetter("mount_path")),
+def identify_route(route: HttpRoute) -> str:
+    """Return the key of a route: its domain and path, after ``=`` if it is exact."""
+    return "=" * route.exact + route.domain + ("" if route.path == "/" else route.path)
+
+
+def _identify_mount(mount: DataMount) -> str:
+    return name_variable_mount(mount.env) if mount.env else mount.target or mount.name
+
+
+def _identify_port(port: Port) -> str:
+    service = f"@{port.service or ''}:{port.service_port or ''}" if port.service or port.service_port else ""
+    return f"{port.container_port}/{port.protocol}{service}"
+
+
+_UNORDERED_KEYS: Mapping[str, Callable[[Any], str]] = {
+    **dict.fromkeys((*MOUNT_FIELDS, "data_directories"), attrgetter("mount_path")),
     **dict.fromkeys(("secrets", "configs"), _identify_mount),
-    "ports": attrgetter("container_port", "protocol", "service", "service_port"),
-    "routes": attrgetter("key"),
+    "ports": _identify_port,
+    "routes": identify_route,
     "depends_on": attrgetter("app"),
 }
-_LIST_KEYS: Mapping[str, Callable[[Any], Hashable]] = {
-    **_UNORDERED_KEYS,
-    **dict.fromkeys(("sidecars", "init_containers"), attrgetter("name")),
-}
+_LIST_KEYS: Mapping[str, Callable[[Any], str]] = {**_UNORDERED_KEYS, **dict.fromkeys(SIDE_FIELDS, attrgetter("name"))}
 
 
-def _split(path: Path, value: Any) -> dict[Hashable, Any] | None:
+def is_keyed_list(field: str) -> bool:
+    return field in _LIST_KEYS
+
+
+def split_value(path: Path, value: Any) -> dict[str, Any] | None:
     """Return the parts of a value by their keys; None if it is merged as a whole."""
     if isinstance(value, ContainerSettings | Resources):
         value = asdict(value)
     if isinstance(value, dict):
         entries: dict[Any, Any] = value
         return entries
-    if isinstance(value, list) and path and (identify := _LIST_KEYS.get(str(path[-1]))) is not None:
-        seen, items = Counter[Hashable](), dict[Hashable, Any]()
+    if isinstance(value, list) and path and (identify := _LIST_KEYS.get(path[-1])) is not None:
+        seen, items = Counter[str](), dict[str, Any]()
         for item in value:
-            key = identify(item)
-            items[key, seen[key]] = item
-            seen[key] += 1
+            key = identity = identify(item)
+            while key in items:
+                seen[identity] += 1
+                key = f"{identity}#{seen[identity] + 1}"
+            items[key] = item
         return items
     return None
 
 
-def _split_all(path: Path, *values: Any) -> list[dict[Hashable, Any]] | None:
+def _split_all(path: Path, *values: Any) -> list[dict[str, Any]] | None:
     if len(set(map(type, values))) > 1:
         return None
-    parts = [each for value in values if (each := _split(path, value)) is not None]
+    parts = [each for value in values if (each := split_value(path, value)) is not None]
     return parts or None
 
 
@@ -108,4 +133,4 @@ def sort_keyed_lists(container: C) -> C:
 
 def name_field(path: Path) -> str:
     """Return the name of a path for messages: the field, or ``env.NAME`` for a variable."""
-    return f"env.{path[1]}" if path[0] == "env" else str(path[0])
+    return f"env.{path[1]}" if path[0] == "env" else path[0]

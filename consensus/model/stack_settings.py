@@ -6,7 +6,7 @@ author's permissions. A deploy names the version that it used in `ReplacedObject
 
 from __future__ import annotations
 
-from typing import Literal
+from typing import Literal, TypeVar
 
 import msgspec
 from msgspec import Struct
@@ -16,7 +16,10 @@ from consensus.model.app_spec import AppSpec
 from consensus.model.http_route import HttpRoute
 from consensus.model.mounts import DataMount
 from consensus.model.secret_references import PREFIX, list_references
+from consensus.model.spec_merge import identify_route
+from consensus.model.spec_patch import FieldValue
 
+T = TypeVar("T")
 SETTINGS_SECRET = "hivemind.settings"
 Amount = int | float | str
 Engine = Literal["postgres", "mariadb", "redis"]
@@ -54,7 +57,14 @@ class AddedDatabase(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class ServiceSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The settings of one service. `resources` has fields of `Resources`. `spec` is set if the service was added."""
+    """The settings of one service.
+
+    Attributes:
+        resources: fields of `Resources`.
+        spec: set if the service was added with a spec of its own.
+        extends: the service from which an added worker or cron job derives.
+        patch: the other fields of the spec, and what is removed from the source's spec.
+    """
 
     variables: dict[str, Variable] = {}
     routes: tuple[HttpRoute, ...] = ()
@@ -62,6 +72,26 @@ class ServiceSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
     replicas: int | None = None
     spec: AppSpec | None = None
     database: AddedDatabase | None = None
+    extends: str = ""
+    patch: tuple[FieldValue, ...] = ()
+
+    @property
+    def is_added(self) -> bool:
+        return self.spec is not None or bool(self.extends)
+
+    @property
+    def has_schedule(self) -> bool:
+        return any(each.path == ("schedule",) and each.value for each in self.patch)
+
+    def list_fields(self) -> list[FieldValue]:
+        """Return all settings of fields as entries of a patch. Variables keep their type, because some are secret."""
+        return [
+            *(FieldValue(("env", name), each) for name, each in self.variables.items()),
+            *(FieldValue(("routes", identify_route(route)), route) for route in self.routes),
+            *(FieldValue(("resources", name), amount) for name, amount in self.resources.items()),
+            *[FieldValue(("replicas",), self.replicas)] * (self.replicas is not None),
+            *self.patch,
+        ]
 
 
 class Connection(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -131,7 +161,7 @@ class StackSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
     @property
     def added_services(self) -> frozenset[str]:
         """The names of the services that settings add, including databases."""
-        return frozenset(name for name, each in self.services.items() if each.spec is not None)
+        return frozenset(name for name, each in self.services.items() if each.is_added)
 
     @property
     def plain_variables(self) -> dict[str, str]:
@@ -185,6 +215,22 @@ class StackSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     def get_service(self, name: str) -> ServiceSettings:
         return self.services.get(name, _NO_SETTINGS)
+
+    def get_inherited(self, name: str) -> ServiceSettings:
+        """Return a service's settings, with the variables and limits of the service that it extends."""
+        own = self.get_service(name)
+        if not own.extends:
+            return own
+        parent, removed = self.get_service(own.extends), {each.path for each in own.patch if each.value is None}
+
+        def inherit(field: str, values: dict[str, T]) -> dict[str, T]:
+            return {key: each for key, each in values.items() if removed.isdisjoint(((field,), (field, key)))}
+
+        return replace(
+            own,
+            variables=inherit("env", parent.variables) | own.variables,
+            resources=inherit("resources", parent.resources) | own.resources,
+        )
 
     def list_connections(self, service: str) -> dict[str, Connection]:
         return self.hidden[service].connections if service in self.hidden else {}

@@ -227,7 +227,7 @@ def _advise_repair(state: State, row: StackDeploy) -> str:
     if advice := advise_data_rollback(state, row.stack):
         return f"If the new version has migrated the data, {advice}. Otherwise, fix the cause and deploy again"
     good = [each for each in list_deploys(state, row.stack) if each.status is StackDeployStatus.SUCCEEDED]
-    retry = f", or try `hivemind stack rollback {row.stack} --to {good[-1].number}`" if good else ""
+    retry = f", or try `hivemind rollback {row.stack} --stack --to {good[-1].number}`" if good else ""
     return (
         f"Fix the cause and deploy again{retry}. If the new version has changed the data, restore that first:"
         f" `hivemind volume snapshots VOLUME -n {row.stack}` lists the snapshots"

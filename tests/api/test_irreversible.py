@@ -88,7 +88,7 @@ TABLE = (
     Row(
         (
             *(f"PUT {STACK}", f"PUT {STACK}/source", f"DELETE {STACK}/source", "POST /manifests"),
-            *(f"POST {STACK}/{verb}" for verb in ("stop", "start", "restart", "revert", "prepare-run")),
+            *(f"POST {STACK}/{verb}" for verb in ("stop", "start", "restart", "revert", "undo", "prepare-run")),
             f"PATCH {STACK}/settings",
             *(f"POST {STACK}/deploys/{{number}}/{verb}" for verb in ("cancel", "redeploy")),
             *("POST /helm/releases", f"PUT {RELEASE}", f"POST {RELEASE}/rollback", f"POST {RELEASE}/test"),

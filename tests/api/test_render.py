@@ -77,7 +77,7 @@ def test_the_order_of_independent_settings_does_not_matter(order):
 def test_a_variable_changes_only_the_fields_that_name_it(order, variable):
     others = [each for each in order if each != variable]
     before, after = (render_changes(each).objects.apps for each in (others, [*others, variable]))
-    mount = ("web", "secrets", (("env", "HIVEMIND_SECRET_DB_USER"), 0))
+    mount = ("web", "secrets", "env:HIVEMIND_SECRET_DB_USER")
     expected = [{("web", "env", "MODE")}, {("web", "env", "DB_USER"), mount}, set()][variable]
     assert set(list_differences(before, after)) == expected
 

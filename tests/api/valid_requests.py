@@ -276,6 +276,7 @@ _CASES = {
     ),
     "PATCH /stacks/{stack_name}/settings": Case({"services": {"front": {"variables": {"MODE": "fast"}}}}),
     "POST /stacks/{stack_name}/deploys/{number}/redeploy": Case({"timeout": 60}),
+    "POST /stacks/{stack_name}/undo": Case({"deploy": 1}),
     "POST /stacks/{stack_name}/deploys/{number}/cancel": Case(name="demo"),
     "PUT /stacks/{stack_name}/source": Case(SOURCE, "new"),
     "POST /stacks/{stack_name}/rollback": Case({}),

@@ -264,6 +264,11 @@ def _documents(scene: Scene) -> dict[str, Any]:
         ),
         "POST /stacks/{stack_name}/deploys/{number}/cancel": of_deploy(None),
         "POST /stacks/{stack_name}/deploys/{number}/redeploy": of_deploy({"timeout": 60}),
+        "POST /stacks/{stack_name}/undo": _after(
+            scene,
+            lambda name: ("PUT", f"/stacks/{name}", stack(name).body),
+            lambda name, _: Write({"deploy": 1, "dry_run": False, "timeout": 60}, [name]),
+        ),
         "POST /variables/parse": lambda name: Write({"text": "A=1"}),
         "POST /stacks/{stack_name}/compose": compose_file,
         "PATCH /stacks/{stack_name}/settings": _after(

@@ -27,7 +27,11 @@ def keep_manual_changes(rendered: W, applied: W, live: W, named: Collection[Path
     versions of its secrets and config files.
     """
     present = normalize(live)
-    merged: Any = apply_changes(normalize(rendered), normalize(applied), present, lambda path, _: path not in named)
+
+    def is_kept(path: Path, _: bool) -> bool:
+        return not any(path[: i + 1] in named for i in range(len(path)))
+
+    merged: Any = apply_changes(normalize(rendered), normalize(applied), present, is_kept)
     if isinstance(applied, AppSpec) and isinstance(live, AppSpec):
         merged = _keep_routed_ports(_keep_manual_guards(merged, applied, live), live)
     # In the running order of mounts and ports, because another order would replace the containers.

@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any
 
 from msgspec.structs import replace
 
 from api.deploy_engine.database_specs import make_url, mount_password
 from api.deploy_engine.notes import Note
+from api.deploy_engine.render.extensions import extend_service
 from api.deploy_engine.route_guards import find_serving, inherit_guards, list_missing_guards, name_route
 from api.deploy_engine.substitutions import mount_variable, name_references, name_secret
-from api.deploy_engine.wanted import ComposeContent, Wanted
+from api.deploy_engine.wanted import OWNER_LABELS, ComposeContent, Wanted
 from api.specs.image_pins import Pins
 from consensus.model.app_spec import STACK_LABEL, AppSpec, Port
 from consensus.model.database import POSTGRES_IMAGES
@@ -22,6 +23,8 @@ from consensus.model.image import repository
 from consensus.model.image_pin import map_tags
 from consensus.model.job import JobSpec
 from consensus.model.mounts import DataMount
+from consensus.model.spec_merge import name_variable_mount
+from consensus.model.spec_patch import FieldValue, apply_patch, name_path
 from consensus.model.stack_rendering import Unapplied
 from consensus.model.stack_settings import AddedDatabase, Connection, FileValues, ServiceSettings, StackSettings
 from consensus.model.volume import Volume
@@ -43,8 +46,12 @@ class ServiceSpecs:
         self.unused: list[Note] = []
         self._stack, self._wanted, self._settings = stack, wanted, settings
         self._secrets, self._volumes, self._unsized = dict(wanted.secrets), dict(wanted.volumes), set(wanted.unsized)
-        # A service that shares another one's network is a sidecar of that one.
-        self._owners = {side.name: name for name, spec in self.specs.items() for side in spec.sidecars}
+        self._removed_routes: list[HttpRoute] = []
+        self._owners = self._map_owners()
+
+    def _map_owners(self) -> dict[str, str]:
+        """A service that shares another one's network is a sidecar of that one."""
+        return {side.name: name for name, spec in self.specs.items() for side in spec.sidecars}
 
     @property
     def apps(self) -> dict[str, AppSpec]:
@@ -72,13 +79,12 @@ class ServiceSpecs:
         )
 
     def add_services(self, labels: Mapping[str, str]) -> None:
-        """Create the added services with their volumes, and warn about the settings of services that are gone."""
+        """Create the added services that have specs of their own, with their volumes."""
         # An added service that names a built image runs the same build as the source's service.
         digests = {tag: found for spec in self.specs.values() for tag, found in map_tags(spec).items() if found.digest}
         for name, each in sorted(self._settings.services.items()):
             if each.spec is not None:
                 self._add_service(name, Pins({} if each.database else digests, []).pin_spec(each.spec), labels)
-        self._note_unused({name for _, name in self._wanted.spared})
 
     def _add_service(self, name: str, spec: AppSpec, labels: Mapping[str, str]) -> None:
         if isinstance(own := self.specs.get(name), AppSpec):
@@ -89,11 +95,53 @@ class ServiceSpecs:
         labels = {**spec.labels, **labels, STACK_LABEL: self._stack}
         self.specs[name] = replace(spec, name=name, namespace=self._stack, labels=labels)
         self._unsized.discard(name)
-        for volume in (each.name for each in spec.all_volumes if _PLAIN_NAME.fullmatch(each.name)):
+        self._add_volumes(each.name for each in spec.all_volumes)
+
+    def _add_volumes(self, names: Iterable[str]) -> None:
+        for volume in filter(_PLAIN_NAME.fullmatch, names):
             if volume not in self._volumes and volume not in self._wanted.external:
                 self._volumes[volume] = Volume(
                     name=volume, namespace=self._stack, labels={STACK_LABEL: self._stack}, created_at_s=0.0
                 )
+
+    def add_fields(self, *, is_whole: bool) -> None:
+        """Apply the patches. For a whole stack, also create the extensions, and warn about unused settings."""
+        mounted = {each.name for spec in self.specs.values() for each in spec.all_volumes}
+        services = sorted(self._settings.services.items())
+        for name, each in services:
+            if each.patch and not each.extends and self.has_service(name):
+                self._patch(name, each.patch)
+        for name, each in services if is_whole else ():
+            if each.extends in self.specs:
+                if name in self.specs:
+                    self._note_hidden(name, "the added service")
+                self.specs[name] = extend_service(name, self.specs[each.extends], each)
+                self._unsized |= set() if each.has_schedule else {name}
+                self._patch(name, each.patch)
+        mounts = (each for spec in self.specs.values() for each in spec.all_volumes if not each.per_replica)
+        self._add_volumes(each.name for each in mounts if each.name not in mounted)
+        if is_whole:
+            self._note_unused({name for _, name in self._wanted.spared})
+
+    def _patch(self, name: str, entries: Collection[FieldValue]) -> None:
+        before = self._get(name)
+        after, unused = apply_patch(before, entries)
+        if name in self.specs:
+            owners = {key: text for key, text in before.labels.items() if key in OWNER_LABELS}
+            after = replace(after, labels=after.labels | owners)
+        if isinstance(before, AppSpec):
+            self._removed_routes += (each for each in before.routes if each.key not in after.route_keys)
+        self._put(name, after)
+        self._owners = self._map_owners()
+        for path in unused:
+            self.notes.append(Note(name, f"the setting of {name_path(path)} is unused: the service has no such field"))
+
+    def list_orphans(self) -> Iterator[Unapplied]:
+        """Yield the extensions whose parents are gone. Before the first deploy of the files, these are yet to come."""
+        if self.specs.keys() - self._settings.added_services:
+            for name, each in self._settings.services.items():
+                if each.extends and name not in self.specs:
+                    yield Unapplied(kind="service", service=name, name=each.extends)
 
     def add_routes(self) -> None:
         """Add the saved routes. They inherit the guards of the routes whose requests they take over."""
@@ -103,6 +151,7 @@ class ServiceSpecs:
         active = {route.key for name in saved.keys() & apps.keys() for route in saved[name]}
         # After a service was renamed, the files may serve its domain from another one.
         orphans = {route.key: route for name in sorted(saved.keys() - apps.keys()) for route in saved[name]}
+        orphans |= {route.key: route for route in self._removed_routes}
         for name, spec in apps.items():
             routes, replaced = [], []
             for route in spec.routes:
@@ -158,9 +207,19 @@ class ServiceSpecs:
             self._add_resources(name)
             self._add_replicas(name)
         self._add_connections(absent_databases)
+        for name in filter(self.has_service, self._settings.services):
+            self._repeat_removals(name)
+
+    def _repeat_removals(self, name: str) -> None:
+        """Apply a patch's removals to what the render has added since. `add_routes` has decided on the routes."""
+        own = self._settings.services[name]
+        saved = {("secrets", name_variable_mount(key)) for key in own.variables}
+        entries = (each for each in own.patch if each.path[1:] and each.path[0] != "routes" and each.path not in saved)
+        if removals := [each for each in entries if each.value is None]:
+            self._put(name, apply_patch(self._get(name), removals)[0])
 
     def _add_variables(self, name: str) -> None:
-        variables, container = self._settings.get_service(name).variables, self._get(name)
+        variables, container = self._settings.get_inherited(name).variables, self._get(name)
         mounts = []
         for key, each in sorted(variables.items()):
             if each.is_secret and each.value:
@@ -174,7 +233,8 @@ class ServiceSpecs:
         self._hide(name, env=env, secrets=secrets, configs=configs)
         differing = [key for key, text in env.items() if text != variables[key].value]
         for key in (*differing, *(each.env for each in (*secrets, *configs))):
-            self._note_hidden(name, f"the setting of {key}")
+            if key in self._settings.get_service(name).variables:
+                self._note_hidden(name, f"the setting of {key}")
         if variables:
             plain = {key: each.value for key, each in variables.items() if not (each.is_secret and each.value)}
             self._set(name, without_variables(container, variables), env=plain, secrets=mounts)
@@ -183,7 +243,7 @@ class ServiceSpecs:
         for database, added in self._settings.databases.items():
             for name in () if database in absent else sorted(self._find_clients(added)):
                 connections = self.hidden.get(name, FileValues()).connections
-                if added.variable in self._settings.get_service(name).variables:
+                if added.variable in self._settings.get_inherited(name).variables:
                     self.notes.append(Note(name, f"the setting of {added.variable} overrides the URL of {database}"))
                 elif other := next((key for key, each in connections.items() if each.variable == added.variable), ""):
                     message = f"{added.variable} cannot be the URL of both {other} and {database}"
@@ -193,7 +253,7 @@ class ServiceSpecs:
                     self._hide(name, connections={**connections, database: self._connect(name, database, added)})
 
     def _find_clients(self, added: AddedDatabase) -> set[str]:
-        """Return the services that the database was added for, and the migrations that they wait for."""
+        """Return the services that the database was added for, their extensions, and the migrations they wait for."""
         others, found = self.specs.keys() - self._settings.databases.keys(), set[str]()
         if added.services is None:
             unvisited = [name for name in others if not _is_database_server(self.specs[name])]
@@ -203,7 +263,7 @@ class ServiceSpecs:
             if (name := unvisited.pop()) in others and name not in found:
                 found.add(name)
                 unvisited += (each.app for each in self.specs[name].depends_on if each.condition == "completed")
-        return found
+        return found | {name for name in others if self._settings.get_service(name).extends in found}
 
     def _connect(self, name: str, database: str, added: AddedDatabase) -> Connection:
         spec, variable, password = self.specs[name], added.variable, mount_password(database)
@@ -226,10 +286,11 @@ class ServiceSpecs:
         return connection
 
     def _add_resources(self, name: str) -> None:
-        amounts, container = self._settings.get_service(name).resources, self._get(name)
+        amounts, container = self._settings.get_inherited(name).resources, self._get(name)
         given = {key: getattr(container.resources, key) for key in amounts}
         self._hide(name, resources=given)
-        for key in (key for key in amounts if given[key] and given[key] != amounts[key]):
+        own = self._settings.get_service(name).resources
+        for key in (key for key in own if given[key] and given[key] != own[key]):
             self._note_hidden(name, f"the setting of {key}")
         self._put(name, replace(container, resources=replace(container.resources, **amounts)))
 
@@ -249,8 +310,10 @@ class ServiceSpecs:
     def _note_unused(self, spared: Collection[str]) -> None:
         for name, each in sorted(self._settings.services.items()):
             if not self.has_service(name) and name not in spared:
-                unused = ", ".join(describe_settings(each))
-                self.unused.append(Note(name, f"the stack has no such service, so its settings are unused: {unused}"))
+                names = ", ".join(describe_settings(each))
+                unused = f"the stack has no such service, so its settings are unused: {names}"
+                orphan = f"it does not run, because the stack has no service {each.extends}, which it extends"
+                self.unused.append(Note(name, orphan if each.extends else unused))
                 self.notes.append(self.unused[-1])
             for client in each.database.services or () if each.database else ():
                 if client not in self.specs and client not in spared:
@@ -297,10 +360,10 @@ def without_variables(container: Any, names: Collection[str]) -> Any:
 def map_generated_secrets(settings: StackSettings) -> dict[str, str]:
     """Return the values of the secrets that a render may generate for `settings`, by the secrets' names."""
     secrets = {mount_variable(name).name: value for name, value in name_references(settings.secret_variables).items()}
-    for service, own in settings.services.items():
+    for service in settings.services:
         secrets |= {
             _name_setting(service, key): each.value
-            for key, each in own.variables.items()
+            for key, each in settings.get_inherited(service).variables.items()
             if each.is_secret and each.value
         }
     return secrets
@@ -315,3 +378,4 @@ def describe_settings(settings: ServiceSettings) -> Iterator[str]:
     yield from (f"variable {name}" for name in settings.variables)
     yield from settings.resources
     yield from ["replicas"] * (settings.replicas is not None)
+    yield from (name_path(each.path) for each in settings.patch)

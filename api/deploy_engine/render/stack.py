@@ -98,6 +98,7 @@ def render(
     specs = ServiceSpecs(stack, base, settings)
     if source.labels is not None:
         specs.add_services(source.labels)
+    specs.add_fields(is_whole=source.labels is not None)
     specs.add_routes()
     unused = tuple(specs.unused)
     bound = bind_references(specs.finish(), secret_values, existing=source.bound, frozen=source.frozen)
@@ -105,7 +106,8 @@ def render(
     specs.add_values(absent_databases)
     objects = specs.finish()
     generated = objects.secrets.keys() - base.secrets.keys()
-    unapplied = [*specs.list_unserved_domains(), *(Unapplied(kind="variable", name=name) for name in deferred)]
+    unapplied = [*specs.list_unserved_domains(), *specs.list_orphans()]
+    unapplied += (Unapplied(kind="variable", name=name) for name in deferred)
     return Rendered(
         objects=objects,
         settings=specs.settings,

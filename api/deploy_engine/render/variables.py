@@ -48,7 +48,7 @@ def apply_variables(base: Wanted, readings: Readings) -> tuple[Wanted, list[str]
 
     def accepts(path: Path, is_conflict: bool) -> bool:
         if is_conflict:
-            conflicts.add(str(path[0]))
+            conflicts.add(path[0])
         return not is_conflict
 
     def merge(own: Mapping[str, T], before: Mapping[str, T], after: Mapping[str, T]) -> dict[str, T]:

@@ -40,6 +40,7 @@ settings_rollback.py  what a rollback does with the settings
 settings_view.py     the settings as the API shows them, each with its source
 shared_network.py    joins services that share one network
 shared_volumes.py    warnings about volumes that projects would share under docker compose
+spec_export.py       writes the spec of an app or job as a service
 stored_files.py      the files that a stack was deployed from
 stored_stack.py      renders a stack's stored source
 stored_variables.py  the secret variables that a stack keeps for its files
@@ -55,6 +56,7 @@ traefik_rules.py     reads the rules of Traefik's routers as domains and paths
 traefik_service.py   recognises the service that runs Traefik
 traefik_static.py    reads the static configuration of a compose file's Traefik: its file, flags or variables
 translation.py       translates a project with what the cluster knows about its stack
+undo.py              undoes the last change of a stack's code or settings
 unselected.py        what a deploy of some services needs to know of the others
 url_patterns.py      applies the regular expressions in labels of Traefik to URLs
 volume_names.py      finds the volume that `name:` means, whatever its key is today

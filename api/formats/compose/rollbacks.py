@@ -16,11 +16,16 @@ from api.deploy_engine.outdated_jobs import note_outdated_jobs
 from api.deploy_engine.restoring import keep_rotations, omit_objects, omit_stops, plan_rollback
 from api.deploy_engine.reverts import warn_of_lost_routes
 from api.deploy_engine.stages import Plan
-from api.deploy_engine.submission import Submission, awaits_restore, is_migrating, submit
+from api.deploy_engine.submission import Submission, awaits_restore, is_migrating, must_queue, submit
 from api.deploy_engine.successors import check_successors
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
-from api.formats.compose.settings_rollback import restore_all_settings, restore_settings, revert_own_settings
+from api.formats.compose.settings_rollback import (
+    RestoredSettings,
+    restore_all_settings,
+    restore_settings,
+    revert_own_settings,
+)
 from api.formats.compose.stored_files import plan_earlier_files
 from api.http.errors import Conflict
 from api.resources.names import get_read_need
@@ -160,15 +165,23 @@ async def _queue_rollback(call: Call, known: StackCheckpoint, plan: Plan) -> Dep
     return Deployed(list(map(describe_object, plan.changes)), [], deploy=row.number)
 
 
-async def return_to_deploy(call: Call, row: StackDeploy, timeout_s: float) -> Deployed:
-    """Deploy the version of a retained deploy again, atomically and with the caller's permissions. Raises ApiError."""
+class DeployRollback(Struct, frozen=True):
+    """The changes that return a stack to the retained deploy `row`, and the operations that store its files again."""
+
+    row: StackDeploy
+    plan: Plan
+    settings: RestoredSettings
+    warnings: list[str]
+    files: Mapping[str, Operation]
+
+
+async def prepare_return(call: Call, row: StackDeploy, *, restores_added: bool = False) -> DeployRollback:
+    """Plan the rollback to a retained deploy. `restores_added`: see `choose_settings`. Raises ApiError."""
     state, stack = call.state, row.stack
-    source = DeploySource(kind="rollback", restores=row.number, commit=row.source.commit, template=row.source.template)
     call.identity.authorise_in(SEE_ENV, stack)
-    submission = Submission(atomic=True, timeout_s=timeout_s, source=source)
     rely_on_mounted_data(call, stack, row.objects)
     objects = omit_stops(state, stack, add_deletions(state, stack, row.objects))
-    settings = await restore_settings(call, stack, objects, row)
+    settings = await restore_settings(call, stack, objects, row, restores_added=restores_added)
     plan, warnings = await trio.to_thread.run_sync(
         partial(
             plan_rollback,
@@ -188,8 +201,22 @@ async def return_to_deploy(call: Call, row: StackDeploy, timeout_s: float) -> De
         *await trio.to_thread.run_sync(list, warn_of_lost_routes(state, stack, plan.changes)),
     ]
     files = await plan_earlier_files(call, stack, row.objects.files_version)
-    done = await submit(call, plan, submission, {**files, **settings.operations})
-    return replace(done, warnings=[*warnings, *done.warnings, *_warn_of_jobs(call, plan)])
+    return DeployRollback(row, plan, settings, warnings, files)
+
+
+async def deploy_rollback(call: Call, rollback: DeployRollback, timeout_s: float, *, dry_run: bool = False) -> Deployed:
+    """Submit a rollback as an atomic deploy with the caller's permissions. Raises ApiError."""
+    row, plan, more = rollback.row, rollback.plan, {**rollback.files, **rollback.settings.operations}
+    source = DeploySource(kind="rollback", restores=row.number, commit=row.source.commit, template=row.source.template)
+    submission = Submission(atomic=True, timeout_s=timeout_s, source=source)
+    if dry_run:
+        await rehearse_plan(call, plan.changes, more, applied=not must_queue(plan, submission))
+        done = Deployed(
+            list(map(describe_object, plan.changes)), [each.warning for each in plan.changes if each.warning]
+        )
+    else:
+        done = await submit(call, plan, submission, more)
+    return replace(done, warnings=[*rollback.warnings, *done.warnings, *_warn_of_jobs(call, plan)])
 
 
 def _warn_of_jobs(call: Call, plan: Plan) -> list[str]:

@@ -11,6 +11,8 @@ from msgspec.structs import asdict, replace
 from api.deploy_engine.added_databases import complete_databases, keep_database_images
 from api.deploy_engine.deploying import check_request, commit, prepare
 from api.deploy_engine.execution import Deployed, execute, rehearse_plan
+from api.deploy_engine.field_changes import resolve_fields
+from api.deploy_engine.field_checks import check_fields
 from api.deploy_engine.settings_patch import (
     StackSettingsChange,
     VariableChanges,
@@ -24,14 +26,14 @@ from api.deploy_engine.settings_store import (
 )
 from api.deploy_engine.submission import Submission, replanning
 from api.deploy_engine.wanted import Owner, Wanted
-from api.dispatch.call import Call
+from api.dispatch.call import Call, refuse_problems
 from api.formats.compose.deploying import StackAnswer
 from api.formats.compose.renderings import describe_running, load_rendering
 from api.formats.compose.secrecy import keep_secret
 from api.formats.compose.settings_render import render_change
 from api.http.errors import Conflict, InvalidRequest, NotFound, translate_refusal
 from api.views.stack import LABEL
-from consensus.log.features import STACK_SETTINGS
+from consensus.log.features import FIELD_SETTINGS, STACK_SETTINGS
 from consensus.model.app_spec import AppSpec
 from consensus.model.http_route import matches_route
 from consensus.model.operation import Step
@@ -70,10 +72,17 @@ async def _change_once(call: Call, stack: str, body: StackSettingsChange) -> Dep
     previous = await load_rendering(call, stack)
     running = await trio.to_thread.run_sync(describe_running, state, stack)
     _check_removals("variables", body.variables, present.variables)
+    body = resolve_fields(body, present, previous.source)
+    if any(each.has_field_settings for each in body.services.values()) and state.feature_level < FIELD_SETTINGS:
+        raise translate_refusal(refuse_level(state.feature_level, FIELD_SETTINGS))
+    if body.is_empty:
+        return Deployed([], ["the edit changes no field"])
+    refuse_problems(body.problems())
     body = complete_databases(state, stack, body, present, running)
-    _check_services(stack, body, present, running)
+    _check_services(stack, body, present, running, {*previous.apps, *previous.jobs})
     body = await keep_secret(call, stack, body, present, running)
     settings = _retain_images(present, patch_settings(present, body), running)
+    check_fields(body, settings, running)
     warnings = list(_warn_of_short_secrets(settings, body.variables))
     if not (running.workloads or any(isinstance(each.spec, AppSpec) for each in body.services.values())):
         await (rehearse_plan if body.dry_run else execute)(call, [], plan_settings(call, stack, settings))
@@ -103,15 +112,22 @@ def _check_removals(place: str, changes: VariableChanges, known: Collection[str]
         raise NotFound(f"{place}: there is no setting {name[:80]!r}; `hivemind env ls` shows where variables come from")
 
 
-def _check_services(stack: str, body: StackSettingsChange, settings: StackSettings, running: Wanted) -> None:
-    """Raise NotFound and InvalidRequest for changes that name something that does not exist."""
+def _check_services(
+    stack: str, body: StackSettingsChange, settings: StackSettings, running: Wanted, rendered: Collection[str]
+) -> None:
+    """Raise NotFound and InvalidRequest for changes that name something that does not exist.
+
+    `rendered`: the services that the next deploy creates again if a user has deleted them.
+    """
     for name, change in body.services.items():
         place, own = f"services.{name}", settings.get_service(name)
-        if change.spec is None and own.spec is None and running.has_service(name):
+        if change.spec is None and not own.is_added and running.has_service(name):
             raise InvalidRequest(f"{place}.spec: {name} was not added by a setting; remove it from the stack's files")
-        if isinstance(change.spec, AppSpec) and own.spec is None and running.has_service(name):
-            raise Conflict(f"{place}.spec: stack {stack!r} already has a service {name!r}; choose another name")
-        is_known = running.has_service(name) or name in settings.services or isinstance(change.spec, AppSpec)
+        is_new = isinstance(change.spec, AppSpec) or change.extends is not None
+        if (is_new and not own.is_added and running.has_service(name)) or (change.extends and own.spec is not None):
+            field = "extends" if change.extends else "spec"
+            raise Conflict(f"{place}.{field}: stack {stack!r} already has a service {name!r}; choose another name")
+        is_known = running.has_service(name) or name in settings.services or name in rendered or is_new
         if _has_own_services(running, settings) and not is_known:
             known = ", ".join(sorted(running.specs)[:20])
             raise NotFound(f"{place}: stack {stack!r} has no service {name!r}; its services are {known}")
@@ -121,10 +137,12 @@ def _check_services(stack: str, body: StackSettingsChange, settings: StackSettin
         if (change.database or own.database) and isinstance(change.replicas, int) and change.replicas > 1:
             raise InvalidRequest(f"{place}.replicas: expected 0 or 1, because two servers would damage the database")
         is_sized = isinstance(change.replicas, int)
-        if (change.routes or is_sized) and running.has_service(name) and name not in running.apps:
+        may_be_app = name in running.apps or "schedule" in change.unset
+        if (change.routes or is_sized) and running.has_service(name) and not may_be_app:
             raise InvalidRequest(f"{place}: {name} is a job or a sidecar, which has no domains or replicas of its own")
         app = running.apps.get(name)
-        if is_sized and app is not None and (app.is_global or app.autoscale is not None):
+        keeps_scaling = {"mode", "autoscale"}.isdisjoint((*change.patch, *change.unset))
+        if is_sized and keeps_scaling and app is not None and (app.is_global or app.autoscale is not None):
             raise InvalidRequest(f"{place}.replicas: {name} is global or autoscaled, so it has no fixed replica count")
         for text in change.remove_routes:
             if not any(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import Any
 
 import msgspec
@@ -11,13 +12,14 @@ from msgspec.structs import replace
 from api.deploy_engine.database_specs import make_url, mount_password
 from api.deploy_engine.wanted import Wanted
 from api.formats.compose.files import ComposeFiles, LocalFile
+from api.formats.compose.spec_export import PROJECT_NAME, write_extension, write_spec
 from api.formats.compose.stored_variables import write_variables
 from api.formats.text_files import decode_file
 from consensus.model.app_spec import AppSpec
 from consensus.model.quantity import memory_bytes
 from consensus.model.secret_references import PREFIX
+from consensus.model.spec_patch import apply_patch, name_path
 from consensus.model.stack_settings import ServiceSettings, StackSettings
-from runtime.tasks.container_spec import command_line
 
 _LIMITS = {
     "cpu": ("reservations", "cpus"),
@@ -27,8 +29,8 @@ _LIMITS = {
 }
 _SHORT_KEYS = {"cpu_limit": "cpus", "memory_limit": "mem_limit", "memory": "mem_reservation", "replicas": "scale"}
 """Docker Compose refuses a service whose short key differs from the one in `deploy`."""
-_TRANSLATED = {"name", "namespace", "image", "entrypoint", "command", "args", "env", "resources", "replicas", "volumes"}
-_TRANSLATED |= {"ports", "restart", "user", "working_dir", "labels"}
+_SECRET_REFERENCE = re.compile(rf"\$\$\({PREFIX}(\w+)\)")
+_COMMAND = ("entrypoint", "command", "args")
 _OF_DATABASES = {"secrets", "image_volumes"}
 """A variable replaces the secret with the password."""
 
@@ -54,7 +56,8 @@ def add_settings(files: ComposeFiles, settings: StackSettings, running: Wanted) 
         text = files.variables + "\n" * (files.variables[-1:] not in ("", "\n"))
         environment = {name: value for name, value in files.environment.items() if name not in variables}
         files = replace(files, variables=text + write_variables(variables), environment=environment)
-    known = {each.name for spec in running.workloads for _, each in spec.containers}
+    containers = {each.name: each for spec in running.workloads for _, each in spec.containers}
+    known = containers.keys()
     services = {name: each for name, each in settings.services.items() if name in known}
     clients = {name: settings.get_service(name) for name in sorted(known) if settings.list_connections(name)}
     services = clients | services
@@ -63,25 +66,23 @@ def add_settings(files: ComposeFiles, settings: StackSettings, running: Wanted) 
     last = files.overrides[-1] if files.overrides else None
     text = files.file if last is None else decode_file(files.files[last].data)
     texts = "\n".join([files.file, *(each.content for each in files.files.values())])
-    document: dict[str, Any] = {
-        "services": {name: _write_service(each, running.apps.get(name), texts) for name, each in services.items()}
-    }
+    document: dict[str, Any] = {"services": {}}
+    remarks = ["The settings of the stack. A secret variable has no value here: set it in the shell or in .env."]
+    for name, each in services.items():
+        fields, lost = _write_fields(name, each, containers[name])
+        document["services"][name] = _write_service(fields, each, running.apps.get(name), texts)
+        remarks += [f"{name}: not exported: {', '.join(lost)}."] * bool(lost)
+        for mount in (one for one in fields.get("volumes", ()) if one["type"] == "volume"):
+            document.setdefault("volumes", {})[mount["source"]] = {}
     for name in clients:
         _add_connections(document["services"][name], name, settings, running)
-    added = [each.spec for each in services.values() if each.spec is not None]
-    if volumes := [mount.name for spec in added for mount in spec.volumes]:
-        document["volumes"] = {name: {} for name in volumes}
-    remarks = ["The settings of the stack. A secret variable has no value here: set it in the shell or in .env."]
-    for spec in added:
-        known_fields = _TRANSLATED | _OF_DATABASES if spec.name in settings.databases else _TRANSLATED
-        if lost := sorted(msgspec.to_builtins(spec).keys() - known_fields):
-            remarks.append(f"{spec.name}: not exported: {', '.join(lost)}.")
     text += "\n" * (not text.endswith("\n")) + "---\n" + "".join(f"# {line}\n" for line in remarks)
     written = yaml.dump(_escape(document), Dumper=_Dumper, sort_keys=False, allow_unicode=True, width=1 << 30)
     for password in map(mount_password, settings.databases):
         variable = (password.env or "").removeprefix(PREFIX)
         written = written.replace(f"$$({password.env})", f"${{{variable}:-}}")
         text += f"# Set {variable} to the password in the secret {password.name}.\n"
+    written = _SECRET_REFERENCE.sub(r"${\1}", written).replace(f"$${PROJECT_NAME[1:]}", PROJECT_NAME)
     text += written
     if last is None:
         return replace(files, file=text)
@@ -97,15 +98,36 @@ def _add_connections(service: dict[str, Any], name: str, settings: StackSettings
             service.setdefault("depends_on", {})[database] = {"condition": "service_started"}
 
 
-def _write_service(settings: ServiceSettings, app: AppSpec | None, texts: str) -> dict[str, Any]:
-    service: dict[str, Any] = {}
+def _write_fields(name: str, settings: ServiceSettings, running: Any) -> tuple[dict[str, Any], list[str]]:
+    """Return the keys for an added service or a patch, and the fields that compose cannot express."""
+    if settings.extends:
+        return write_extension(running, settings.extends)
+    base = settings.spec or type(running)(name=name, image=running.image)
+    spec, _ = apply_patch(base, settings.patch)
+    named = {each.path[0] for each in settings.patch}
+    if not named.isdisjoint(_COMMAND):
+        spec = replace(spec, **{field: getattr(running, field) for field in _COMMAND})
+    service, lost = write_spec(spec)
+    if settings.spec is not None:
+        return service, [field for field in lost if settings.database is None or field not in _OF_DATABASES]
+    for each in settings.patch:
+        if each.value is None and each.path[0] == "env" and each.path[1:]:
+            service.setdefault("environment", {})[each.path[1]] = _Reset()
+        elif each.value is None or each.value == msgspec.to_builtins(getattr(base, each.path[0], None)):
+            # A later document adds to the files, and says nothing where a setting has the default.
+            lost += [name_path(each.path)] * (each.path != ("image",))
+    return {key: value for key, value in service.items() if key in named or key not in ("image", "restart")}, lost
+
+
+def _write_service(
+    service: dict[str, Any], settings: ServiceSettings, app: AppSpec | None, texts: str
+) -> dict[str, Any]:
     amounts: dict[str, Any] = dict(settings.resources)
-    environment: dict[str, str | None] = {}
+    environment: dict[str, Any] = service.get("environment", {})
     replicas = settings.replicas
-    if (spec := settings.spec) is not None:
-        service = _write_added(spec)
+    if (spec := settings.spec or (app if settings.extends else None)) is not None:
         amounts = msgspec.to_builtins(spec.resources) | amounts
-        environment, replicas = dict(spec.env), spec.replicas if replicas is None else replicas
+        replicas = spec.replicas if replicas is None else replicas
     environment |= {name: None if each.is_secret else each.value for name, each in settings.variables.items()}
     deploy: dict[str, Any] = {} if replicas is None else {"replicas": replicas}
     for name, amount in amounts.items():
@@ -118,32 +140,6 @@ def _write_service(settings: ServiceSettings, app: AppSpec | None, texts: str) -
     routes = {"routes": msgspec.to_builtins(app.routes)} if settings.routes and app is not None else None
     parts = {"environment": environment, "deploy": deploy, "x-hivemind": routes}
     return service | {key: value for key, value in parts.items() if value}
-
-
-def _write_added(spec: AppSpec) -> dict[str, Any]:
-    entrypoint, command = command_line(spec)
-    service = {
-        "image": spec.image,
-        "entrypoint": entrypoint,
-        "command": command,
-        "user": spec.user,
-        "working_dir": spec.working_dir,
-        "labels": spec.labels,
-        "restart": spec.restart.policy,
-        "ports": [
-            {"target": each.container_port, "published": str(each.host_port), "protocol": each.protocol}
-            | ({"host_ip": each.host_address} if each.host_address else {})
-            for each in spec.ports
-            if each.host_port is not None
-        ],
-        "expose": [f"{each.container_port}/{each.protocol}" for each in spec.ports if each.host_port is None],
-        "volumes": [
-            {"type": "volume", "source": each.name, "target": each.mount_path, "read_only": each.read_only}
-            | ({"volume": {"subpath": each.sub_path}} if each.sub_path else {})
-            for each in spec.volumes
-        ],
-    }
-    return {key: value for key, value in service.items() if value}
 
 
 def _escape(value: Any) -> Any:

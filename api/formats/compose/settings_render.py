@@ -37,7 +37,7 @@ from consensus.apply.stack_objects import list_rows
 from consensus.model.app_spec import AppSpec
 from consensus.model.namespace import in_command, short
 from consensus.model.secret_references import PREFIX
-from consensus.model.spec_merge import Path, list_differences
+from consensus.model.spec_merge import Path, identify_route, list_differences
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import StackDeployStatus
 from consensus.model.stack_rendering import Rendering, StoredSource
@@ -234,6 +234,8 @@ class _Merge:
         live, applied, change = self._running.get(name), self._applied.get(name), self._body.services.get(name)
         if (change is not None and change.spec is not UNSET) or applied is None:
             return spec
+        if live is None and change is not None and change.extends:
+            return spec
         if live is None:
             return None
         if not type(live) is type(applied) is type(spec):
@@ -246,26 +248,20 @@ class _Merge:
             return merged
         self.warnings += [
             f"{name_route(route)} is not only a setting: if the stack's files have it, the next deploy serves it again,"
-            " with only their guards"
+            f" with only their guards. To prevent that, run `hivemind set {name} -n {self._stack} --remove"
+            f" routes.{identify_route(route)}`"
             for route in filter(change.removes, merged.routes)
         ]
         return replace(merged, routes=[route for route in merged.routes if not change.removes(route)])
 
     def _list_named(self, spec: Any) -> Iterator[Path]:
         """Yield the fields that the request sets for a service, even if it gives them the values of the files."""
-        prefixes: dict[str, Path] = {side.name: ("sidecars", (side.name, 0)) for side in spec.sidecars} | {
-            spec.name: ()
-        }
+        prefixes: dict[str, Path] = {side.name: ("sidecars", side.name) for side in spec.sidecars} | {spec.name: ()}
         for service, change in self._body.services.items():
             # A domain and path belong to one service.
-            yield from (("routes", (route.key, 0)) for route in change.routes)
-            if (prefix := prefixes.get(service)) is None:
-                continue
-            for key in change.variables:
-                yield from ((*prefix, field, (("env", key), 0)) for field in FIELDS.values())
-                yield (*prefix, "env", key)
-            yield from ((*prefix, "resources", key) for key in change.resources)
-            yield from [("replicas",)] * (change.replicas is not UNSET)
+            yield from (("routes", identify_route(route)) for route in change.routes)
+            if (prefix := prefixes.get(service)) is not None:
+                yield from ((*prefix, *path) for path in change.list_paths())
 
     def _list_renewed(self, rendered: Wanted, new: Rendered, old: Rendered, specs: Mapping[str, Any]) -> set[_Data]:
         """Return the contents to store. Others stay as they are, so that a `secret update` survives."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Mapping
 from typing import Any
 
 import trio
@@ -13,7 +13,12 @@ from api.deploy_engine.added_databases import keep_database_images
 from api.deploy_engine.render.manual import keep_manual_changes, keep_versions
 from api.deploy_engine.render.settings import map_generated_secrets
 from api.deploy_engine.rendering import choose_hidden, complete_render, describe_render
-from api.deploy_engine.route_guards import name_route
+from api.deploy_engine.rollback_settings import (
+    choose_settings,
+    list_changed_settings,
+    list_changed_variables,
+    list_volume_mounts,
+)
 from api.deploy_engine.secret_rows import find_secret
 from api.deploy_engine.settings_store import (
     find_git_config,
@@ -36,11 +41,11 @@ from api.specs.secret_values import has_value
 from api.views.stack import find_files_secret
 from consensus.apply.manual_changes import list_changed_fields
 from consensus.log.features import STACK_SETTINGS, STORED_SOURCES
-from consensus.model.spec_merge import apply_changes
+from consensus.model.spec_merge import apply_changes, identify_route
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import StackDeploy
-from consensus.model.stack_rendering import Rendering, StoredSource, Unapplied
-from consensus.model.stack_settings import SETTINGS_SECRET, ServiceSettings, StackSettings, Variable
+from consensus.model.stack_rendering import Rendering, Unapplied
+from consensus.model.stack_settings import SETTINGS_SECRET, StackSettings, Variable
 from consensus.queries.authors import find_author_rights
 from consensus.queries.stack_deploys import find_newest_deploy, find_settings_version
 from consensus.store.state import State
@@ -55,6 +60,7 @@ class RestoredSettings(Struct, frozen=True):
         sized: the apps whose replica count a setting decides now or decided then.
         settings: what `operations` store for a requested rollback; None if the stack has no settings.
         secrets: the generated secrets that get the earlier values of their variables again.
+        kept: the added services that stay as they are today.
     """
 
     objects: ReplacedObjects
@@ -63,15 +69,15 @@ class RestoredSettings(Struct, frozen=True):
     sized: frozenset[str] = frozenset()
     settings: StackSettings | None = None
     secrets: Mapping[str, ComposeContent] = {}
+    kept: frozenset[str] = frozenset()
 
 
 async def restore_settings(
-    call: Call, stack: str, objects: ReplacedObjects, row: StackDeploy | None = None
+    call: Call, stack: str, objects: ReplacedObjects, row: StackDeploy | None = None, *, restores_added: bool = False
 ) -> RestoredSettings:
     """Render the target of a rollback that a person requests. `row` is its deploy, if it has one. Raises ApiError.
 
-    It has the source, variables, limits, replica counts and manual changes of `objects`, with today's domains, guards
-    and added services.
+    It has the source, settings and manual changes of `objects`, apart from what `choose_settings` keeps of today's.
     """
     if not _has_settings(call.state, stack):
         return RestoredSettings(objects)
@@ -81,7 +87,7 @@ async def restore_settings(
     rely_on_settings(call, stack, earlier, objects.settings_version)
     rely_on_settings(call, stack, today)
     target = objects.rendering or await import_target(call.follow_up(), stack, objects, row)
-    settings = _keep_additions(earlier, _return_domains(earlier, today, target.source))
+    settings, kept = choose_settings(earlier, today, target.source, restores_added=restores_added)
     previous = await load_rendering(call, stack)
     stored = StoredStack(call.follow_up(), stack, target.source, objects.files_version)
     rendered = await stored.describe(settings)
@@ -95,21 +101,23 @@ async def restore_settings(
     ):
         stored.rely_on_inputs(call, earlier, objects.settings_version)
     specs = await complete_render(call, stack, replace(rendered.objects, notes=()))
+    # A kept worker cannot stay on today's code if the target lacks its parent.
+    skipped = kept.intersection(specs.specs) | (earlier.added_services - settings.added_services)
     objects = await trio.to_thread.run_sync(
-        _merge_target, call.state, stack, objects, (target, previous), specs, earlier
+        _merge_target, call.state, stack, objects, (target, previous), specs, skipped
     )
     # An added service that no deploy has created yet stays unapplied.
-    absent = sorted(today.added_services - previous.apps.keys())
+    absent = sorted(kept.intersection(specs.specs).difference(previous.apps, previous.jobs))
     pending = Rendering(unapplied=tuple(Unapplied(kind="setting", service=name, name="spec") for name in absent))
     rendering = describe_render(target.source, rendered, specs.select(specs.specs.keys() - absent), pending)
     objects = replace(objects, rendering=rendering)
     settings = choose_hidden(call.state, settings, specs)
-    changed = ", ".join(_describe_variables(today, settings))
+    changed = ", ".join(list_changed_variables(today, settings))
     sized = {name for each in (today, settings) for name, own in each.services.items() if own.replicas is not None}
     warnings = [f"the rollback changes these variables: {changed}"] * bool(changed)
     warnings += map(str, rendered.unused)
     operations, secrets = plan_settings(call, stack, settings), _restore_values(call, stack, objects, settings)
-    return RestoredSettings(objects, operations, warnings, frozenset(sized), settings, secrets)
+    return RestoredSettings(objects, operations, warnings, frozenset(sized), settings, secrets, kept)
 
 
 async def restore_all_settings(call: Call, stack: str, objects: ReplacedObjects) -> RestoredSettings:
@@ -147,7 +155,7 @@ async def revert_own_settings(call: Call, objects: ReplacedObjects, failed: Stac
         settings = StackSettings(**fields)
         operations = _plan_version(call, stack, settings, version if is_newest else 0)
     earlier = await _load_earlier(call, stack, objects)
-    kept = [Unapplied(kind="setting")] if earlier is None else list(_list_differences(earlier, settings))
+    kept = [Unapplied(kind="setting")] if earlier is None else list(list_changed_settings(earlier, settings))
     if objects.rendering is not None:
         unapplied = tuple(sorted({*objects.rendering.unapplied, *kept}))
         objects = replace(objects, rendering=replace(objects.rendering, unapplied=unapplied))
@@ -188,10 +196,10 @@ def _plan_version(call: Call, stack: str, settings: StackSettings, version: int)
     )
 
 
-async def list_changed_variables(call: Call, stack: str, objects: ReplacedObjects) -> list[str]:
+async def list_newer_variables(call: Call, stack: str, objects: ReplacedObjects) -> list[str]:
     """Return the variables whose values today differ from those of the deploy with `objects`. Raises ApiError."""
     earlier = await _load_earlier(call, stack, objects)
-    return [] if earlier is None else list(_describe_variables(load_settings(call, stack), earlier))
+    return [] if earlier is None else list(list_changed_variables(load_settings(call, stack), earlier))
 
 
 async def _load_earlier(call: Call, stack: str, objects: ReplacedObjects) -> StackSettings | None:
@@ -213,88 +221,33 @@ async def _recall_first(call: Call, stack: str, applied: StackSettings, objects:
     return replace(first, variables=first.variables | {name: Variable(text) for name, text in variables.items()})
 
 
-def _return_domains(earlier: StackSettings, today: StackSettings, source: StoredSource) -> StackSettings:
-    """Return today's settings with the domains of services that `source` lacks on the services that had them then.
-
-    Otherwise a rollback across a rename would take the site down. The routes keep today's guards.
-    """
-    apps = source.apps.keys() | today.added_services
-    owners = {route.key: (name, route) for name in sorted(apps) for route in earlier.get_service(name).routes}
-    services = dict(today.services)
-    for name in sorted(today.services.keys() - apps):
-        routes = today.services[name].routes
-        services[name] = replace(services[name], routes=tuple(each for each in routes if each.key not in owners))
-        for route in (each for each in routes if each.key in owners):
-            owner, before = owners[route.key]
-            own = services.get(owner, ServiceSettings())
-            returned = route if route.redirect else replace(route, port=before.port)
-            services[owner] = replace(own, routes=(*own.routes, returned))
-    return replace(today, services=services)
-
-
-def _keep_additions(earlier: StackSettings, today: StackSettings) -> StackSettings:
-    """Return the `earlier` settings with today's routes, added services and databases."""
-    services = {
-        name: today.services[name]
-        if name in today.added_services
-        else replace(earlier.get_service(name), routes=today.get_service(name).routes)
-        for name in sorted({*earlier.services, *today.services} - (earlier.added_services - today.added_services))
-    }
-    return replace(earlier, services=services, retained_images=today.retained_images).compact()
-
-
 def _merge_target(
     state: State,
     stack: str,
     objects: ReplacedObjects,
     renderings: tuple[Rendering, Rendering],
     rendered: Wanted,
-    earlier: StackSettings,
+    skipped: Collection[str],
 ) -> ReplacedObjects:
     """Return the rendered services with their manual changes: those in `objects`, or else the running ones.
 
-    `renderings`: of `objects`, and of the running stack.
+    `renderings`: of `objects`, and of the running stack. `skipped`: the services whose entries in `objects` do not
+    count, because they are added or removed as they are today.
     """
     assert rendered.settings is not None
-    running, added = describe_running(state, stack), rendered.settings.added_services
-    named = {("routes", (route.key, 0)) for each in rendered.settings.services.values() for route in each.routes}
+    running, services = describe_running(state, stack), rendered.settings.services.items()
+    routes = {("routes", identify_route(route)) for _, each in services for route in each.routes}
+    volumes = {name: {one.path for one in list_volume_mounts(each)} for name, each in services}
 
     def merge(field: str) -> dict[str, Any]:
-        own: dict[str, Any] = getattr(objects, field)
-        # Added services stay as they are today, including those that were removed.
-        specs = {name: spec for name, spec in own.items() if name not in added | earlier.added_services}
+        specs = {name: spec for name, spec in getattr(objects, field).items() if name not in skipped}
         for name, spec in getattr(rendered, field).items():
             live = specs.get(name, getattr(running, field).get(name))
             applied = getattr(renderings[name not in specs], field).get(name)
             if live is not None and applied is not None:
-                merged = keep_versions(keep_manual_changes(spec, applied, live, named), live)
+                merged = keep_manual_changes(spec, applied, live, routes.union(volumes.get(name, ())))
+                merged = keep_versions(merged, live)
                 specs |= {name: merged} if name in specs or merged != live else {}
         return specs
 
     return replace(objects, apps=merge("apps"), jobs=merge("jobs"))
-
-
-def _list_differences(old: StackSettings, new: StackSettings) -> Iterator[Unapplied]:
-    """Yield the settings in which `new` differs, without their values."""
-    yield from (Unapplied(kind="setting", name=name) for name in _list_changed(old.all_variables, new.all_variables))
-    for service in sorted({*old.services, *new.services}):
-        before, after = old.get_service(service), new.get_service(service)
-        names = _list_changed(before.variables, after.variables)
-        names += (name_route(each) for each in {*before.routes} ^ {*after.routes})
-        names += (
-            name
-            for name in ("resources", "replicas", "spec", "database")
-            if getattr(before, name) != getattr(after, name)
-        )
-        yield from (Unapplied(kind="setting", service=service, name=name) for name in sorted(set(names)))
-
-
-def _list_changed(old: Mapping[str, Variable], new: Mapping[str, Variable]) -> list[str]:
-    return sorted(name for name in {*old, *new} if old.get(name) != new.get(name))
-
-
-def _describe_variables(old: StackSettings, new: StackSettings) -> Iterator[str]:
-    yield from _list_changed(old.variables, new.variables)
-    for service in sorted({*old.services, *new.services}):
-        names = _list_changed(old.get_service(service).variables, new.get_service(service).variables)
-        yield from (f"{name} of {service}" for name in names)

@@ -23,11 +23,12 @@ from consensus.model.catalog_source import TEMPLATE_SECRET
 from consensus.model.http_route import HttpRoute
 from consensus.model.secret_references import PREFIX, REFERENCE, SHORTEST
 from consensus.model.side_container import SideContainer
+from consensus.model.spec_patch import name_path
 from consensus.model.stack_settings import Amount, Engine, FileValues, StackSettings, Variable
 from consensus.model.workload import WorkloadSpec
 from consensus.queries.stack_deploys import find_row
 
-Source = Literal["setting", "files", "template", "secret", "manual", "database"]
+Source = Literal["setting", "files", "template", "secret", "manual", "database", "extends"]
 
 
 class StackVariable(Struct, frozen=True, kw_only=True):
@@ -37,7 +38,8 @@ class StackVariable(Struct, frozen=True, kw_only=True):
         service: null for a stack variable, which fills ``${NAME}`` in the files.
         value: null if it is secret.
         source: `secret` is a secret that the git settings name. The next deploy of the files reverts a `manual` one.
-            `database` is the URL of an added database, or a variable of its server.
+            `database` is the URL of an added database, or a variable of its server. `extends` comes from the service
+            that this one extends.
         overrides: whether the setting hides a value in the files.
         unused: whether its service is gone, or the files do not use it.
     """
@@ -60,13 +62,26 @@ class StackRoute(Struct, frozen=True, kw_only=True):
     unused: bool = False
 
 
+class StackFieldSetting(Struct, frozen=True):
+    """A saved field of a service.
+
+    Attributes:
+        field: its name for `unset`, such as ``health_check`` or ``volumes./app/uploads``.
+        value: null if the setting removes the value that the files have.
+    """
+
+    field: str
+    value: Any
+
+
 class StackServiceSettings(Struct, frozen=True, kw_only=True):
     """The other settings of a service.
 
     Attributes:
         replicas: null if the files decide.
         resources: those that settings decide.
-        spec: the spec of an added service; null for a service in the files.
+        spec: the spec of an added service; null for a service in the files, and for one that `extends` another.
+        fields: the saved fields other than variables, routes, limits and replicas.
     """
 
     name: str
@@ -74,6 +89,8 @@ class StackServiceSettings(Struct, frozen=True, kw_only=True):
     resources: dict[str, Amount]
     spec: dict[str, Any] | None
     unused: bool
+    extends: str | None = None
+    fields: list[StackFieldSetting] = []
 
 
 class StackDatabase(Struct, frozen=True, kw_only=True):
@@ -126,6 +143,8 @@ async def describe_settings(call: Call, stack: str) -> StackSettingsAnswer:
                     resources=each.resources,
                     spec=msgspec.to_builtins(each.spec),
                     unused=not running.has_service(name),
+                    extends=each.extends or None,
+                    fields=[StackFieldSetting(name_path(one.path), one.value) for one in each.patch],
                 )
                 for name, each in sorted(settings.services.items())
             ],
@@ -193,6 +212,7 @@ def _describe_service_variables(
         container = containers.get(service)
         own, hidden = settings.get_service(service), settings.hidden.get(service, FileValues())
         source: Source = "database" if own.database else origin if own.spec is None else "setting"
+        source = "extends" if own.extends else source
         urls = {each.variable: each for each in hidden.connections.values()}
         replaced = {*hidden.env, *(each.env for each in (*hidden.secrets, *hidden.configs))}
         found = {

@@ -42,6 +42,7 @@ from hivemind.client._async.stack_deploys import AsyncStackDeployMethods
 from hivemind.client._async.stack_history import AsyncStackHistoryMethods
 from hivemind.client._async.stack_runs import AsyncStackRunMethods
 from hivemind.client._async.stack_settings import AsyncStackSettingMethods
+from hivemind.client._async.stack_undo import AsyncStackUndoMethods
 from hivemind.client._async.stacks import AsyncStackMethods
 from hivemind.client._async.survival import AsyncSurvivalMethods
 from hivemind.client._async.tenants import AsyncTenantMethods
@@ -59,6 +60,7 @@ class AsyncNounMethods(
     AsyncStackDeployMethods,
     AsyncStackHistoryMethods,
     AsyncStackSettingMethods,
+    AsyncStackUndoMethods,
     AsyncVariableMethods,
     AsyncManifestMethods,
     AsyncHelmMethods,

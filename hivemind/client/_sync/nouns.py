@@ -42,6 +42,7 @@ from hivemind.client._sync.stack_deploys import SyncStackDeployMethods
 from hivemind.client._sync.stack_history import SyncStackHistoryMethods
 from hivemind.client._sync.stack_runs import SyncStackRunMethods
 from hivemind.client._sync.stack_settings import SyncStackSettingMethods
+from hivemind.client._sync.stack_undo import SyncStackUndoMethods
 from hivemind.client._sync.stacks import SyncStackMethods
 from hivemind.client._sync.survival import SyncSurvivalMethods
 from hivemind.client._sync.tenants import SyncTenantMethods
@@ -59,6 +60,7 @@ class SyncNounMethods(
     SyncStackDeployMethods,
     SyncStackHistoryMethods,
     SyncStackSettingMethods,
+    SyncStackUndoMethods,
     SyncVariableMethods,
     SyncManifestMethods,
     SyncHelmMethods,

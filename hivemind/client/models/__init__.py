@@ -41,6 +41,7 @@ security       scans of images, and security policies
 stack_history  stack history
 stack_runs     stack runs
 stack_settings stack settings
+stack_undo     stack undo
 stacks         stacks
 survival       survival
 tenants        tenants
@@ -365,11 +366,15 @@ from hivemind.client.models.stack_runs import (
 from hivemind.client.models.stack_settings import (
     BuildSettings,
     StackDatabase,
+    StackFieldSetting,
     StackRoute,
     StackServiceSettings,
     StackSettings,
     StackVariable,
     StackVariables,
+)
+from hivemind.client.models.stack_undo import (
+    StackUndo,
 )
 from hivemind.client.models.stacks import (
     AdoptionCopy,
@@ -644,6 +649,7 @@ __all__ = [
     "StackDeploySource",
     "StackDeploySummary",
     "StackDetail",
+    "StackFieldSetting",
     "StackHistoryEntry",
     "StackHistoryLog",
     "StackManualChange",
@@ -655,6 +661,7 @@ __all__ = [
     "StackSource",
     "StackSummary",
     "StackUnapplied",
+    "StackUndo",
     "StackVariable",
     "StackVariables",
     "Stats",

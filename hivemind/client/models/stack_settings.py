@@ -33,13 +33,26 @@ class StackRoute(Struct, frozen=True, kw_only=True):
     unused: bool = False
 
 
+class StackFieldSetting(Struct, frozen=True, kw_only=True):
+    """A saved field of a service.
+
+    Attributes:
+        field: its name for `unset`, such as ``health_check`` or ``volumes./app/uploads``.
+        value: null if the setting removes the value that the files have.
+    """
+
+    field: str
+    value: Any
+
+
 class StackServiceSettings(Struct, frozen=True, kw_only=True):
     """The other settings of a service.
 
     Attributes:
         replicas: null if the files decide.
         resources: those that settings decide.
-        spec: the spec of an added service; null for a service in the files.
+        spec: the spec of an added service; null for a service in the files, and for one that `extends` another.
+        fields: the saved fields other than variables, routes, limits and replicas.
     """
 
     name: str
@@ -47,6 +60,8 @@ class StackServiceSettings(Struct, frozen=True, kw_only=True):
     resources: dict[str, int | float | str]
     spec: dict[str, Any] | None
     unused: bool
+    extends: str | None = None
+    fields: list[StackFieldSetting] = field(default_factory=list)
 
 
 class StackVariable(Struct, frozen=True, kw_only=True):
@@ -56,7 +71,8 @@ class StackVariable(Struct, frozen=True, kw_only=True):
         service: null for a stack variable, which fills ``${NAME}`` in the files.
         value: null if it is secret.
         source: `secret` is a secret that the git settings name. The next deploy of the files reverts a `manual` one.
-            `database` is the URL of an added database, or a variable of its server.
+            `database` is the URL of an added database, or a variable of its server. `extends` comes from the service
+            that this one extends.
         overrides: whether the setting hides a value in the files.
         unused: whether its service is gone, or the files do not use it.
     """

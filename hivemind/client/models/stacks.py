@@ -246,7 +246,8 @@ class StackUnapplied(Struct, frozen=True, kw_only=True):
     Attributes:
         kind: `commit` is the newest one, which is not deployed. `domain` is a saved domain that nothing serves.
             `variable` is a stack variable that takes effect with the next deploy of the files. `update` is a service
-            whose update has failed. `setting` is another saved setting that no deploy has applied.
+            whose update has failed. `setting` is another saved setting that no deploy has applied. `service` is a
+            worker or cron job that does not run, because the service that it extends is gone.
         service: empty if it concerns the whole stack.
         name: the commit's hash, the domain, the variable, or the fields of the update; empty if it is unknown. Names of
             variables need the permission to read them.

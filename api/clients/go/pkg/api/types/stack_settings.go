@@ -20,7 +20,8 @@ type StackVariable struct {
 	Value  string `json:"value"`
 	Secret bool   `json:"secret"`
 	// Source: Secret is a secret that the git settings name. The next deploy of the files reverts a manual one.
-	// database is the URL of an added database, or a variable of its server.
+	// database is the URL of an added database, or a variable of its server. extends comes from the service that this
+	// one extends.
 	Source string `json:"source"`
 	// Overrides: whether the setting hides a value in the files.
 	Overrides bool `json:"overrides"`
@@ -43,9 +44,20 @@ type StackServiceSettings struct {
 	Replicas *int `json:"replicas"`
 	// Resources: those that settings decide.
 	Resources map[string]Quantity `json:"resources"`
-	// Spec: the spec of an added service; null for a service in the files.
-	Spec   map[string]any `json:"spec"`
-	Unused bool           `json:"unused"`
+	// Spec: the spec of an added service; null for a service in the files, and for one that Extends another.
+	Spec    map[string]any `json:"spec"`
+	Unused  bool           `json:"unused"`
+	Extends string         `json:"extends"`
+	// Fields: the saved fields other than variables, routes, limits and replicas.
+	Fields []StackFieldSetting `json:"fields"`
+}
+
+// StackFieldSetting is a saved field of a service.
+type StackFieldSetting struct {
+	// Field: its name for unset, such as health_check or volumes./app/uploads.
+	Field string `json:"field"`
+	// Value: null if the setting removes the value that the files have.
+	Value any `json:"value"`
 }
 
 // StackDatabase is an added database.
@@ -93,10 +105,21 @@ type ServiceChange struct {
 	// Resources: cpu, memory, cpu_limit and memory_limit, as in an app.
 	Resources map[string]Quantity `json:"resources,omitempty"`
 	Replicas  *int                `json:"replicas,omitempty"`
-	// Spec: adds the service to the stack, or replaces an added one. Null deletes it, and keeps its volumes.
+	// Spec: adds the service to the stack, or replaces an added one. Null deletes any added service, and keeps its
+	// volumes.
 	Spec *Deployment `json:"spec,omitempty"`
 	// Database: adds the service as a database, in place of Spec. Adding a deleted one again finds its data.
 	Database *DatabaseChange `json:"database,omitempty"`
+	// Patch: a merge patch on any fields of its spec. Maps merge by entry, and so do mounts, ports, routes,
+	// dependencies and sidecars; other fields are replaced. Here, null removes the value that the files have.
+	Patch map[string]any `json:"patch,omitempty"`
+	// Edit: in place of Patch, saves the difference of two specs.
+	Edit *SpecEdit `json:"edit,omitempty"`
+	// Unset: the settings to remove, such as health_check, volumes or volumes./app/uploads.
+	Unset []string `json:"unset,omitempty"`
+	// Extends: adds the service as a worker with the image, variables and databases of this one. With a schedule in
+	// Patch, it is a cron job.
+	Extends string `json:"extends,omitempty"`
 }
 
 // DatabaseChange is a database with a generated password and a volume. If it exists, omitted fields stay as they are.
@@ -109,6 +132,12 @@ type DatabaseChange struct {
 	Variable string `json:"variable,omitempty"`
 	// Image: by default the cluster setting databases.ENGINE_image.
 	Image string `json:"image,omitempty"`
+}
+
+// SpecEdit is the whole spec of an app or job, before and after a user has edited it.
+type SpecEdit struct {
+	Before map[string]any `json:"before"`
+	After  map[string]any `json:"after"`
 }
 
 // StackVariables is the values with which a client fills in a stack's files. Secret ones are references, which nodes

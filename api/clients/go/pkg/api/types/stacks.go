@@ -232,7 +232,8 @@ type StackDetail struct {
 type StackUnapplied struct {
 	// Kind: commit is the newest one, which is not deployed. domain is a saved domain that nothing serves. variable is
 	// a stack variable that takes effect with the next deploy of the files. update is a service whose update has
-	// failed. setting is another saved setting that no deploy has applied.
+	// failed. setting is another saved setting that no deploy has applied. Service is a worker or cron job that does
+	// not run, because the service that it extends is gone.
 	Kind string `json:"kind"`
 	// Service: empty if it concerns the whole stack.
 	Service string `json:"service"`

@@ -1,0 +1,103 @@
+"""Combines the settings of a rollback's target with what a rollback keeps of today's. Pure.
+
+A rollback must not lose data or expose a site, so it keeps today's databases, volumes, domains and guards.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from msgspec.structs import replace
+
+from api.deploy_engine.route_guards import name_route
+from consensus.model.spec_patch import FieldValue, combine_patches, name_path
+from consensus.model.stack_rendering import StoredSource, Unapplied
+from consensus.model.stack_settings import ServiceSettings, StackSettings, Variable
+
+
+def choose_settings(
+    earlier: StackSettings, today: StackSettings, source: StoredSource, *, restores_added: bool
+) -> tuple[StackSettings, frozenset[str]]:
+    """Return the settings for a rollback to `source`, and the added services that stay as they are today.
+
+    `restores_added`: whether services are also added and removed as they were then. Databases never are.
+    """
+    added = today.added_services
+    if restores_added:
+        new = (name for name in added - earlier.added_services if today.services[name].routes)
+        kept, gone = frozenset({*today.databases, *new}), earlier.databases.keys() - today.databases.keys()
+    else:
+        extensions = {name for name in added if today.services[name].extends and earlier.get_service(name).extends}
+        kept, gone = added - extensions, set(earlier.added_services - added)
+    apps = source.apps.keys() | kept | (earlier.added_services - gone)
+    today = _return_domains(earlier, today, apps)
+    services = {
+        name: today.services[name] if name in kept else _keep_in_service(earlier.get_service(name), today, name)
+        for name in sorted({*earlier.services, *today.services} - gone - (added - kept - earlier.added_services))
+    }
+    return replace(earlier, services=services, retained_images=today.retained_images).compact(), kept
+
+
+def _keep_in_service(earlier: ServiceSettings, settings: StackSettings, name: str) -> ServiceSettings:
+    today = settings.get_service(name)
+    volumes = list_volume_mounts(today)
+    names = {each.value["name"] for each in volumes}
+    moved = [each for each in list_volume_mounts(earlier) if each.value["name"] in names]
+    patch = (each for each in earlier.patch if each.path[0] != "routes" and each not in moved)
+    routes = today.routes
+    if earlier.is_added and not today.is_added:
+        # The service returns with its domains, unless another one has them now.
+        taken = {route.key for each in settings.services.values() for route in each.routes}
+        routes = (*routes, *(each for each in earlier.routes if each.key not in taken))
+    removed_routes = (each for each in today.patch if each.path[0] == "routes")
+    return replace(earlier, routes=routes, patch=combine_patches(patch, [*volumes, *removed_routes]))
+
+
+def list_volume_mounts(settings: ServiceSettings) -> list[FieldValue]:
+    return [each for each in settings.patch if each.path[0] == "volumes" and each.value is not None]
+
+
+def _return_domains(earlier: StackSettings, today: StackSettings, apps: set[str]) -> StackSettings:
+    """Return today's settings with the domains of services other than `apps` on the services that had them then.
+
+    Otherwise a rollback across a rename would take the site down. The routes keep today's guards.
+    """
+    owners = {route.key: (name, route) for name in sorted(apps) for route in earlier.get_service(name).routes}
+    services = dict(today.services)
+    for name in sorted(today.services.keys() - apps):
+        routes = today.services[name].routes
+        services[name] = replace(services[name], routes=tuple(each for each in routes if each.key not in owners))
+        for route in (each for each in routes if each.key in owners):
+            owner, before = owners[route.key]
+            own = services.get(owner, ServiceSettings())
+            returned = route if route.redirect else replace(route, port=before.port)
+            services[owner] = replace(own, routes=(*own.routes, returned))
+    return replace(today, services=services)
+
+
+def list_changed_settings(old: StackSettings, new: StackSettings) -> Iterator[Unapplied]:
+    """Yield the settings in which `new` differs, without their values."""
+    yield from (Unapplied(kind="setting", name=name) for name in _list_changed(old.all_variables, new.all_variables))
+    for service in sorted({*old.services, *new.services}):
+        before, after = old.get_service(service), new.get_service(service)
+        names = _list_changed(before.variables, after.variables)
+        names += (name_route(each) for each in {*before.routes} ^ {*after.routes})
+        names += (name_path(each.path) for each in before.patch if each not in after.patch)
+        names += (name_path(each.path) for each in after.patch if each not in before.patch)
+        names += (
+            name
+            for name in ("resources", "replicas", "spec", "database", "extends")
+            if getattr(before, name) != getattr(after, name)
+        )
+        yield from (Unapplied(kind="setting", service=service, name=name) for name in sorted(set(names)))
+
+
+def list_changed_variables(old: StackSettings, new: StackSettings) -> Iterator[str]:
+    yield from _list_changed(old.variables, new.variables)
+    for service in sorted({*old.services, *new.services}):
+        names = _list_changed(old.get_service(service).variables, new.get_service(service).variables)
+        yield from (f"{name} of {service}" for name in names)
+
+
+def _list_changed(old: Mapping[str, Variable], new: Mapping[str, Variable]) -> list[str]:
+    return sorted(name for name in {*old, *new} if old.get(name) != new.get(name))

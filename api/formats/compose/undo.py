@@ -1,0 +1,183 @@
+"""Undoes the last change of a stack's code or settings, by a rollback to the deploy before it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import pairwise
+
+from msgspec.structs import asdict
+
+from api.deploy_engine.changes import Planned
+from api.deploy_engine.rollback_settings import choose_settings, list_changed_variables, list_volume_mounts
+from api.deploy_engine.route_guards import name_route
+from api.deploy_engine.settings_store import load_deployed, load_version
+from api.dispatch.call import Call
+from api.formats.compose.deploying import StackAnswer
+from api.formats.compose.rollbacks import deploy_rollback, prepare_return
+from api.http.errors import Conflict
+from api.views.stack_history import describe_entry, describe_version
+from consensus.apply.manual_changes import list_changed_fields, map_manual_changes
+from consensus.apply.naming import as_written
+from consensus.model.restore import Restore, RestoreStatus
+from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
+from consensus.model.stack_rendering import StoredSource
+from consensus.model.stack_settings import StackSettings
+from consensus.model.workload import WorkloadSpec
+from consensus.queries.stack_deploys import list_deploys
+from consensus.queries.stack_history import Entry, list_entries
+from consensus.queries.stack_state import find_current_deploy
+from consensus.store.state import State
+
+
+class StackUndoAnswer(StackAnswer, frozen=True, kw_only=True):
+    """The result of a rollback of a whole stack.
+
+    Attributes:
+        restores: the number of the deploy to which the stack returns.
+        undoes: a sentence that names the change that is undone.
+        changes: the code, variables and fields that change.
+        keeps: the databases, volumes, domains and services that stay as they are today.
+        skips: the newer deploys that changed only what a rollback keeps.
+    """
+
+    restores: int
+    undoes: str
+    changes: list[str]
+    keeps: list[str]
+    skips: list[int]
+
+
+async def undo_change(
+    call: Call, stack: str, chosen: StackDeploy | None, timeout_s: float, *, dry_run: bool
+) -> StackUndoAnswer:
+    """Roll back to the `chosen` deploy, by default to the one before the last change. Raises ApiError."""
+    state = call.state
+    undone, target = _find_last_change(call, stack) if chosen is None else (None, chosen)
+    today = load_deployed(call, stack)
+    rollback = await prepare_return(call, target, restores_added=chosen is None)
+    settings = rollback.settings.settings or today
+    done = await deploy_rollback(call, rollback, timeout_s, dry_run=dry_run)
+    if undone is None:
+        undoes, skips = f"Returns to {_name_deploy(call, target)}.", []
+    else:
+        undoes = f"Undoes {_name_deploy(call, undone)}, and returns to deploy {target.number}."
+        skips = [row.number for row in list_deploys(state, stack) if row.number > undone.number and row.source.settings]
+    return StackUndoAnswer(
+        name=stack,
+        message="Nothing was changed" if dry_run else "Stack rollback started",
+        restores=target.number,
+        undoes=undoes,
+        changes=list(_describe_changes(state, target, rollback.plan.changes, today, settings)),
+        keeps=list(_describe_kept(settings, rollback.settings.kept)),
+        skips=skips,
+        **asdict(done),
+    )
+
+
+def _find_last_change(call: Call, stack: str) -> tuple[StackDeploy, StackDeploy]:
+    """Return the deploy to undo, and the successful one before it. Raises Conflict if that is not clear."""
+    rows = list_deploys(call.state, stack)
+    good = [row for row in rows if row.status is StackDeployStatus.SUCCEEDED]
+    if not good:
+        raise Conflict(f"stack {stack!r} has no successful deploy to return to")
+    if rows[-1] is good[-1] or rows[-1].status in (StackDeployStatus.ROLLED_BACK, StackDeployStatus.ROLLING_BACK):
+        pairs = reversed(list(pairwise(good)))
+        found = next(((row, before) for before, row in pairs if not _is_kept(call, before, row)), None)
+    else:
+        found = rows[-1], good[-1]
+    if found is not None and not _has_own_services(call, found[1]):
+        found = None
+    if reason := _explain_other_change(call, stack, found and found[0]):
+        # Otherwise `deploy || rollback` would also revert the last good change.
+        advice = f"`hivemind stack history {stack}` lists the deploys for --to"
+        if found is not None:
+            advice = (
+                f"to undo {_name_deploy(call, found[0])}, run `hivemind rollback {stack} --stack --to"
+                f" {found[1].number}`"
+            )
+        raise Conflict(f"{reason}; {advice}")
+    if found is None:
+        raise Conflict(
+            f"stack {stack!r} has no earlier version of its code or settings. Rollbacks keep databases, volumes and"
+            " domains; `hivemind database rm`, `hivemind unset` and `hivemind domain rm` remove those"
+        )
+    return found
+
+
+def _explain_other_change(call: Call, stack: str, undone: StackDeploy | None) -> str:
+    """Return why the stack's last change needs no rollback, or is no deploy; "" if a rollback undoes it."""
+    entries = [each for each in list_entries(call.state, stack) if each.position is not None]
+    restores = [each for each in entries if each.row.status is RestoreStatus.SUCCEEDED]
+    if restores and (undone is None or (restores[-1].position or ()) > (undone.number, 0)):
+        return (
+            f"the last change of stack {stack!r} is the restore {restores[-1].number}, which `hivemind backup undo`"
+            " reverts together with its data"
+        )
+    last = entries[-1]
+    if isinstance(last.row, StackDeploy):
+        if last.row.status is StackDeployStatus.ROLLING_BACK:
+            return f"deploy {last.number} of stack {stack!r} is already being rolled back"
+        if last.row.status is StackDeployStatus.ROLLED_BACK:
+            return f"deploy {last.number} of stack {stack!r} was already rolled back"
+    elif not isinstance(last.row, Restore) and (undone is None or undone.status is StackDeployStatus.SUCCEEDED):
+        return f"the last build of stack {stack!r} was not deployed, so it has changed nothing"
+    return ""
+
+
+def _is_kept(call: Call, before: StackDeploy, row: StackDeploy) -> bool:
+    """Return whether a rollback to `before` would keep everything that `row` has changed."""
+    old, new = before.objects.rendering, row.objects.rendering
+    if old is not None and new is not None:
+        has_same_code = old.source == new.source
+    else:
+        has_same_code = bool(row.source.settings) and before.source.commit == row.source.commit
+    if not (has_same_code or row.changes_nothing):
+        return False
+    earlier, later = (load_version(call, row.stack, each.objects.settings_version) for each in (before, row))
+    if earlier is None or later is None:
+        return False
+    restored, _ = choose_settings(earlier, later, StoredSource() if old is None else old.source, restores_added=True)
+    return (restored.all_variables, restored.services) == (later.all_variables, later.services)
+
+
+def _has_own_services(call: Call, row: StackDeploy) -> bool:
+    """A database may have been added before the first deploy of the files. Returning to that would delete the site."""
+    settings = load_version(call, row.stack, row.objects.settings_version) or StackSettings()
+    return any(spec and name not in settings.databases for name, spec in (row.objects.apps | row.objects.jobs).items())
+
+
+def _name_deploy(call: Call, row: StackDeploy) -> str:
+    entry = describe_entry(call.state, Entry((row.number, 0), row), call.now_s, call.deps.deploy_watch_s)
+    return f"deploy {row.number} ({'rollback ' * (entry.kind == 'rollback')}{entry.title})"
+
+
+def _describe_changes(
+    state: State, target: StackDeploy, planned: list[Planned], today: StackSettings, settings: StackSettings
+) -> Iterator[str]:
+    stack, current = target.stack, find_current_deploy(state, target.stack)
+    if target.source.commit and (current is None or current.source.commit != target.source.commit):
+        yield f"code: {describe_version(state, stack, target.source)}"
+    if variables := ", ".join(list_changed_variables(today, settings)):
+        yield f"variables: {variables}"
+    manual = map_manual_changes(state, stack)
+    for each in (each for each in planned if each.kind in ("app", "job") and each.verb != "none"):
+        fields = _list_fields(state, each)
+        by_hand = [name for name in fields if name in manual.get(each.name, ())]
+        remark = f" (reverts the manual change of {', '.join(by_hand)})" * bool(by_hand)
+        yield f"{each.verb} {each.name}{': ' * bool(fields)}{', '.join(fields)}{remark}"
+
+
+def _list_fields(state: State, planned: Planned) -> list[str]:
+    before, after = planned.before, planned.after
+    if not (isinstance(before, WorkloadSpec) and isinstance(after, WorkloadSpec)):
+        return []
+    fields = list_changed_fields(as_written(state, before, pins=True), after)
+    return sorted({*fields, *["image"] * (before.pinned_image != after.pinned_image)})
+
+
+def _describe_kept(settings: StackSettings, kept: frozenset[str]) -> Iterator[str]:
+    yield from (f"database {name}, with its data and password" for name in settings.databases)
+    yield from (f"service {name}" for name in sorted(kept - settings.databases.keys()))
+    for name, each in sorted(settings.services.items()):
+        yield from (f"volume {one.value['name']} at {one.path[1]} in {name}" for one in list_volume_mounts(each))
+        yield from (f"domain {name_route(route)}{', with its guards' * route.is_guarded}" for route in each.routes)

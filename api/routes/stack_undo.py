@@ -1,0 +1,62 @@
+"""The rollback of a stack's last change."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from msgspec import Meta, Struct
+
+from api.deploy_engine.submission import Timeout, replanning
+from api.dispatch.call import Call
+from api.formats.compose.undo import StackUndoAnswer, undo_change
+from api.http.responses import Response
+from api.resources.route import Route
+from api.routes.stack_deploys import require_numbered_deploy
+from api.routes.stacks import require_visible_apps
+from consensus.rights.access import SEE_ENV, Access, Need
+
+
+class StackUndoBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """The options of a rollback of the last change. The body may be left out.
+
+    Attributes:
+        deploy: return to this retained deploy instead. The services that were added since then stay.
+        dry_run: whether to return the changes without making them.
+        timeout: as for a deploy.
+    """
+
+    deploy: Annotated[int, Meta(ge=1, le=2**53)] | None = None
+    dry_run: bool = False
+    timeout: Timeout | None = None
+
+
+async def undo_stack_change(call: Call) -> Response:
+    """Undo the last change of a stack's code or settings, without a build.
+
+    Added databases and their passwords, volumes, domains and guards stay as they are.
+    """
+    body = await call.decode_body(StackUndoBody) if await call.has_body() else StackUndoBody()
+    require_visible_apps(call)
+    stack = call.path["stack_name"]
+    for need in (SEE_ENV, Need(Access.OPERATE, "apps:update")):
+        call.identity.authorise_in(need, stack)
+
+    async def attempt() -> StackUndoAnswer:
+        chosen = None if body.deploy is None else require_numbered_deploy(call, stack, body.deploy)
+        return await undo_change(call, stack, chosen, body.timeout or 0.0, dry_run=body.dry_run)
+
+    return Response(await replanning(call, stack, attempt))
+
+
+ROUTES = (
+    Route(
+        method="POST",
+        path="/stacks/{stack_name}/undo",
+        access=Access.SELF,
+        handler=undo_stack_change,
+        body=StackUndoBody,
+        answer=StackUndoAnswer,
+        batchable=False,
+        replicated=False,
+    ),
+)

@@ -1,0 +1,195 @@
+"""Merge patches on specs, as in Kustomize. They let any field of a service be a stack setting.
+
+A patch is a list of values with their paths. The paths are those of `spec_merge`: a field, an entry of a map, an item
+of a keyed list, or a field of a sidecar. A patch therefore changes the same units that a merge keeps apart.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from functools import cache
+from typing import Any, TypeVar
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import FieldInfo, fields, replace
+
+from consensus.model.app_spec import AppSpec
+from consensus.model.container_settings import ContainerSettings
+from consensus.model.job import JobSpec
+from consensus.model.pattern_words import reword_pattern
+from consensus.model.side_container import SideContainer
+from consensus.model.spec_merge import MOUNT_FIELDS, SIDE_FIELDS, Path, is_keyed_list, split_value
+
+C = TypeVar("C", bound=ContainerSettings)
+IDENTITY_FIELDS = ("name", "namespace", "kind")
+"""These say which service a spec is, so a patch cannot change them."""
+_SPECS = (AppSpec, JobSpec)
+
+
+class FieldValue(Struct, frozen=True):
+    """One entry of a patch. `value` is in its JSON form. None removes an entry or item, and resets a field."""
+
+    path: Path
+    value: Any = None
+
+
+class InvalidPatch(ValueError):
+    """A patch names an unknown field, or has a value of the wrong type."""
+
+    def __init__(self, path: Path, message: str) -> None:
+        super().__init__(message)
+        self.path = path
+
+
+def name_path(path: Path) -> str:
+    """Return the name under which users see and unset a path, such as ``volumes./app/uploads``."""
+    return ".".join(path)
+
+
+def is_named_by(path: Path, name: str) -> bool:
+    """Return whether `name` is that of `path`, or of a field that contains it."""
+    return any(name_path(path[:length]) == name for length in range(1, len(path) + 1))
+
+
+@cache
+def _map_fields(*kinds: type[Struct]) -> Mapping[str, FieldInfo]:
+    return {each.name: each for kind in kinds for each in fields(kind)}
+
+
+def _make_default(field: FieldInfo) -> Any:
+    return field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory()
+
+
+def _convert(path: Path, value: Any, kind: Any) -> Any:
+    try:
+        return msgspec.convert(value, kind)
+    except msgspec.ValidationError as error:
+        message, _, place = str(error).partition(" - at `$")
+        message = reword_pattern(message)
+        inner = place.removesuffix("`").removeprefix("[...]").removeprefix(".")
+        raise InvalidPatch((*path, inner) if inner else path, message[:1].lower() + message[1:]) from None
+
+
+def parse_patch(patch: Mapping[str, Any]) -> list[FieldValue]:
+    """Return the entries of a patch in the API's form. Raises InvalidPatch.
+
+    A keyed list is given as a list of the items to set, or as a map from keys to items, in which null removes one.
+    """
+    return list(_parse(patch, (), _map_fields(*_SPECS)))
+
+
+def _parse(patch: Mapping[str, Any], prefix: Path, known: Mapping[str, FieldInfo]) -> Iterator[FieldValue]:
+    for name, value in patch.items():
+        path = (*prefix, name)
+        if name not in known or name in IDENTITY_FIELDS:
+            choices = ", ".join(sorted(known.keys() - IDENTITY_FIELDS))
+            raise InvalidPatch((*prefix, name[:80]), f"expected one of the fields {choices}")
+        field = known[name]
+        if value is None and not field.required:
+            yield FieldValue(path)
+        elif is_keyed_list(name):
+            yield from _parse_items(path, value, field.type)
+        elif isinstance(value, dict) and split_value(path, _make_default(field)) is not None:
+            for key, entry in value.items():
+                _convert(path, {} if entry is None else {key: entry}, field.type)
+                yield FieldValue((*path, key), entry)
+        else:
+            yield FieldValue(path, msgspec.to_builtins(_convert(path, value, field.type)))
+
+
+def _parse_items(path: Path, given: Any, kind: Any) -> Iterator[FieldValue]:
+    if not isinstance(given, dict):
+        items = split_value(path, _convert(path, given, kind)) or {}
+        yield from (FieldValue((*path, key), msgspec.to_builtins(item)) for key, item in items.items())
+        yield from [FieldValue(path)] * (not items)
+        return
+    for key, value in given.items():
+        if value is None:
+            yield FieldValue((*path, key))
+        elif path[-1] in SIDE_FIELDS and isinstance(value, dict) and "name" not in value:
+            yield from _parse(value, (*path, key), _map_fields(SideContainer))
+        else:
+            [(own, item)] = (split_value(path, _convert((*path, key), [value], kind)) or {}).items()
+            if own not in (key, key.rpartition("#")[0]):
+                raise InvalidPatch((*path, key), f"expected the key {own[:300]!r} for this item")
+            yield FieldValue((*path, key), msgspec.to_builtins(item))
+
+
+def format_patch(entries: Iterable[FieldValue]) -> dict[str, Any]:
+    """Return the API's form of entries that do not contain each other."""
+    patch: dict[str, Any] = {}
+    for each in entries:
+        inner = patch
+        for key in each.path[:-1]:
+            inner = inner.setdefault(key, {})
+        inner[each.path[-1]] = each.value
+    return patch
+
+
+def combine_patches(old: Iterable[FieldValue], new: Iterable[FieldValue]) -> tuple[FieldValue, ...]:
+    """Return a patch with the effect of `old` followed by `new`. Outer paths come before the paths within them."""
+    added = {each.path: each for each in new}
+    kept = (each for each in old if not any(each.path[: i + 1] in added for i in range(len(each.path))))
+    # The sort is stable, because the order of sidecars and init containers matters.
+    return tuple(sorted([*kept, *added.values()], key=lambda each: (each.path[0], len(each.path))))
+
+
+def read_path(container: ContainerSettings, path: Path) -> Any:
+    """Return the value at `path` in its JSON form; None if there is none."""
+    value: Any = container
+    for length, key in enumerate(path):
+        value = (split_value(path[:length], value) or {}).get(key)
+    return msgspec.to_builtins(value)
+
+
+def apply_patch(container: C, entries: Iterable[FieldValue]) -> tuple[C, list[Path]]:
+    """Return the patched container, and the paths that it does not have, as for an app's field in a job."""
+    by_field: dict[str, list[FieldValue]] = {}
+    for each in entries:
+        by_field.setdefault(each.path[0], []).append(each)
+    known, changes, unused = _map_fields(type(container)), dict[str, Any](), list[Path]()
+    for name, own in by_field.items():
+        if name in known:
+            changes[name] = _patch_field(getattr(container, name), known[name], own, unused)
+        else:
+            unused += (each.path for each in own if each.value is not None)
+    if changes.get("image", getattr(container, "image", None)) != getattr(container, "image", None):
+        changes = {"image_digest": "", "image_architectures": []} | changes
+    return _replace_mounts(replace(container, **changes), by_field), unused
+
+
+def _patch_field(value: Any, field: FieldInfo, entries: list[FieldValue], unused: list[Path]) -> Any:
+    if len(entries[0].path) == 1:
+        whole, *entries = entries
+        value = _make_default(field) if whole.value is None else msgspec.convert(whole.value, field.type)
+    if not entries:
+        return value
+    if not is_keyed_list(field.name):
+        merged = msgspec.to_builtins(value) | {each.path[1]: each.value for each in entries}
+        return msgspec.convert({key: each for key, each in merged.items() if each is not None}, field.type)
+    items = split_value((field.name,), value) or {}
+    for each in entries:
+        key, inner = each.path[1], each.path[2:]
+        if not inner and each.value is None:
+            items.pop(key, None)
+        elif not inner:
+            [items[key]] = msgspec.convert([each.value], field.type)
+        elif key in items:
+            items[key], _ = apply_patch(items[key], [FieldValue(inner, each.value)])
+        else:
+            unused.append(each.path)
+    return list(items.values())
+
+
+def _replace_mounts(container: C, entries: Mapping[str, list[FieldValue]]) -> C:
+    """Remove the mounts of other kinds from the paths at which the patch mounts something."""
+    owners = {each.path[1]: name for name in MOUNT_FIELDS for each in entries.get(name, ()) if each.value is not None}
+    if not owners:
+        return container
+    mounts = {
+        name: [each for each in getattr(container, name) if owners.get(each.mount_path, name) == name]
+        for name in MOUNT_FIELDS
+    }
+    anonymous = [path for path in container.anonymous_volumes if path not in owners]
+    return replace(container, anonymous_volumes=anonymous, **mounts)
