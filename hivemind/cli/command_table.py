@@ -38,6 +38,9 @@ PLACES: Mapping[str, Mapping[str, str]] = {
         "deploy": "app deploy",
         "stack": "commands.stacks.stack:stack",
         "env": "commands.stacks.env:env",
+        "set": "commands.stacks.fields:set_fields",
+        "unset": "commands.stacks.fields:unset",
+        "rollback": "commands.stacks.rollback:rollback",
         "catalog": "commands.stacks.catalog:catalog",
         "apply": "commands.stacks.apply:apply",
         "delete": "commands.stacks.apply:delete",
@@ -114,9 +117,10 @@ MAIN_COMMANDS: Mapping[str, Mapping[str, str]] = {
         "stack info": "Show a stack's services.",
         "stack logs": "Show a stack's logs.",
         "stack history": "List a stack's deploys.",
-        "stack rollback": "Roll a stack back to an earlier deploy.",
+        "rollback": "Undo the last change of a stack's code or settings.",
         "stack run": "Run a one-off command in a service.",
         "env set": "Set variables; `env import` reads a .env file.",
+        "set": "Set a service's volumes, command or checks; add a worker or cron job.",
         "domain add": "Serve a domain over HTTPS; --save keeps it across deploys.",
         "database add": "Add PostgreSQL, MariaDB or Redis, and connect the services.",
         "catalog install": "Install a stack from a template.",
@@ -140,7 +144,7 @@ RECOMMENDED: Mapping[str, tuple[str, ...]] = {
     "`hivemind stack deploy --repository URL` builds and deploys a git repository after each push.": (
         "pipeline", "pipeline create",
     ),
-    "`hivemind env set` changes the variables of a stack so that later deploys keep them.": ("app update",),
+    "`hivemind set` changes a stack's service so that later deploys keep the change.": ("app update", "job update"),
     "`hivemind backup init` backs up all stacks with their data and secrets, and the cluster's state.": (
         "volume backup-schedule", "volume backup-schedule create", "volume backup-schedule update",
     ),
@@ -151,8 +155,8 @@ RECOMMENDED: Mapping[str, tuple[str, ...]] = {
     "`hivemind backup restore` restores a stack's code, secrets and data together.": (
         "volume restore", "volume backup-schedule restore", "volume kept restore", "database restore",
     ),
-    "`hivemind stack rollback` rolls back all services of a stack together.": (
-        "app rollback", "deployment rollback", "helm rollback", "pipeline rerun",
+    "`hivemind rollback STACK` undoes the last change of code or settings in all services of a stack.": (
+        "stack rollback", "app rollback", "deployment rollback", "helm rollback", "pipeline rerun",
     ),
     "`hivemind stack rollback --with-data` rolls back a stack's code and data together.": ("volume rollback",),
     "`hivemind backup undo` reverts the restore of a whole stack.": ("volume undo", "database undo"),

@@ -56,6 +56,7 @@ _TOOLS = {"docker": (), "docker-compose": ("compose",), "k3s": (), "kubectl": ()
 _SHARED = ("-n", "--namespace", "--context", "-o", "--output")
 _WITH_SWITCHES = ("apply", "delete", "describe", "drain", "get", "logs", "rollout", "scale", "set", "stack", "wait")
 """Commands of kubectl and docker whose switches may have values: ``--timestamps=true``."""
+_KUBECTL_SETS = frozenset(("env", "image", "resources"))
 _ON, _OFF = re.compile(r"^(--[a-z-]+|-[a-z])=true$"), re.compile(r"(--[a-z-]+|-[a-z])=false")
 _OF_DELETE = re.compile(r"--(ignore-not-found|now|force|(cascade|grace-period)=\S+)")
 """Flags of kubectl's ``delete`` and ``drain``: containers have a grace period of their own."""
@@ -92,7 +93,8 @@ class Words(ExitCodes):
 
     def _translate(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Return the words of the command here. Raises click.UsageError with the answer for those that have none."""
-        if args[0] in _WITH_SWITCHES:
+        # The arguments of a container's command, as for `set`, are text.
+        if args[0] in _WITH_SWITCHES and (args[0] != "set" or ("--" not in args and _KUBECTL_SETS.intersection(args))):
             args = [_ON.sub(r"\1", word) for word in args if not _OFF.fullmatch(word)]
         if args[0] in ("delete", "drain", "rm"):
             if "--ignore-not-found" in args:

@@ -25,7 +25,7 @@ _ADVICE = "`hivemind "
 """Marks a reason that names its own next step."""
 _FULL = "o space left on device"
 """The text of ENOSPC, which C programs begin with a capital and Go programs without."""
-_IN_STACK = " (in a stack, edit the compose file and run `hivemind stack deploy`)"
+_IN_STACK = " (in a stack, use `hivemind set` instead, or edit the compose file)"
 """The next deploy of a stack reverts what `app update` has changed."""
 _STEPS = (
     (

@@ -47,7 +47,6 @@ MEANINGS = {
     "releases {app}": "app history {app}",
     "update ...": "app update ...",
     "history {app}": "app history {app}",
-    "rollback {app} ...": "app rollback {app} ...",
     "container inspect -f|--format={template} ...": "inspect --type container --format {template} ...",
     "node inspect -f|--format={template} ...": "inspect --type node --format {template} ...",
     "service inspect -f|--format={template} ...": "inspect --type service --format {template} ...",
@@ -211,8 +210,8 @@ ANSWERS = {
     "rollout pause|resume ...": "`hivemind deployment promote ID` continues a deployment that waits;"
     " `hivemind deployment ls` lists them",
     "rollout ...": "`hivemind app history {app}`, `hivemind app rollback {app}` and `hivemind restart {app}`",
-    "set env|image|resources ...": "`hivemind app update {app}` with --env, --image, --cpu or --memory changes an app",
-    "set ...": "`hivemind app update {app}` changes the settings of an app",
+    "set env|image|resources ...": "`hivemind app update {app}` with --env, --image, --cpu or --memory changes an app,"
+    " and `hivemind set {app}` a stack's service",
     "autoscale ...": "`autoscale` in the app's file sets the bounds: `hivemind help apps`",
     "expose {app} ...": "`hivemind app update {app} --publish HOST_PORT:PORT` publishes a port",
     "delete deploy|deployment|deployments|app|apps -l|--selector={selector} ...": "`hivemind rm $(hivemind app ls -q -l"

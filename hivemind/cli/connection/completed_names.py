@@ -20,7 +20,8 @@ _CREATES = ("create", "deploy", "plan")
 _NOUN_OF = {
     "exec": "container",
     **dict.fromkeys(("logs", "port-forward", "scale", "stop", "start", "restart", "rm", "wait"), "app"),
-    **dict.fromkeys(("inspect", "stats", "top"), "app"),
+    **dict.fromkeys(("inspect", "stats", "top", "set", "unset"), "app"),
+    "rollback": "stack",
 }
 """Commands without a noun → the noun whose names they complete."""
 _WITH_KIND = ("app", "container", "job", "deployment", "service")
@@ -101,7 +102,9 @@ def complete_names(root: click.Group, name: str, command: click.Command) -> None
         visit(command, with_kind=name in _WITH_KIND)
     elif name in _NOUN_OF:
         flags = ["--format={{.name}}"] if _NOUN_OF[name] == "container" else ["--quiet"]
-        _complete(command, lambda: _find_list_command(root, _NOUN_OF[name]), flags, with_kind=name != "rm")
+        _complete(
+            command, lambda: _find_list_command(root, _NOUN_OF[name]), flags, with_kind=name not in ("rm", "rollback")
+        )
 
 
 def _find_list_command(root: click.Group, noun: str) -> click.Command:

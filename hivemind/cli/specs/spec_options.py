@@ -1,4 +1,4 @@
-"""The flags for the spec of an app, for ``app deploy``, ``app plan`` and ``app update``."""
+"""The flags for the spec of an app, for ``app deploy``, ``app plan``, ``app update`` and ``set``."""
 
 from __future__ import annotations
 
@@ -11,13 +11,8 @@ from hivemind.cli.specs.env_options import ENV_OPTIONS
 from hivemind.cli.specs.mount_forms import MOUNT_OPTIONS
 from hivemind.cli.specs.route_forms import DOMAIN_OPTION
 
+_FILE_OPTION = click.option("--file", "-f", type=BODY_FILE, help="YAML or JSON file with the body of POST /deploy.")
 _OPTIONS = (
-    click.option(
-        "--file",
-        "-f",
-        type=BODY_FILE,
-        help="YAML or JSON file with the body of POST /deploy.",
-    ),
     click.option("--image", help="Image to run; any name with the process engine."),
     click.option(
         "--resolve-image/--no-resolve-image",
@@ -124,5 +119,7 @@ _OPTIONS = (
 )
 
 
-add_spec_options = combine_options(_OPTIONS)
+add_field_options = combine_options(_OPTIONS)
+"""Adds the flags for single fields."""
+add_spec_options = combine_options((_FILE_OPTION, *_OPTIONS))
 """Adds the flags. `app_spec.deploy_body` turns them into a request body."""

@@ -18,6 +18,7 @@ from hivemind.cli.specs.container_options import CONTAINER_OPTIONS, CORES
 from hivemind.cli.specs.env_options import ENV_OPTIONS, apply_env_flags
 from hivemind.cli.specs.mount_forms import MOUNT_OPTIONS, add_mounts
 from hivemind.cli.specs.short_forms import expand_short_forms, parse_pair
+from hivemind.cli.specs.stack_members import note_manual_change
 from hivemind.cli.specs.unset import clear, unset_option
 from hivemind.cli.templates.logs import log_options, print_logs
 from hivemind.cli.templates.verbs import add_list, add_request
@@ -203,6 +204,7 @@ def update(session: Session, file: Path | None, unset: Sequence[str], **options:
     base = _fetch_spec(session, options["name"]) if file is None else _read_job_file(file)
     clear(base, unset, JobSpec, file=file)
     body = _make_body(base, **options)
+    note_manual_change(body)
     session = session.narrow_to(body)
     answer = session.ask(lambda client: client.put(f"/jobs/{path_part(body['name'])}", body))
     show(session.output, print_warnings(session.output, answer))

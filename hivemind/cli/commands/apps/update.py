@@ -15,6 +15,7 @@ from hivemind.cli.inputs.seconds import Seconds
 from hivemind.cli.specs.app_spec import deploy_body, drop_defaults, read_file_spec
 from hivemind.cli.specs.container_args import WithContainerArgs
 from hivemind.cli.specs.spec_options import add_spec_options
+from hivemind.cli.specs.stack_members import find_stack, note_manual_change
 from hivemind.cli.specs.strategy_options import add_strategy_options, make_strategy_body
 from hivemind.cli.specs.unset import clear, unset_option
 from hivemind.client import ClientError
@@ -104,6 +105,7 @@ def update(
         body |= _merge_lists(base, body)
     if strategy is not None:
         body["update_strategy"] = strategy
+    note_manual_change(body)
     roll_out(session.narrow_to(body), body, detach, timeout, pulls=options["image"] is not None)
 
 
@@ -224,6 +226,7 @@ def edit(session: Session, name: str, detach: bool, timeout: float) -> None:
             click.echo("unchanged")
         else:
             body = read_file_spec(file, name)
+            note_manual_change(body)
             roll_out(session.narrow_to(body), body, detach, timeout)
     except (click.ClickException, ClientError):
         if file.read_text(encoding="utf-8") != before:
@@ -243,10 +246,17 @@ def edit(session: Session, name: str, detach: bool, timeout: float) -> None:
 @pass_session
 def rollback(session: Session, name: str, to: int | None, detach: bool, timeout: float) -> None:
     """Roll an app back to an earlier revision. Also ends a deployment in progress."""
+    roll_back_app(session, name, to, detach=detach, timeout_s=timeout)
+
+
+def roll_back_app(session: Session, name: str, to: int | None, *, detach: bool, timeout_s: float) -> None:
     path = f"/apps/{path_part(name)}"
 
     async def work(client: AsyncRequests) -> Any:
-        current = (await client.get(path))["deployment_id"] if to is None else None
+        app = await client.get(path)
+        if stack := find_stack(app):
+            print_remark(f"note: `hivemind rollback {stack} --stack` rolls back all services of its stack together")
+        current = app["deployment_id"] if to is None else None
         if current is None:
             return await client.post(f"{path}/rollback", {"to": to})
         return await client.post(f"/deployments/{current}/rollback")
@@ -255,11 +265,11 @@ def rollback(session: Session, name: str, to: int | None, detach: bool, timeout:
     if not detach and (started := answer.get("deployment_id")):
         from hivemind.watching.deployment_progress import wait_for_deployment
 
-        answer = {**answer, "message": wait_for_deployment(session, started, timeout)}
+        answer = {**answer, "message": wait_for_deployment(session, started, timeout_s)}
     elif not detach:
         from hivemind.watching.app_progress import wait_for_replicas
         from hivemind.watching.rollout_progress import wait_for_undo
 
-        wait_for_undo(session, answer["id"], timeout)
-        wait_for_replicas(session, name, timeout)
+        wait_for_undo(session, answer["id"], timeout_s)
+        wait_for_replicas(session, name, timeout_s)
     show_result(session.output, answer, f"{name} is {'being ' if detach else ''}rolled back.")

@@ -11,6 +11,7 @@ import click
 
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.seconds import Seconds
+from hivemind.cli.specs.stack_members import find_stack
 from hivemind.cli.templates.rows import Row
 from hivemind.cli.templates.verbs import add_list, add_request
 from hivemind.client.address import path_part
@@ -77,7 +78,7 @@ def add(
 
     spec = session.run(lambda client: client.app_spec(app))
     before = spec.get("routes") or []
-    stack = _find_stack(spec)
+    stack = find_stack(spec)
     if save and stack:
         spec["routes"] = [*_fetch_unused_routes(session, stack), *before]
     add_domains(spec, [route])
@@ -107,13 +108,6 @@ def _fetch_unused_routes(session: Session, stack: str) -> list[dict[str, Any]]:
     return [{key: value for key, value in each.items() if key != "port"} for each in routes]
 
 
-def _find_stack(spec: dict[str, Any]) -> str | None:
-    from consensus.model.app_spec import STACK_LABEL
-
-    stack: str | None = (spec.get("labels") or {}).get(STACK_LABEL)
-    return stack if stack == spec.get("namespace") else None
-
-
 @domain.command()
 @click.argument("route", metavar="DOMAIN[/PATH]")
 @click.argument("app", required=False)
@@ -123,7 +117,8 @@ def _find_stack(spec: dict[str, Any]) -> str | None:
 def rm(session: Session, route: str, app: str | None, detach: bool, timeout: float) -> None:
     """Remove a domain, or one of its paths, from APP and from its stack's settings.
 
-    APP defaults to the app that serves it. A domain in the stack's files returns with the next deploy.
+    APP defaults to the app that serves it. A domain in the stack's files returns with the next deploy, unless
+    you use `hivemind set --remove routes.DOMAIN`.
 
     Example: hivemind domain rm www.example.com
     """
@@ -183,7 +178,7 @@ def _find_owners(session: Session, route: str, app: str | None) -> list[tuple[st
         return [(session.namespace, service) for service in sorted(services)]
     if not specs:
         raise click.ClickException(f"no app serves {route}; `hivemind domain info` shows the paths of a domain")
-    return [(stack, spec["name"]) if (stack := _find_stack(spec)) else (None, name) for name, spec in specs.items()]
+    return [(stack, spec["name"]) if (stack := find_stack(spec)) else (None, name) for name, spec in specs.items()]
 
 
 def _read_page(file: Path) -> str:

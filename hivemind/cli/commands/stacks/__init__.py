@@ -5,8 +5,10 @@ catalog.py   ``hivemind catalog …``: stacks from templates
 deploys.py   ``hivemind stack wait``, ``cancel``, ``history`` and ``rollback``
 databases.py ``hivemind database add`` and ``rm``
 env.py       ``hivemind env …``: the variables in a stack's settings
+fields.py    ``hivemind set`` and ``unset``: the settings of a stack's service
 git.py       the flags and commands for stacks that follow a git repository
 previews.py  ``hivemind stack previews …``: copies of a stack for pull requests
+rollback.py  ``hivemind rollback``: undoes the last change of a stack
 run.py       ``hivemind stack run`` and ``compose run``: a command in a new container of a service
 run_flags.py  the flags of these two, and the app that they make of a service
 settings.py  sends a change of a stack's settings, and waits for its deploy

@@ -353,6 +353,7 @@ def rollback(
         raise click.UsageError("--partial, --point and --dry-run need --with-data")
     if commit is not None and number is not None:
         raise click.UsageError("give either COMMIT or --to")
+    print_remark(f"note: `hivemind rollback {name} --stack` undoes the last change, of code or settings")
     stack = {} if commit is not None else _fetch_stack(session, name)
     if number is not None and stack.get("last_deploy") is None:
         raise _refuse_without_deploys(name)

@@ -1,0 +1,157 @@
+"""``hivemind set`` and ``unset``: the settings of a stack's service."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+import click
+
+from hivemind.cli.commands.stacks.deploys import make_timeout_option
+from hivemind.cli.commands.stacks.settings import STACK_OPTION, change_settings, choose_stack, fetch_settings
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.specs.container_args import WithContainerArgs
+from hivemind.cli.specs.patch_flags import make_change
+from hivemind.cli.specs.spec_options import add_field_options
+from hivemind.cli.specs.strategy_options import add_strategy_options
+from hivemind.client.errors import ApiError
+from hivemind.terminal.printing import show
+from hivemind.terminal.remarks import print_remark
+
+_COLUMNS = {"FIELD": "field", "VALUE": "value"}
+_add_detach_option = click.option("--detach", "-d", is_flag=True, help="Do not wait for the deploy.")
+
+
+def _locate(session: Session, stack: str | None, service: str) -> tuple[str, str]:
+    """Return the stack and the service, which may be given as ``shop/web``."""
+    own, slash, name = service.rpartition("/")
+    if slash and stack not in (None, own):
+        raise click.UsageError(f"--stack is {stack!r}, but {service!r} names another stack")
+    return own if slash else choose_stack(session, stack), name
+
+
+@click.command("set", cls=WithContainerArgs)
+@click.argument("name", metavar="SERVICE")
+@STACK_OPTION
+@click.option(
+    "--extends", metavar="SERVICE", help="Add a worker with the image, variables and databases of this service."
+)
+@click.option("--schedule", help='With --extends: add a cron job, with a schedule such as "0 3 * * *" or @daily.')
+@click.option(
+    "--redirect",
+    "redirects",
+    multiple=True,
+    metavar="FROM=TO",
+    help="Redirect a domain, as in www.example.com=example.com (repeatable).",
+)
+@click.option(
+    "--field",
+    "fields",
+    multiple=True,
+    metavar="FIELD[.KEY]=VALUE",
+    help="Set any field of the spec to text or JSON, as in time_zone=Europe/Berlin (repeatable).",
+)
+@click.option(
+    "--remove",
+    "removals",
+    multiple=True,
+    metavar="FIELD[.KEY]",
+    help="Remove a value that the stack's files have, such as ports.5432/tcp (repeatable).",
+)
+@add_field_options
+@add_strategy_options
+@_add_detach_option
+@make_timeout_option()
+@click.argument("args", nargs=-1)
+@pass_session
+def set_fields(session: Session, /, name: str, stack: str | None, detach: bool, timeout: float, **options: Any) -> None:
+    """Change a stack's service, or add a worker or cron job. Pushes and later deploys keep the change.
+
+    Mounts, ports, domains and variables are added to the service's. ARGS after -- replace the command's arguments.
+    Without flags, list the service's settings.
+
+    \b
+    hivemind set web -n shop --volume uploads:/app/uploads --health-http /up
+    hivemind set web -n shop --redirect www.example.com=example.com
+    hivemind set worker -n shop --extends web -- celery -A shop worker
+    hivemind set cleanup -n shop --extends web --schedule @daily -- python manage.py clearsessions
+    """
+    stack, name = _locate(session, stack, name)
+    if not make_change({}, **options):
+        show(session.output, list(_list_settings(session, fetch_settings(session, stack), name)), _COLUMNS)
+        return
+    change = make_change(_fetch_spec(session.in_namespace(stack), name), **options)
+    change_settings(session, stack, {"services": {name: change}}, detach=detach, timeout=timeout)
+
+
+def _fetch_spec(session: Session, name: str) -> dict[str, Any]:
+    """Return the spec of a running app; an empty one for a job or a new service."""
+    try:
+        return dict(session.run(lambda client: client.app_spec(name)))
+    except ApiError as error:
+        if error.status != 404:
+            raise
+        return {}
+
+
+def _list_settings(session: Session, settings: Mapping[str, Any], service: str) -> Iterator[dict[str, Any]]:
+    """Yield a service's saved fields, under the names that `unset` takes."""
+    own = next((each for each in settings["services"] if each["name"] == service), None)
+    if own is None:
+        return
+
+    def is_saved(row: Mapping[str, Any]) -> bool:
+        return bool(row["service"] == service and row["source"] == "setting")
+
+    values = {"extends": own["extends"]} if own.get("extends") else {}
+    values |= {each["field"]: each["value"] for each in own.get("fields", ())}
+    values |= {f"resources.{key}": amount for key, amount in own["resources"].items()}
+    values |= {} if own["replicas"] is None else {"replicas": own["replicas"]}
+    for row in filter(is_saved, settings["variables"]):
+        values[f"env.{row['name']}"] = "<secret>" if row["secret"] else row["value"]
+    for route in (row["route"] for row in filter(is_saved, settings["routes"])):
+        path = route.get("path", "/").removesuffix("/") if not route.get("exact") else route.get("path", "/")
+        values[f"routes.{'=' * bool(route.get('exact'))}{route['domain']}{path if path != '/' else ''}"] = route
+    for field, value in values.items():
+        text = "<removed>" if value is None else value if isinstance(value, str) else json.dumps(value)
+        yield {"field": field, "value": text if session.output == "table" else value}
+
+
+@click.command()
+@click.argument("name", metavar="SERVICE")
+@click.argument("fields", nargs=-1, metavar="FIELD[.KEY]...")
+@STACK_OPTION
+@click.option("--all", "is_all", is_flag=True, help="Remove all its settings. This deletes an added service.")
+@_add_detach_option
+@make_timeout_option()
+@pass_session
+def unset(
+    session: Session, name: str, fields: Sequence[str], stack: str | None, is_all: bool, detach: bool, timeout: float
+) -> None:
+    """Remove settings of a stack's service, so that the values in its files return. Volumes keep their data.
+
+    `hivemind set SERVICE` lists the settings.
+
+    \b
+    hivemind unset web -n shop health_check volumes./app/uploads
+    hivemind unset worker -n shop --all
+    """
+    stack, name = _locate(session, stack, name)
+    if bool(fields) == is_all:
+        raise click.UsageError(f"expected either fields or --all; `hivemind set {name} -n {stack}` lists the fields")
+    if "extends" in fields:
+        raise click.UsageError(f"{name} cannot run without the service that it extends; --all deletes it")
+    parts = (each.partition(".") for each in fields)
+    change: dict[str, Any] = {"unset": [field.replace("-", "_") + dot + key for field, dot, key in parts]}
+    if is_all:
+        settings = fetch_settings(session, stack)
+        if any(each["name"] == name for each in settings["databases"]):
+            raise click.UsageError(f"{name} is a database: name its fields, or use `hivemind database rm`")
+        is_added = any(each["name"] == name and (each["spec"] or each.get("extends")) for each in settings["services"])
+        saved = [each["field"] for each in _list_settings(session, settings, name)]
+        if not (is_added or saved):
+            print_remark(f"Service {name} of stack {stack} has no settings.")
+            return
+        change = {"spec": None} if is_added else {"unset": saved}
+    change_settings(session, stack, {"services": {name: change}}, detach=detach, timeout=timeout)

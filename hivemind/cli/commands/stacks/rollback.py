@@ -1,0 +1,126 @@
+"""``hivemind rollback``: undoes the last change of a stack, or rolls back a single app."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+import click
+
+from hivemind.cli.commands.stacks.deploys import conclude, explain_lost_response
+from hivemind.cli.commands.volumes.losses import add_yes_option, may_ask
+from hivemind.cli.compat.commands import drop_kind
+from hivemind.cli.connection.session import Session, pass_session
+from hivemind.cli.inputs.seconds import Seconds
+from hivemind.client.address import path_part
+from hivemind.client.errors import ApiError
+from hivemind.deploying.compose_files import resolve_stack
+from hivemind.deploying.submission import DeployMode, Submission
+from hivemind.terminal.printing import show
+from hivemind.terminal.remarks import print_remark, warn
+
+
+@click.command()
+@click.argument("names", nargs=-1, required=True, metavar="STACK")
+@click.option(
+    "--to", type=click.IntRange(min=1), metavar="N", help="Return to this deploy from `stack history --all` instead."
+)
+@click.option("--stack", "is_stack", is_flag=True, help="Roll back the stack, even if an app has the same name.")
+@click.option("--dry-run", is_flag=True, help="Only show what would change.")
+@add_yes_option
+@click.option("--detach", "-d", is_flag=True, help="Do not wait for the deploy.")
+@click.option("--timeout", type=Seconds(), default=900.0, show_default=True, help="Time to wait for the deploy.")
+@pass_session
+def rollback(
+    session: Session,
+    names: Sequence[str],
+    to: int | None,
+    is_stack: bool,
+    dry_run: bool,
+    yes: bool,
+    detach: bool,
+    timeout: float,
+) -> None:
+    """Undo the last change of a stack's code or settings, without a build.
+
+    Added databases, volumes, domains and their guards stay, and so does all data. A second rollback undoes the first.
+    If an app has this name, the command is short for `hivemind app rollback`, unless you add --stack.
+    """
+    name, *others = drop_kind(names)
+    if others:
+        raise click.UsageError(f"expected one stack, got {len(names)} names; --to N chooses a deploy")
+    has_kind = name != names[0]
+    if is_stack or not (has_kind or _means_app(session, name)):
+        _undo(session, resolve_stack(name), to, dry_run=dry_run, yes=yes, detach=detach, timeout_s=timeout)
+    elif dry_run:
+        raise click.UsageError(f"--dry-run is for stacks, but {name!r} is an app; add --stack for a stack of that name")
+    else:
+        # Imported here, because the flags of `app update` take long.
+        from hivemind.cli.commands.apps.update import roll_back_app
+
+        roll_back_app(session, name, to, detach=detach, timeout_s=timeout)
+
+
+def _means_app(session: Session, name: str) -> bool:
+    """Return whether `name` is an app, as it always was before stacks had this command, or is no stack either."""
+    if name == ".":
+        return False
+    if "/" in name or not _exists(session, f"/stacks/{path_part(name)}"):
+        return True
+    if is_app := _exists(session, f"/apps/{path_part(name)}"):
+        print_remark(f"note: this rolls back only the app {name}; `hivemind rollback {name} --stack` is for the stack")
+    return is_app
+
+
+def _exists(session: Session, path: str) -> bool:
+    """A name that several namespaces have counts as existing, so that the command for it explains the choice."""
+    try:
+        session.ask(lambda client: client.get(path))
+    except ApiError as error:
+        if error.status not in (400, 403, 404, 409):
+            raise
+        return error.status == 409
+    return True
+
+
+def _undo(
+    session: Session, stack: str, to: int | None, *, dry_run: bool, yes: bool, detach: bool, timeout_s: float
+) -> None:
+    def post(*, dry_run: bool) -> dict[str, Any]:
+        body = {"deploy": to, "dry_run": dry_run, "timeout": timeout_s}
+        try:
+            return dict(session.ask(lambda client: client.post(f"/stacks/{path_part(stack)}/undo", body)))
+        except ApiError as error:
+            if error.status == 404 and "nothing at this path" in error.message:
+                error.args = (f"this needs version 0.8.0 on the nodes; use `hivemind stack rollback {stack}`",)
+            raise
+
+    is_shown = False
+    if to is None and not dry_run and may_ask(yes=yes) and (plan := post(dry_run=True))["skips"]:
+        # The user may have meant the newest change, which a rollback keeps.
+        _print_plan(plan)
+        click.confirm("Continue?", abort=True, err=True)
+        is_shown = True
+    with explain_lost_response(session, stack):
+        response = post(dry_run=dry_run)
+    if not is_shown:
+        _print_plan(response)
+    if response["deploy"] is not None:
+        response = conclude(session, Submission(stack, response), DeployMode(watched=not detach, timeout_s=timeout_s))
+    if session.output != "table":
+        show(session.output, response)
+    elif dry_run:
+        click.echo("Nothing was changed.")
+    else:
+        click.echo(f"Stack {stack} is {'being ' * detach}rolled back to deploy {response['restores']}.")
+
+
+def _print_plan(plan: dict[str, Any]) -> None:
+    print_remark(plan["undoes"])
+    if skips := ", ".join(map(str, plan["skips"])):
+        print_remark(f"Newer deploys ({skips}) have changed only what a rollback keeps.")
+    for heading, lines in (("Changes", plan["changes"]), ("Keeps", plan["keeps"])):
+        for line in (f"{heading}:", *(f"  {each}" for each in lines)) if lines else ():
+            print_remark(line)
+    for text in plan["warnings"]:
+        warn(text)

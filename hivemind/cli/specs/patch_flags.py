@@ -1,0 +1,97 @@
+"""Turns the flags of ``hivemind set`` into a change of a service's settings."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import Any
+
+import click
+
+from consensus.model.spec_merge import is_keyed_list
+from consensus.model.spec_patch import FieldValue, InvalidPatch, combine_patches, format_patch, name_path, parse_patch
+from hivemind.cli.specs.app_spec import deploy_body
+from hivemind.cli.specs.route_forms import parse_route
+from hivemind.cli.specs.strategy_options import make_strategy_body
+
+_MERGED_BY_FLAGS = ("health_check", "restart", "autoscale", "image_updates", "logging")
+"""A patch replaces these fields whole, while a flag changes only a part of them."""
+
+
+def make_change(
+    current: Mapping[str, Any],
+    *,
+    extends: str | None,
+    schedule: str | None,
+    redirects: Sequence[str],
+    fields: Sequence[str],
+    removals: Sequence[str],
+    domains: Sequence[str],
+    env_rm: Sequence[str],
+    **options: Any,
+) -> dict[str, Any]:
+    """Return the `ServiceChange` for the flags. `current` is the running spec, if any. Raises click.UsageError."""
+    patch = _read_spec_flags(current, options) | ({} if schedule is None else {"schedule": schedule})
+    entries = _parse("the flags", patch)
+    entries += (FieldValue(("env", name)) for name in env_rm)
+    for name in removals:
+        entries += _parse("--remove", _nest(name, None))
+    for text in fields:
+        entries += _read_field(text)
+    known = {(each["domain"], each.get("path", "/")): each for each in current.get("routes") or ()}
+    routes = [parse_route("--domain", text) for text in domains]
+    routes = [known.get((each["domain"], each.get("path", "/")), {}) | each for each in routes]
+    entries = list(combine_patches((), entries))
+    paths = {each.path for each in entries}
+    if outer := next((each.path[0] for each in entries if each.path[1:] and each.path[:1] in paths), None):
+        raise click.UsageError(f"expected flags that either remove {outer} or change its entries, got both")
+    change = {"extends": extends, "patch": format_patch(entries), "routes": [*routes, *map(_parse_redirect, redirects)]}
+    return {key: value for key, value in change.items() if value}
+
+
+def _read_spec_flags(current: Mapping[str, Any], options: dict[str, Any]) -> dict[str, Any]:
+    strategy = make_strategy_body(options)
+    required = {"name": "-", "image": "-"}
+
+    def read(base: Mapping[str, Any]) -> dict[str, Any]:
+        return deploy_body(None, base={**required, **base}, name=None, domains=(), env_rm=(), **options)
+
+    given = {field: value for field, value in read({}).items() if required.get(field) != value or value is None}
+    merged = read({field: current[field] for field in _MERGED_BY_FLAGS if current.get(field)})
+    patch = given | {field: merged[field] for field in _MERGED_BY_FLAGS if field in given}
+    patch |= {"database": None} if options["database"] == "off" else {}
+    return patch | ({} if strategy is None else {"update_strategy": strategy})
+
+
+def _nest(name: str, value: Any) -> dict[str, Any]:
+    field, dot, key = name.partition(".")
+    return {field.replace("-", "_"): {key: value} if dot else value}
+
+
+def _parse(place: str, patch: Mapping[str, Any]) -> list[FieldValue]:
+    try:
+        return parse_patch(patch)
+    except InvalidPatch as error:
+        raise click.UsageError(f"{place}: {name_path(error.path)}: {error}") from None
+
+
+def _read_field(text: str) -> list[FieldValue]:
+    """Read ``FIELD=VALUE``. The value is JSON if the field accepts that, and otherwise text, as for ``user=1000``."""
+    name, equals, value = text.partition("=")
+    if not (name and equals):
+        raise click.UsageError(f"--field: expected FIELD=VALUE, got {text[:80]!r}")
+    with suppress(ValueError):
+        parsed = json.loads(value)
+        if isinstance(parsed, dict | list) and (is_keyed_list(name.partition(".")[0]) or "." not in name):
+            return _parse("--field", _nest(name, parsed))
+        return parse_patch(_nest(name, parsed))
+    return _parse("--field", _nest(name, value))
+
+
+def _parse_redirect(text: str) -> dict[str, Any]:
+    source, _, target = text.partition("=")
+    if not (source and target):
+        raise click.UsageError(f"--redirect: expected FROM=TO, such as www.example.com=example.com, got {text[:80]!r}")
+    scheme = "" if "://" in target else "http://" if source.startswith("http://") else "https://"
+    return parse_route("--redirect", source) | {"redirect": scheme + target}

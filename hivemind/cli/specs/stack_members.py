@@ -1,0 +1,24 @@
+"""Recognises the apps and jobs of stacks, which older commands change only until the next deploy."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from hivemind.terminal.remarks import print_remark
+
+
+def find_stack(spec: Mapping[str, Any]) -> str | None:
+    """Return the stack that an app or job belongs to."""
+    from consensus.model.app_spec import STACK_LABEL
+
+    stack: str | None = (spec.get("labels") or {}).get(STACK_LABEL)
+    return stack if stack == spec.get("namespace") else None
+
+
+def note_manual_change(spec: Mapping[str, Any]) -> None:
+    if stack := find_stack(spec):
+        print_remark(
+            f"note: the next deploy of stack {stack} reverts this change; `hivemind set {spec['name']} -n {stack}` with"
+            " the flags of `app update` saves it"
+        )
