@@ -210,6 +210,16 @@ async def _redeploy(call: Call) -> None:
     await call.follow_deploy(await call.send(number=target.number))
 
 
+@_command("undo-change", f"POST {_STACK}/undo", effect=Effect.DEPLOYS)
+async def _undo_change(call: Call) -> None:
+    """`hivemind rollback`. The response says to which deploy it returns."""
+    response, operation = await call.send(), call.operation
+    deploys = (each for each in reversed(call.user.record.list_operations(Effect.DEPLOYS)) if each is not operation)
+    target = next((each for each in deploys if each.number == response["restores"]), None)
+    operation.data_at_s = None if target is None else target.ended_s
+    await call.follow_deploy(response)
+
+
 @_command("set", f"PATCH {_STACK}/settings", effect=Effect.DEPLOYS, choices=CHOICES)
 async def _change_setting(call: Call) -> None:
     user, operation = call.user, call.operation

@@ -13,7 +13,7 @@ from tests.sim.cluster.histories.project import EDITS, MIGRATION_S, Project
 
 _WEIGHTS = {"deploy": 30, "restore": 14, "undo": 16, "rollback": 8, "drain": 7, "backup": 4, "rollback-data": 6}
 _WEIGHTS |= {"cancel": 6, "move": 3, "redeploy": 4, "restart": 2, "cordon": 2, "reboot": 2, "stop": 3, "start": 6}
-_WEIGHTS |= {"set": 16, "git-variable": 5, "git-rollback": 5, "deploy-again": 3}
+_WEIGHTS |= {"set": 16, "git-variable": 5, "git-rollback": 5, "deploy-again": 3, "undo-change": 8}
 """Commands that start long operations, or undo them, are drawn more often. All others have the weight 1."""
 _EDIT_WEIGHTS = {"migration": 3, "slow-migration": 4, "bad-migration": 3, "broken": 2, "secret": 3, "db": 2}
 _EDIT_WEIGHTS |= {"needy": 0.3, "invalid": 0.7}
@@ -22,6 +22,7 @@ _PREREQUISITES = {
     **dict.fromkeys(("rollback", "rollback-data", "redeploy", "cancel", "git-rollback"), ("deploy",)),
     **dict.fromkeys(("undo", "volume-undo", "kept-restore", "kept-recover", "kept-rm"), _RESTORES),
     **dict.fromkeys(("volume-restore", "schedule-run", "schedule-verify", "schedule-rm"), ("schedule",)),
+    "undo-change": ("deploy", "set"),
     "start": ("stop",),
     "activate": ("drain", "cordon", "leave"),
     "volume-rollback": ("snapshot",),
@@ -45,18 +46,29 @@ _THEMES: Mapping[str, Collection[str]] = {
         "start",
         "secret-update",
         "git-rollback",
+        "undo-change",
     ),
     "restores": ("deploy", "backup", *_RESTORES),
     "nodes": ("deploy", "restore", "drain", "cordon", "activate", "leave", "reboot", "move", "move-cancel"),
-    "settings": ("set", "deploy", "rollback", "redeploy", "cancel", "backup", "git-variable", *_RESTORES),
-    "variables": ("set", "deploy", "deploy-again", *_NEEDS_GIT),
+    "settings": (
+        "set",
+        "deploy",
+        "rollback",
+        "undo-change",
+        "redeploy",
+        "cancel",
+        "backup",
+        "git-variable",
+        *_RESTORES,
+    ),
+    "variables": ("set", "deploy", "deploy-again", "undo-change", *_NEEDS_GIT),
     "faults": ("deploy", "restore", "drain"),
     "volumes": [name for name, each in COMMANDS.items() if any("volume" in route for route in each.routes)]
     + ["stop", "start", "schedule", "kept-restore", "kept-rm"],
 }
 """Each history draws from one set of commands. A few commands meet in more ways than many (swarm testing)."""
 _INVERSES = {"deploy": "rollback", "stop": "start", "schedule": "volume-restore", "snapshot": "volume-rollback"}
-_INVERSES |= dict.fromkeys(_RESTORES, "undo")
+_INVERSES |= dict.fromkeys(_RESTORES, "undo") | {"set": "undo-change"}
 """People often undo what they have just done."""
 _NEEDS_NODES = ("move", "move-cancel", "promote", "leave", "node-rm", "reboot", "reboot-cancel", "copies")
 
@@ -173,7 +185,7 @@ def _draw_fault(rng: random.Random, nodes: int) -> Step:
 
 def _list_phases(name: str, project: Project, nodes: int) -> list[str]:
     """Return the phases that a command may lead to."""
-    if name in ("deploy", "redeploy"):
+    if name in ("deploy", "redeploy", "undo-change"):
         return ["migrating"] * 3 * bool(project.migration_s) + ["finishing" if project.can_succeed else "rolling-back"]
     if name in _RESTORES:
         return ["fetching", "stopping", "starting"]

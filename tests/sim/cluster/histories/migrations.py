@@ -81,5 +81,6 @@ def _is_requested_again(record: Record, last: Container) -> bool:
         # The migration gains or loses the URL.
         return True
     return any(
-        (each.name == "redeploy" or each.reads_files) and each.version in (None, last.version) for each in deploys
+        (each.name in ("redeploy", "undo-change") or each.reads_files) and each.version in (None, last.version)
+        for each in deploys
     )

@@ -10,7 +10,7 @@ from typing import Any
 
 import yaml
 
-from tests.sim.cluster.histories.project import DATABASES, STACK, VERSION_KEY
+from tests.sim.cluster.histories.project import DATABASES, EXTENSIONS, STACK, VERSION_KEY
 from tests.sim.cluster.histories.record import Container
 from tests.sim.cluster.histories.settled import Complaint
 from tests.sim.cluster.histories.user import User
@@ -81,8 +81,10 @@ def find_unreported_change(before: Snapshot, after: Snapshot, *, is_cluster: boo
 
 
 def find_stale_report(after: Snapshot) -> Complaint | None:
-    """A successful deploy of the files leaves no difference but the domains of services that are gone."""
-    unapplied = [each for each in after.stack.get("unapplied", ()) if each["kind"] not in ("domain", "commit")]
+    """A successful deploy of the files leaves no difference but the settings of services that are gone."""
+    unapplied = [
+        each for each in after.stack.get("unapplied", ()) if each["kind"] not in ("domain", "commit", "service")
+    ]
     if stale := [*after.stack.get("manual_changes", ()), *unapplied]:
         return "status-is-true", f"the files were deployed, but the status still reports {stale}"
     return None
@@ -98,11 +100,11 @@ def _list_set(spec: dict[str, Any]) -> set[str]:
 
 def _list_affected(unapplied: dict[str, Any], services: set[str]) -> set[str]:
     """Return the services that may change when something that has not arrived does."""
-    if unapplied["kind"] == "domain":
+    if unapplied["kind"] in ("domain", "service"):
         return set()
     if unapplied["kind"] == "update":
         return {unapplied["service"]}
     if unapplied["service"] in DATABASES or not unapplied["name"]:
         # All services get a database's URL, and a setting without a name may be one.
         return services
-    return {unapplied["service"]} if unapplied["service"] else {"web", "front"}
+    return {*EXTENSIONS, *([unapplied["service"]] if unapplied["service"] else ("web", "front"))}

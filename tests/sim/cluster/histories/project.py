@@ -37,6 +37,10 @@ DATABASES = {
 }
 
 
+EXTENSIONS = {"worker": {}, "cron": {"schedule": "0 0 29 2 *"}}
+"""The services that extend `web`, with the further fields of their patches."""
+
+
 @dataclass(frozen=True, kw_only=True)
 class Project:
     """One version; the first that is deployed is 1.

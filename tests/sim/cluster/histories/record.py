@@ -40,7 +40,9 @@ class Effect(enum.Flag):
 
 @dataclass(frozen=True)
 class Key:
-    """A setting. `kind` is `variable`, `domain` or `database`; `service` is None for the stack's own."""
+    """A setting. `kind` is `variable`, `field`, `domain`, `database` or `extension`;
+
+    `service` is None for the stack's own."""
 
     kind: str
     name: str
@@ -52,7 +54,7 @@ class Key:
 
 @dataclass(frozen=True)
 class Value:
-    """The value of a setting. Only variables have a text."""
+    """The value of a setting. Only variables and fields have a text, and extensions their parent."""
 
     text: str
     is_secret: bool = False

@@ -15,6 +15,7 @@ FLAVOR, KEY = Key("variable", "FLAVOR"), Key("variable", "KEY")
 _KEPT = ("succeeded", "done", "failed", "superseded")
 """A change of settings with one of these results stays saved, whether or not it has reached the services."""
 _JUST_AFTER_S = 1e-6
+_ROLLBACKS = ("rollback", "redeploy", "undo-change")
 
 
 def list_keys(record: Record) -> list[Key]:
@@ -38,6 +39,11 @@ def list_possible_values(record: Record, key: Key, at_s: float) -> Values:
             values |= list_possible_values(record, key, restore.began_s - _JUST_AFTER_S)
         elif operation.status != "refused" and (restored := _list_restored(record, key, operation, at_s)):
             is_certain = is_over and (operation.status in ("succeeded", "done") or operation.is_applied)
+            if key.kind == "extension" and operation.name in ("rollback", "redeploy", "rollback-data"):
+                # These neither add nor remove a service, but restore its settings.
+                restored = {new if old and new else old for old in values for new in restored} | (
+                    restored if operation.name == "rollback-data" else set()
+                )
             values = restored if is_certain and not _overlaps_change(record, key, operation) else values | restored
     return values
 
@@ -66,7 +72,7 @@ def _find_awaited_restore(record: Record, deploy: Operation) -> Operation | None
 def _list_restored(record: Record, key: Key, operation: Operation, at_s: float) -> Values:
     """Return the values that an operation may bring back; none if it leaves the setting alone.
 
-    Restores replace all settings. Rollbacks restore the variables, and keep the domains and databases.
+    Restores replace all settings. Rollbacks restore variables and fields, and keep the domains and databases.
     """
     if operation.step == ("rm", "volumes"):
         return {None}
@@ -75,9 +81,9 @@ def _list_restored(record: Record, key: Key, operation: Operation, at_s: float) 
     if Effect.RESTORES in operation.effect:
         if is_over and not (operation.is_applied or operation.status in ("unknown", "removed")):
             return set()
-    elif operation.name not in ("rollback", "redeploy") or (is_over and operation.status == "rolled_back"):
+    elif operation.name not in _ROLLBACKS or (is_over and operation.status == "rolled_back"):
         return set()
-    if key.kind != "variable" and (is_local or Effect.RESTORES not in operation.effect):
+    if key.kind in ("domain", "database") and (is_local or Effect.RESTORES not in operation.effect):
         return set()
     before_s = operation.began_s - _JUST_AFTER_S
     times = [operation.target.began_s] if operation.target else list_source_times(record, operation)

@@ -7,7 +7,7 @@ from typing import Any
 
 import trio
 
-from tests.sim.cluster.histories.project import DATABASES, STACK, WRONG
+from tests.sim.cluster.histories.project import DATABASES, EXTENSIONS, STACK, WRONG
 from tests.sim.cluster.histories.record import Change, Container, Key, Record, Value
 from tests.sim.cluster.histories.saved import FLAVOR, KEY, Values, list_keys, list_possible_values
 from tests.sim.cluster.histories.user import User
@@ -15,6 +15,7 @@ from tests.sim.cluster.histories.user import User
 COMMON_VALUES = ("postgres", "data", "shop", "redis")
 """These occur in the paths, commands, images and URLs of services that do not use the variable."""
 _KINDS = ("variable", "secret", "domain", "stack-variable", "stack-secret", "database", "postgres")
+_KINDS += ("field", *EXTENSIONS)
 CHOICES = (
     *_KINDS,
     *_KINDS,
@@ -38,11 +39,14 @@ def make_change(record: Record, service: str, kind: str, text: str = "") -> Chan
         "domain": Key("domain", text, service),
         "database": Key("database", "redis"),
         "postgres": Key("database", "pg"),
+        "field": Key("field", "hostname", service),
+        **{name: Key("extension", name) for name in EXTENSIONS},
     }[kind]
     if is_removal and kind == "domain":
         key = next((each for each in reversed(list_keys(record)) if each.kind == "domain"), key)
     is_secret = None if kind == "stack-secret-value" else kind.endswith("secret")
-    return Change(key, None if is_removal else text if key.kind == "variable" else "", is_secret, trio.current_time())
+    text = {"variable": text, "field": text, "extension": service}.get(key.kind, "")
+    return Change(key, None if is_removal else text, is_secret, trio.current_time())
 
 
 def make_request(change: Change) -> dict[str, Any]:
@@ -50,6 +54,11 @@ def make_request(change: Change) -> dict[str, Any]:
     if key.kind == "database":
         database = {"spec": None} if is_removal else {"database": {"engine": DATABASES[key.name].engine}}
         return {"services": {key.name: database}}
+    if key.kind == "field":
+        return {"services": {key.service: {"unset": [key.name]} if is_removal else {"patch": {key.name: change.text}}}}
+    if key.kind == "extension":
+        added = {"extends": change.text, "patch": {"args": ["worker"], **EXTENSIONS[key.name]}}
+        return {"services": {key.name: {"spec": None} if is_removal else added}}
     if key.kind == "domain":
         # Without HTTPS, because a certificate rightly outlives its domain.
         route = {"domain": key.name, "tls": "off", "redirect": "https://example.com", "allow_from": ["10.0.0.0/8"]}
@@ -85,6 +94,23 @@ async def find_lost_setting(user: User, stack: dict[str, Any]) -> tuple[str, str
     return None
 
 
+async def find_stale_extension(user: User, stack: dict[str, Any]) -> tuple[str, str] | None:
+    """A worker or cron job has the image and variables of its parent, and exists only while it is saved."""
+    if not any(key.kind == "extension" for key in list_keys(user.record)):
+        return None
+    settings = await user.get(f"/stacks/{STACK}/settings", consistent="true") or {"services": ()}
+    parents = {each["name"]: each["extends"] for each in settings["services"]}
+    for name, fields in EXTENSIONS.items():
+        own = await user.get(f"/{'jobs' if fields else 'apps'}/{name}", namespace=STACK)
+        own, parent = own and own.get("spec", own), parents.get(name)
+        parent = parent and await user.get(f"/apps/{parent}", namespace=STACK)
+        code = [each and (each["image"], each["env"]) for each in (own, parent)]
+        is_reported = any(each["kind"] in ("update", "setting") for each in stack["unapplied"])
+        if code[0] != code[1] and not is_reported:
+            return "settings-arrive", f"{name} has {code[0]}, but the service that it extends has {code[1]}"
+    return None
+
+
 def _map_listed(response: dict[str, Any]) -> dict[Key, Value]:
     variables = (each for each in response["variables"] if each["source"] in ("setting", "secret"))
     routes = (each for each in response["routes"] if each["source"] == "setting")
@@ -92,6 +118,13 @@ def _map_listed(response: dict[str, Any]) -> dict[Key, Value]:
         **{Key("variable", it["name"], it["service"]): Value(it["value"] or "", it["secret"]) for it in variables},
         **{Key("domain", each["route"]["domain"], each["service"]): Value("") for each in routes},
         **{Key("database", each["name"]): Value("") for each in response["databases"]},
+        **{Key("extension", it["name"]): Value(it["extends"]) for it in response["services"] if it["extends"]},
+        **{
+            Key("field", each["field"], service["name"]): Value(each["value"])
+            for service in response["services"]
+            for each in service["fields"]
+            if not service["extends"]
+        },
     }
 
 
@@ -101,6 +134,8 @@ def _list_found(record: Record, web: Container, saved: dict[Key, Values]) -> Ite
     for key in saved:
         if key.kind == "variable" and key.service in (None, web.service):
             yield key, environment.get(key.name) or None
+        elif key.kind == "field" and key.service == web.service:
+            yield key, web.process.spec.hostname if "." in (web.process.spec.hostname or "") else None
         elif key.kind == "database":
             database, url = DATABASES[key.name], environment.get(DATABASES[key.name].variable)
             yield key, "" if url == database.url.format(record.database_passwords.get((STACK, key.name))) else url

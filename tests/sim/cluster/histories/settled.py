@@ -7,9 +7,9 @@ import math
 
 import trio
 
-from tests.sim.cluster.histories.project import DATABASES, STACK, Project
+from tests.sim.cluster.histories.project import DATABASES, EXTENSIONS, STACK, Project
 from tests.sim.cluster.histories.record import Container, Effect, Operation, Record
-from tests.sim.cluster.histories.settings import find_lost_setting
+from tests.sim.cluster.histories.settings import find_lost_setting, find_stale_extension
 from tests.sim.cluster.histories.user import User
 from tests.sim.cluster.histories.versions import list_possible_versions, may_be_mixed
 
@@ -45,6 +45,8 @@ async def find_untruth(user: User) -> Complaint | None:
         return complaint
     if not is_up or may_be_mixed(record, trio.current_time()):
         return None
+    if (complaint := await find_stale_extension(user, stack)) is not None:
+        return complaint
     possible = list_possible_versions(record, trio.current_time())
     matching = {version for version in possible if _matches(record, record.projects[version], servers)}
     if not matching:
@@ -63,7 +65,7 @@ async def _map_stored_versions(user: User) -> dict[str, int]:
     return {
         each["name"]: int(each["image"].rpartition(":")[2])
         for each in await user.list("/apps")
-        if each["name"] not in DATABASES
+        if each["name"] not in {*DATABASES, *EXTENSIONS}
     }
 
 
@@ -83,7 +85,7 @@ def _find_promise(record: Record) -> Operation | None:
     if is_start and is_whole and not may_be_mixed(record, trio.current_time()):
         return last
     for operation in reversed(record.list_operations(Effect.DEPLOYS)):
-        if operation.status == "succeeded" and operation.name not in ("rollback", "set"):
+        if operation.status == "succeeded" and operation.name not in ("rollback", "undo-change", "set"):
             later = record.list_operations(Effect.STOPS | Effect.RESTORES | Effect.DEPLOYS, operation.began_s)
             faults = record.list_operations(Effect.LOSES_NODE | Effect.RESTARTS, operation.began_s)
             return operation if later == [operation] and not faults else None

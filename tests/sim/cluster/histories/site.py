@@ -40,6 +40,7 @@ class Site:
             "db": self._run_db,
             "web": self._run_web,
             "migrate": self._run_migration,
+            "worker": lambda process: process.serve(),
             "redis-server": self._run_added,
             "postgres": self._run_added,
         }
