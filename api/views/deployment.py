@@ -317,7 +317,7 @@ def revision_item(state: State, app: App, entry: Revision) -> RevisionItem:
     body = msgspec.to_builtins(as_written(state, spec))
     if spec.is_global:
         # The number of replicas follows from the nodes, and a spec of a global app must not set it.
-        del body["replicas"]
+        body.pop("replicas", None)
     return RevisionItem(
         number=entry.number,
         image=spec.image,
