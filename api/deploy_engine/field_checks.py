@@ -7,8 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from msgspec.structs import replace
-
 from api.deploy_engine.render.extensions import extend_service
 from api.deploy_engine.settings_patch import ServiceChange, StackSettingsChange
 from api.deploy_engine.wanted import Wanted
@@ -20,7 +18,6 @@ from consensus.model.stack_settings import ServiceSettings, StackSettings
 
 _OF_DATABASES = {
     "image": "`hivemind database add --image` or `hivemind database upgrade` changes it",
-    "image_digest": "`hivemind database add --image` changes it",
     "mode": "two servers would damage the database",
     "autoscale": "two servers would damage the database",
 }
@@ -87,9 +84,9 @@ def _check_parent(parent: str, settings: StackSettings, running: Wanted) -> Iter
 
 
 def _check_database(own: ServiceSettings, spec: AppSpec) -> Iterator[tuple[str, str]]:
-    patched, _ = apply_patch(replace(spec, image_digest=""), own.patch)
+    patched, _ = apply_patch(spec, own.patch)
     for field, reason in _OF_DATABASES.items():
-        if getattr(patched, field) != ("" if field == "image_digest" else getattr(spec, field)):
+        if getattr(patched, field) != getattr(spec, field):
             yield f"patch.{field}", f"expected none for an added database: {reason}"
     if not (set(spec.volumes) <= set(patched.volumes) and set(spec.secrets) <= set(patched.secrets)):
         yield "patch", "an added database must keep the mounts of its data and its password"

@@ -16,6 +16,7 @@ from msgspec.structs import FieldInfo, fields, replace
 
 from consensus.model.app_spec import AppSpec
 from consensus.model.container_settings import ContainerSettings
+from consensus.model.image import pinned
 from consensus.model.job import JobSpec
 from consensus.model.pattern_words import reword_pattern
 from consensus.model.side_container import SideContainer
@@ -154,7 +155,11 @@ def apply_patch(container: C, entries: Iterable[FieldValue]) -> tuple[C, list[Pa
             changes[name] = _patch_field(getattr(container, name), known[name], own, unused)
         else:
             unused += (each.path for each in own if each.value is not None)
-    if changes.get("image", getattr(container, "image", None)) != getattr(container, "image", None):
+    image = getattr(container, "image", "")
+    if digest := changes.pop("image_digest", ""):
+        # As a part of the name, the digest does not spread to the source, or to other services with this tag.
+        changes["image"] = pinned(changes.get("image", image).partition("@")[0], digest)
+    if changes.get("image", image) != image:
         changes = {"image_digest": "", "image_architectures": []} | changes
     return _replace_mounts(replace(container, **changes), by_field), unused
 

@@ -11,6 +11,7 @@ from api.deploy_engine.route_guards import find_serving, inherit_guards
 from api.specs.image_pins import Pins
 from consensus.apply.manual_changes import normalize
 from consensus.model.app_spec import AppSpec
+from consensus.model.image import digest_in
 from consensus.model.image_pin import map_tags
 from consensus.model.mounts import DataMount
 from consensus.model.spec_merge import Path, apply_changes
@@ -43,6 +44,8 @@ def keep_manual_changes(rendered: W, applied: W, live: W, named: Collection[Path
         for tag, found in map_tags(rendered).items()
         if found.digest and running.get(tag, previous.get(tag)) == previous.get(tag)
     }
+    if ordered.image == rendered.image and digest_in(rendered.image):
+        ordered = replace(ordered, image_architectures=rendered.image_architectures)
     return Pins(digests, []).pin_spec(ordered)
 
 

@@ -6,6 +6,7 @@ import json
 
 import msgspec
 import pytest
+from msgspec.structs import replace
 
 from consensus.apply.manual_changes import follow_newest
 from consensus.model.app_spec import AppSpec
@@ -102,6 +103,7 @@ def test_every_field_survives_a_deploy_and_a_restore_and_is_unset(shop):
     def check(names):
         for name in names:
             spec, patch = read(name), PATCHES[name]
+            spec = replace(spec, image_digest=spec.pinned_image.partition("@")[2])
             assert [read_path(spec, each.path) or None for each in parse_patch(patch)] == [
                 each.value or None for each in parse_patch(patch)
             ]
