@@ -48,7 +48,7 @@ from runtime.tasks.dependents import wait_for_dependents
 from runtime.tasks.driver import TaskDriver
 from runtime.tasks.fences import Fences
 from runtime.tasks.image_pulls import ImagePulls
-from runtime.tasks.inputs import Desired, Fenced, Permitted, Seen, Unassigned
+from runtime.tasks.inputs import Desired, Fenced, Permitted, Seen, TransferChanged, Unassigned
 from runtime.tasks.operations import Operations
 from runtime.tasks.port_names import numbered
 from runtime.tasks.service_links import make_service_links
@@ -56,15 +56,17 @@ from runtime.tasks.status_reporter import StatusReporter
 from runtime.user_urls import UserUrls
 from runtime.volumes.anonymous import AnonymousVolumes
 from runtime.volumes.cleaner import VolumeCleaner, records_of
+from runtime.volumes.layer_scans import LayerScanner
 from runtime.volumes.pool.pool import StoragePool
 from runtime.volumes.provider import ProvideFolder, VolumeProvider
 from runtime.volumes.scratch_keeper import ScratchKeeper
+from runtime.volumes.transfers import DataTransfers
 from runtime.volumes.turns import VolumeTurns
 from runtime.volumes.update_snapshots import SnapshotTaker
 
 log = structlog.get_logger()
 
-_NEWS_TABLES = frozenset({"cluster", "secrets", "update_snapshots", "volumes"})
+_NEWS_TABLES = frozenset({"cluster", "data_transfers", "secrets", "update_snapshots", "volumes"})
 """The tables that the agent follows besides the rows of its own tasks."""
 _FEEDS_PER_STEP = 100
 """Task lifecycles to feed before other trio tasks get their turn. One takes 10 µs if its input changes nothing."""
@@ -154,6 +156,7 @@ class Agent:
             engine, cluster_id=cluster_id, node_id=node_id, is_here=self._is_here, is_adopted=self._anonymous.is_adopted
         )
         self.volume_cleaner = VolumeCleaner(engine, self.volumes, proposer)
+        self.layers = LayerScanner(engine, self.container)
         self._snapshots = SnapshotTaker(self.volumes, self.volume_cleaner, self._containers)
         self._operations = Operations(
             engine,
@@ -163,6 +166,7 @@ class Agent:
             volumes=self.volumes,
             scratch=self.scratch,
             anonymous=self._anonymous,
+            transfers=DataTransfers(engine, self.volumes, self.volume_cleaner, fsm, self._own),
             snapshots=self._snapshots,
             container=self.container,
             now_s=now_s,
@@ -308,12 +312,13 @@ class Agent:
                 nursery.start_soon(keep_running, "removal of scratch directories", self._clean_scratch)
                 nursery.start_soon(keep_running, "adoption of volumes", self._adopt_volumes)
                 nursery.start_soon(keep_running, "snapshots before hooks and deploys", self._take_snapshots)
+                nursery.start_soon(self.layers.run)
                 task_status.started()
         finally:
             self._fsm.off_write(self._note_written)
 
     async def _follow_replica(self, tasks: TaskDriver) -> None:
-        secrets = self._fsm.state.secrets
+        secrets, transfers = self._fsm.state.secrets, self._fsm.state.data_transfers
         while True:
             self._has_news = False
             self._reconcile(tasks)
@@ -321,6 +326,10 @@ class Agent:
             if self._fsm.state.secrets is not secrets:
                 secrets = self._fsm.state.secrets
                 tasks.retry_pulls()
+            before, transfers = transfers, self._fsm.state.data_transfers
+            for lifecycle in () if transfers is before else tasks:
+                if labels.replica_of(lifecycle.task_id) in before:
+                    tasks.feed_known(lifecycle, TransferChanged())
             await self._fsm.watch.wait_until(lambda: self._has_news)
 
     def _note_written(self, rows: Written | None) -> None:

@@ -21,6 +21,30 @@ from consensus.model.task import Health
 LogStreamName = Literal["stdout", "stderr"]
 
 
+class LayerRequest(Struct, frozen=True, kw_only=True):
+    """Asks for the data in a container's own layer.
+
+    Attributes:
+        wait_s: how long to wait for a scan, before an earlier result is returned.
+        is_fresh: whether to scan again even if the last result is recent.
+    """
+
+    task_id: str
+    wait_s: float
+    is_fresh: bool = False
+
+
+class LayerData(Struct, frozen=True, kw_only=True):
+    """A database or an upload folder in a container's own layer.
+
+    `folder` is where a volume would keep it; "" for a database that shares its folder with the image's code.
+    """
+
+    kind: Literal["database", "uploads"]
+    path: str
+    folder: str
+
+
 class GatewayError(Exception):
     """Base; the text is for the user, the code for the node that asked."""
 

@@ -27,6 +27,7 @@ secret_rows.py the secrets in which stacks and releases keep their own data
 reverts.py    warnings about the domains, guards and manual changes that a deploy removes
 route_guards.py  finds the route that serves a path, and compares guards
 settings_store.py  reads and writes a stack's settings
+layer_data.py      warnings about the databases and uploads that containers have outside their volumes
 losses.py          warnings about the services and stack variables that other kinds of files take away
 added_databases.py the password, volume and image of added databases; database_specs.py: their specs and URLs
 settings_patch.py  the request that changes the settings

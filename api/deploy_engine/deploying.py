@@ -16,6 +16,7 @@ from api.deploy_engine.endpoints import adapt_endpoints, adapt_port_modes
 from api.deploy_engine.equivalence import keep_equivalent
 from api.deploy_engine.execution import Deployed, DeployedObject, describe_object, execute, rehearse_plan
 from api.deploy_engine.fields import PlanFields
+from api.deploy_engine.layer_data import warn_of_layer_data
 from api.deploy_engine.losses import warn_of_losses
 from api.deploy_engine.notes import Note
 from api.deploy_engine.older_mounts import downgrade_mounts
@@ -125,6 +126,7 @@ async def commit(
         # First, because a caller may only want to know whether the user has the permissions.
         await rehearse_plan(call, planned, more, applied=not (follows_hooks or must_queue(whole, submission)))
     of_writers = await trio.to_thread.run_sync(check_writers, state, namespace, planned, wanted.project)
+    of_layers = await warn_of_layer_data(call, whole) if _is_of_stack(call, owner) else []
     if dry_run:
         fields = await _prepare_fields(call, state, namespace, wanted, planned)
         objects = await trio.to_thread.run_sync(lambda: [_describe_plan(each, fields) for each in planned])
@@ -148,7 +150,8 @@ async def commit(
     notes = [*note_takeovers(namespace, planned), *wanted.notes, *outdated]
     lost = warn_of_lost_routes(state, namespace, planned) if _is_of_stack(call, owner) else ()
     reverts = await trio.to_thread.run_sync(list, lost)
-    return replace(done, warnings=[*reverts, *map(str, notes), *of_writers, *done.warnings, *of_images, *ignored])
+    warnings = [*reverts, *map(str, notes), *of_writers, *done.warnings, *of_images, *ignored]
+    return replace(done, warnings=[*of_layers, *warnings])
 
 
 def _plan_stored_settings(call: Call, namespace: str, wanted: Wanted) -> dict[str, Operation]:

@@ -13,6 +13,7 @@ from msgspec.structs import asdict, replace
 from api.containers.app_logs import LogSource
 from api.deploy_engine.changes import Planned
 from api.deploy_engine.execution import DeployedObject
+from api.deploy_engine.layer_data import describe_stack_layers
 from api.deploy_engine.pipeline_variables import plan_forgetting_secrets
 from api.deploy_engine.removal import Removal
 from api.deploy_engine.settings_store import load_settings
@@ -135,7 +136,9 @@ async def list_stacks(call: Call) -> Response:
 async def get_stack(call: Call) -> Response:
     """Get a stack with its apps."""
     context, name = call.read_context, call.path["stack_name"]
-    return Response(_make_view(context, name, require_visible_apps(call), context.deploy_watch_s).make_detail())
+    apps = require_visible_apps(call)
+    detail = _make_view(context, name, apps, context.deploy_watch_s).make_detail()
+    return Response(replace(detail, data_outside_volumes=await describe_stack_layers(call, name, apps)))
 
 
 def require_visible_apps(call: Call) -> Sequence[App]:

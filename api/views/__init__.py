@@ -36,6 +36,7 @@ slow_start.py      how long a replica's closed port is awaited, and what to do m
 guard_warnings.py  warnings about workloads whose guards a node without the overlay cannot enforce
 survival.py        what stops if a node fails
 stack_intent.py    what a stack lacks of its commit and settings, and its manual changes
+stack_layers.py    the data that a stack's services have outside their volumes, and how to keep it
 stack_history.py   the entries of a stack's history; stack_summary.py: its one status
 restore.py         the restores of stacks
 restore_test.py    the restore tests of stacks

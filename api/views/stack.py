@@ -17,6 +17,7 @@ from api.views.job import JobItem, job_item, list_stack_jobs
 from api.views.on_demand import OnDemand
 from api.views.stack_deploy import StackDeploySummary, summarise_newest_deploy
 from api.views.stack_intent import StackManualChange, StackUnapplied, describe_manual_changes, describe_unapplied
+from api.views.stack_layers import StackLayerData
 from api.views.stack_source import StackSource, describe_source
 from api.views.stack_summary import WELL, Observed, StackSummary, summarise_stack
 from consensus.encoding.timestamp import format_utc
@@ -95,6 +96,8 @@ class StackDetail(StackItem, frozen=True, kw_only=True):
         durable_responses: whether their guarantee holds now; null if no route has the option.
         unapplied: the commit, domains and settings that were asked for, and that its services lack.
         manual_changes: how its services differ from its files and settings; empty until version 0.8.0 has deployed it.
+        data_outside_volumes: the services with a database or uploads in their containers; null if it was not checked.
+            Only `GET /stacks/{stack_name}` checks, and only stacks without a compose file.
     """
 
     services: list[AppItem]
@@ -105,6 +108,7 @@ class StackDetail(StackItem, frozen=True, kw_only=True):
     durable_responses: DurabilityView | None = None
     unapplied: list[StackUnapplied] = field(default_factory=list)
     manual_changes: list[StackManualChange] = field(default_factory=list)
+    data_outside_volumes: list[StackLayerData] | None = None
 
 
 _MOST_URLS = 10
@@ -213,6 +217,8 @@ class StackView:
         checkpoint, clone = state.last_deploys.get(name) if self._members else None, state.clones.get(name)
         self._failure = None if checkpoint is None else checkpoint.failure
         self.name, self.apps = name, len(apps)
+        # The state does not have it: the route asks the nodes.
+        self.data_outside_volumes = None
         self.can_revert = checkpoint is not None and not checkpoint.is_spent
         self.clone_of = None if clone is None else clone.source
         self.blocks_outbound = clone is not None and not clone.outbound

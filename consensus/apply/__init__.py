@@ -69,6 +69,7 @@ update_snapshot.py the snapshots of volumes before updates
 second_factor.py   two-factor authentication
 user.py            users, API keys and revoked tokens
 volume.py          volumes; anonymous_volume.py: those that no spec names
+data_transfer.py   transfers of a replica's own files into new volumes
 volume_data.py     other data for volumes; copy_record.py: the records of their copies
 volume_group.py    volumes with copies on other nodes; volume_writer.py: their handovers and failovers
 database.py        databases and the streams of their WAL; database_data.py: their restores and major upgrades
@@ -102,6 +103,7 @@ from consensus.apply import (
     cluster_image,
     config_file,
     copy_record,
+    data_transfer,
     database,
     database_data,
     deploy_point,
@@ -295,6 +297,7 @@ _APPLY: dict[type[commands.Command], Callable[[Draft, Any], AnyOutcome]] = {
     commands.ClaimAnonymousVolumes: anonymous_volume.claim,
     commands.AdoptAnonymousVolumes: anonymous_volume.adopt,
     commands.EndVolumeAdoption: anonymous_volume.end_adoption,
+    commands.FinishDataTransfer: data_transfer.finish,
     commands.CreateBackupSchedule: backup.create,
     commands.UpdateBackupSchedule: backup.update,
     commands.DeleteBackupSchedule: backup.delete,

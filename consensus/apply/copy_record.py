@@ -54,6 +54,7 @@ from consensus.queries.copy_records import (
     list_live_copies,
     records_copies,
 )
+from consensus.queries.data_transfers import find_pending_transfer
 from consensus.queries.failover_losses import describe_losses, list_newer_copies, name_alert_subject
 from consensus.queries.operations import find_switch_conflict
 from consensus.queries.recovery import describe_missing
@@ -79,8 +80,9 @@ def correct_place(draft: Draft, volume: str, node_id: str) -> None:
     copy = find_live_copy(state, volume, node_id)
     if state.feature_level < SAFE_RESTARTS or copy is None or copy.status != "new" or is_pooled(copy.engine_name):
         return
-    # The copy of an adoption is tied to its line.
-    if volume not in state.volume_adoptions and can_have_pool(state, node_id) and belongs_in_pool(state, volume):
+    # The copy of an adoption or a transfer is tied to its line.
+    is_tied = volume in state.volume_adoptions or find_pending_transfer(state, volume) is not None
+    if not is_tied and can_have_pool(state, node_id) and belongs_in_pool(state, volume):
         allow_new(draft, volume, node_id)
 
 

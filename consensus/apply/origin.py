@@ -13,6 +13,7 @@ from consensus.apply import (
     apply_resolved,
     batch,
     clone,
+    data_transfer,
     naming,
     ownership,
     restore,
@@ -90,6 +91,7 @@ def _track(draft: Draft) -> None:
     """Update the rows that follow from the whole entry."""
     ownership.track(draft)
     restore.track(draft)
+    data_transfer.track(draft)
     stack_deploy.track(draft)
     clone.track(draft)
     unserved_domains.track(draft)

@@ -47,6 +47,7 @@ tenant.py          tenants
 second_factor.py   two-factor authentication
 user.py            users and their credentials
 volume.py          volumes; anonymous_volume.py: those that no spec names; volume_group.py: their copies on other nodes
+data_transfer.py   transfers of a replica's own files into new volumes
 domain.py          the observations of domains, and their pages
 database.py        databases: the streams of their WAL, their restores and their major upgrades
 """
@@ -146,6 +147,7 @@ from consensus.commands.cluster import (
 from consensus.commands.cluster_image import ForgetImages, PushImage, RemoveImageName, ReportImageHolders
 from consensus.commands.cluster_image import Holders as Holders
 from consensus.commands.config_file import CreateConfigFile, DeleteConfigFile, UpdateConfigFile
+from consensus.commands.data_transfer import FinishDataTransfer
 from consensus.commands.database import (
     AbortMajorUpgrade,
     BeginMajorUpgrade,
@@ -407,6 +409,7 @@ AnyCommand = (
     | ClaimAnonymousVolumes
     | AdoptAnonymousVolumes
     | EndVolumeAdoption
+    | FinishDataTransfer
     | ResetVolume
     | SealMountOptions
     | RestoreKeptCopy

@@ -91,6 +91,7 @@ from consensus.commands.cloud import CreateCloudMachine, DeleteCloudMachine, For
 from consensus.commands.cluster import FoundCluster, RotateMemberKey, StepCaRotation
 from consensus.commands.cluster_image import ForgetImages, PushImage, RemoveImageName, ReportImageHolders
 from consensus.commands.config_file import CreateConfigFile, DeleteConfigFile, UpdateConfigFile
+from consensus.commands.data_transfer import FinishDataTransfer
 from consensus.commands.database import (
     AbortMajorUpgrade,
     BeginMajorUpgrade,
@@ -437,6 +438,8 @@ PROJECT_SNAPSHOTS = 8
 """Recovery points have a restic snapshot of their compose project, which an older leader would prune."""
 RECORDED_FAILURES = 8
 """From this level on, the state lists the failed backups whose remains a prune may delete."""
+DATA_TRANSFERS = 8
+"""From this level on, a volume that is added to a stack's service gets the files of the replica that it replaces."""
 DATA_HOLDS = 8
 """From this level on, the table of conflicts protects a database that writes outside its volumes."""
 SELECTED_FILES = 7
@@ -528,6 +531,7 @@ COMMANDS_SINCE: Mapping[type[Struct], int] = {
     ClaimAnonymousVolumes: 4,
     AdoptAnonymousVolumes: 4,
     EndVolumeAdoption: 4,
+    FinishDataTransfer: DATA_TRANSFERS,
     ResetVolume: 4,
     RestoreKeptCopy: 4,
     DeleteKeptCopy: 4,

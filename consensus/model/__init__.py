@@ -73,6 +73,7 @@ database.py          database apps, whose commits are replicated synchronously
 server_options.py    the settings on the command line of a PostgreSQL server
 update_snapshot.py   the snapshots of volumes before updates of their apps
 anonymous_volume.py  the volumes of replicas at paths for which their spec names none
+data_transfer.py  moves a replica's own files into the new volumes that an update mounts over them
 misplaced_data.py    data directories that a secret reference has moved out of their volumes
 data_paths.py        where the images of database servers write their data
 node.py              nodes

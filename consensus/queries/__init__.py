@@ -10,6 +10,7 @@ clones.py           whether the namespace of a clone is in use, and when restore
 confinement.py      keeps what users of single namespaces write off the process engine, where it would run as the
                     daemon's user
 mirror_quota.py     what copies on other nodes, and automatic snapshots in use, add to the storage that quotas count
+data_transfers.py   which new volumes get the files of the replica that they replace
 data_uses.py        what uses a secret or a config file, and which versions of it
 domains.py          which apps have a domain, and which nodes serve it
 drain.py            the progress of a node's drain, and the reasons why tasks are still on the node

@@ -1,8 +1,8 @@
 """When a rollout fails for lack of progress. Work that the user has allowed to take long does not count as a lack.
 
-Such work is a running migration, the stop of a replica within its grace period, and the rollout of an awaited
-dependency, which has a deadline of its own. Neither does a node's limited wait for inferred ports count. The clock
-starts again when the work ends.
+Such work is a running migration, the stop of a replica within its grace period, the copy of its files into a new
+volume, and the rollout of an awaited dependency, which has a deadline of its own. Neither does a node's limited wait
+for inferred ports count. The clock starts again when the work ends.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from consensus.model.quantity import duration_s
 from consensus.model.strategy import BaseStrategy, RollingUpdate
 from consensus.model.task import Task, TaskState
 from consensus.model.wait import AwaitsOperation
+from consensus.queries.data_transfers import is_copying
 from consensus.queries.endings import list_awaited_apps, list_dependency_replicas, must_complete
 from consensus.queries.expected_ports import awaits_inferred_port
 from consensus.queries.future_times import AHEAD_S
@@ -84,6 +85,8 @@ def awaits_work(state: State, app: App, awaited: Sequence[App]) -> bool:
 
 
 def _awaits_operation(state: State, app: App) -> bool:
+    if state.data_transfers and any(is_copying(state, task) for task in state.list_app_tasks(app.name)):
+        return True
     waits = (task.wait for task in state.list_app_tasks(app.name) if task.wanted)
     return any(isinstance(each, AwaitsOperation) for each in waits) or find_rollback_conflict(state, app) is not None
 

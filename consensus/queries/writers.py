@@ -70,13 +70,20 @@ def map_blockers(state: State, tasks: Iterable[Task]) -> dict[str, Task]:
     for task in placed:
         for name in state.resolve_spec(task).written_volumes:
             writers.setdefault(name, []).append(task)
+    # The replica whose files a volume is yet to get counts as its writer, so its successor may take its room.
+    givers = {
+        each.volume: state.tasks[row.task_id]
+        for row in state.data_transfers.values()
+        if row.status == "pending" and row.task_id in state.tasks
+        for each in row.paths
+    }
     blocking = {}
     for task, written in writing:
         others = sorted((other for name in written for other in writers.get(name, ())), key=lambda other: other.wanted)
         other = next(
             (other for other in others if other.id != task.id and find_contested_volume(state, task, other)), None
         )
-        if other is not None:
+        if (other := other or next((givers[name] for name in written if name in givers), None)) is not None:
             blocking[task.id] = other
     return blocking
 

@@ -26,6 +26,7 @@ from consensus.log.entry import CommandId
 from consensus.log.features import GUARDED_PLACEMENT, STACK_STATES
 from consensus.model.anonymous_volume import VolumeAdoption
 from consensus.model.cluster import Cluster
+from consensus.model.data_transfer import DataTransfer
 from consensus.model.domain_health import DomainHealth
 from consensus.model.join_token import JoinToken
 from consensus.model.node import RemovedNode
@@ -88,6 +89,8 @@ def restore_image(
     # Only the old node could have ended these, and until then no container would mount the volume.
     for volume in image.state.volume_adoptions:
         draft.delete(VolumeAdoption, volume)
+    for task_id in image.state.data_transfers:
+        draft.delete(DataTransfer, task_id)
     clone.forget_cluster(draft)
     copy_record.forget_cluster(draft, before.id)
     volume_group.forget_cluster(draft)

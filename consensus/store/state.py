@@ -32,6 +32,7 @@ from consensus.model.cluster import Cluster
 from consensus.model.cluster_image import ClusterImage, ImageVersion, found_version, image_id
 from consensus.model.config_file import ConfigFile, ConfigVersion
 from consensus.model.copy_record import DiscardedCopy, KeptCopy, LiveCopy
+from consensus.model.data_transfer import DataTransfer
 from consensus.model.database import Database
 from consensus.model.deployment import Deployment, shares
 from consensus.model.domain_health import DomainHealth
@@ -233,6 +234,7 @@ class State(Struct, frozen=True, kw_only=True):
     operations: Annotated[Map[str, Operation], Table(key="id", level=7)] = Map()
     observed_ports: Annotated[Map[str, ObservedPorts], Table(key="app", level=7)] = Map()
     stack_states: Annotated[Map[str, StackState], Table(key="stack", level=7)] = Map()
+    data_transfers: Annotated[Map[str, DataTransfer], Table(key="task_id", level=8)] = Map()
 
     specs: Map[tuple[str, int], AppSpec] = Map()
     task_ids_by_app: Map[str, Keys] = Map()

@@ -40,7 +40,7 @@ from runtime.databases.repository_archive import open_archive
 from runtime.databases.watch import WatchDeps
 from runtime.engine.cgroups import Cgroups
 from runtime.gateway.client import ContainerGateway
-from runtime.gateway.local import NodeContainers
+from runtime.gateway.local import LAYER_DATA, NodeContainers
 from runtime.history.sampler import READ_USAGE, UsageSampler
 from runtime.logs.kept_logs import KeptLogs
 from runtime.network.overlay.attachment import admit_all, default_network
@@ -155,6 +155,7 @@ class ContainerParts:
             requests=partial(proxy.figures.read, max_age_s=0.5),
         )
         core.nodes.serve(READ_USAGE, self.usage.read)
+        core.nodes.serve(LAYER_DATA, self.agent.layers.find)
         self.local = NodeContainers(self.agent, core.engine, lambda: list(self.vitals.history), kept_logs)
         self.gateway = ContainerGateway(core.nodes, self.local)
 

@@ -13,7 +13,7 @@ OBSERVED = frozenset((
     "tasks", "runs", "moves", "removed_nodes", "alerts", "sent_alerts", "audit", "once", "responses", "export_marks",
     "secret_accesses", "image_scans", "image_checks", "pipeline_runs", "pipeline_notices", "pool_reports",
     "task_volumes", "volume_groups", "storage_pools", "domain_health", "kept_copies", "discarded_copies",
-    "mirror_discards",
+    "mirror_discards", "data_transfers",
 ))  # fmt: skip
 """The tables whose changes can wait for the hourly save. A table that is not listed counts as declared."""
 DECLARED_FIELDS: Mapping[str, Callable[[Any], object]] = {

@@ -22,10 +22,12 @@ class Access(Struct, frozen=True, kw_only=True):
     Attributes:
         mode: None keeps the present bits.
         gid: the group that may write; None keeps the present group.
+        owner: the user who gets the directory, but not its files, if root owns it.
     """
 
     mode: int | None = None
     gid: int | None = None
+    owner: int | None = None
 
     def mode_after(self, mode: int) -> int:
         """The permission bits of a directory that had `mode`."""
@@ -39,6 +41,8 @@ def open_directory(directory: Path, access: Access) -> None:
     A container may then choose other permissions for its files, as databases do. The directory is marked last, so an
     interrupted walk through many files is repeated. Raises OSError.
     """
+    if access.owner is not None and directory.stat().st_uid == 0:
+        os.chown(directory, access.owner, -1)
     mark = str(access.gid).encode()
     if access.gid is not None and _mark_of(directory) == mark:
         return

@@ -199,12 +199,14 @@ class ContainerSetup(Struct, frozen=True, kw_only=True):
         mounts: its volumes and host paths.
         host_ports: the ports that it publishes now.
         is_unready: whether it has a health check that does not pass now.
+        user: as in ``docker run --user``, or else the image's; "" for root.
     """
 
     restart_policy: str = "no"
     mounts: tuple[Mount, ...] = ()
     host_ports: frozenset[tuple[int, str]] = frozenset()
     is_unready: bool = False
+    user: str = ""
 
 
 class CpuTime(Struct, frozen=True, array_like=True):
@@ -555,6 +557,12 @@ class Engine(Protocol):
         """A file or directory of the container as an uncompressed tar archive, which has it under its last name.
 
         NoSuchFile. Raises ContainerNotRunning if the engine can only read the files of running containers.
+        """
+
+    async def list_changes(self, engine_id: str) -> Mapping[str, bool]:
+        """The paths that differ from the image, with their parents: True for added ones, False for modified ones.
+
+        The contents of mounts and deleted paths are left out, and a very long list is cut off. ContainerNotFound.
         """
 
     async def write_files(self, engine_id: str, path: str, pieces: AsyncIterator[bytes]) -> None:

@@ -12,11 +12,13 @@ from runtime.container_access import (
     ContainerStats,
     ExecStream,
     HealthReport,
+    LayerData,
+    LayerRequest,
     LogLines,
     LogSearch,
 )
 from runtime.gateway.exec import EXEC, PORT, ExecRequest, PortRequest
-from runtime.gateway.local import HEALTH, READ_FILES, STATS, WRITE_FILES, FileRequest, NodeContainers
+from runtime.gateway.local import HEALTH, LAYER_DATA, READ_FILES, STATS, WRITE_FILES, FileRequest, NodeContainers
 from runtime.gateway.logs import LOGS, LogRequest
 from runtime.peers.nodes import Nodes
 
@@ -37,6 +39,11 @@ class ContainerGateway:
     async def health(self, task: Task, *, container: str = "") -> HealthReport:
         """Return the probe results of the task's node, newest first."""
         return await self._nodes.call(_node_of(task), HEALTH, _id_of(task, container))
+
+    async def find_layer_data(self, task: Task, *, wait_s: float, is_fresh: bool) -> list[LayerData]:
+        """Return the databases and upload folders in the main container's own layer. See `LayerRequest`."""
+        request = LayerRequest(task_id=task.id, wait_s=wait_s, is_fresh=is_fresh)
+        return await self._nodes.call(_node_of(task), LAYER_DATA, request)
 
     @asynccontextmanager
     async def logs(

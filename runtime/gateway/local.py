@@ -21,6 +21,8 @@ from runtime.container_access import (
     FileMissing,
     GatewayError,
     HealthReport,
+    LayerData,
+    LayerRequest,
     LogLine,
     LogLines,
     LogStreamName,
@@ -62,6 +64,7 @@ STATS = Service("container.stats", str, ContainerStats)
 CPU_TIMES = Service("container.cpu", list[str], dict[str, CpuTime])
 """By task id; tasks that do not run on the node are left out."""
 HEALTH = Service("container.health", str, HealthReport)
+LAYER_DATA = Service("container.layer", LayerRequest, list[LayerData])
 FORMER = Service("container.former", FormerRequest, list[FormerContainer])
 NODE_HISTORY = Service("node.history", NOTHING, list[NodeVitals])
 """The node's samples of the last minutes, oldest first."""

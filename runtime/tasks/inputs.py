@@ -62,6 +62,10 @@ class LoginsChanged(Struct, frozen=True):
     """A login to a registry has changed, so a pull that failed may succeed now."""
 
 
+class TransferChanged(Struct, frozen=True):
+    """The transfer of the replica's files into new volumes has changed, so a removal may succeed now."""
+
+
 class Fenced(Struct, frozen=True):
     """Whether the kernel drops the replica's packets, because a lease on its volumes has ended."""
 
@@ -172,6 +176,7 @@ Input = (
     | EngineAway
     | EngineBack
     | LoginsChanged
+    | TransferChanged
     | Fenced
     | ProcessExited
     | Seen

@@ -59,6 +59,7 @@ from runtime.tasks.inputs import (
     Progressed,
     Seen,
     Succeeded,
+    TransferChanged,
     Unassigned,
 )
 from runtime.tasks.observations import Observations
@@ -189,6 +190,8 @@ class TaskLifecycle:
             case LoginsChanged():
                 if self.status.state is TaskState.FAILED and self.container is None and not self._image_ready:
                     self._pauses.retry_now()
+            case TransferChanged():
+                self._pauses.retry_now()
             case Fenced(is_closed):
                 self._observations.is_fenced = is_closed
                 if not is_closed:
@@ -237,6 +240,9 @@ class TaskLifecycle:
             self._verdict = self._observations.adopt(task.status)
         if self._task is not None and self._task.desired_state is not task.desired_state:
             self._pauses.until_s = 0.0
+            if task.wanted:
+                # A rollback has taken back the replica whose files were being transferred.
+                self._pauses, self._has_failed, self._removed_reported = Pauses(), False, False
         if not (task.wanted or task.run):
             self._has_failed = self._has_failed or task.failing or task_status.does_not_serve(task.status)
         self._task, self._spec, self._service_checks = task, desired.spec, desired.service_checks

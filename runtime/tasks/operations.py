@@ -38,9 +38,11 @@ from runtime.tasks.inputs import Failed, Progressed, Succeeded
 from runtime.tasks.side_specs import SideSpec
 from runtime.volumes.anonymous import AnonymousVolumes
 from runtime.volumes.container_files import ContainerFiles, require_safe_mounts
+from runtime.volumes.ownership import give_added_volumes
 from runtime.volumes.provider import VolumeProvider
 from runtime.volumes.results import VolumeBusy, VolumeNotHere
 from runtime.volumes.scratch_keeper import ScratchKeeper
+from runtime.volumes.transfers import DataTransfers
 from runtime.volumes.update_snapshots import SnapshotTaker
 
 _MEBIBYTE = 1024 * 1024
@@ -74,6 +76,7 @@ class Operations:
         volumes: VolumeProvider,
         scratch: ScratchKeeper,
         anonymous: AnonymousVolumes,
+        transfers: DataTransfers,
         snapshots: SnapshotTaker,
         now_s: Callable[[], float],
         container: Callable[[str], ContainerState | None],
@@ -103,6 +106,7 @@ class Operations:
         self._scratch = scratch
         self._snapshots = snapshots
         self._anonymous = anonymous
+        self._transfers = transfers
         self._files = ContainerFiles(engine, volumes, scratch)
         self._attach = attach
         self._admit = admit
@@ -123,6 +127,9 @@ class Operations:
             elif isinstance(operation, Start):
                 await self._admit(labels.replica_of(operation.task_id))
                 operation = replace(operation, spec=self._as_created(operation))
+            elif isinstance(operation, Remove) and operation.former is not None:
+                # Outside the limit, because the copy may take long.
+                await self._transfers.before_removal(operation.former.task.id, operation.engine_id)
             async with self._fence(operation):
                 with self._volumes.uses.starting(_mounted(operation)):
                     async with self._limit(operation):
@@ -196,11 +203,12 @@ class Operations:
         )
         await self._anonymous.claim(task_id, image.volumes)
         spec = self._with_claimed(task_id, spec)
-        await self._anonymous.wait_for_data(
-            labels.replica_of(task_id),
-            [mount.name for mount in spec.volumes],
-            lambda message, wait: progressed(Progressed(operation.number, message, wait)),
-        )
+        for source in (self._anonymous, self._transfers):
+            await source.wait_for_data(
+                labels.replica_of(task_id),
+                [mount.name for mount in spec.volumes],
+                lambda message, wait: progressed(Progressed(operation.number, message, wait)),
+            )
         return replace(operation, spec=spec)
 
     def _with_claimed(self, task_id: str, spec: AppSpec) -> AppSpec:
@@ -237,6 +245,7 @@ class Operations:
                 await self._volumes.check(engine_id, settings.volumes)
                 await self._snapshots.take_due(labels.replica_of(task_id), settings.volumes)
                 with self._images.lent_names.use(image) as image:
+                    await give_added_volumes(self._engine, self._volumes, task_id, engine_id, image)
                     await self._files.before_start(settings, image=image, fs_group=spec.fs_group)
                 await self._engine.start(engine_id)
             case Inspect(_, engine_id):

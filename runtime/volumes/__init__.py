@@ -4,6 +4,9 @@ mounts       pure: maps a container's mounts to those of the engine, and the clu
 scratch      pure: the engine's volumes for scratch directories; `scratch_keeper` creates and removes them
 anonymous    gets the volumes for images' `VOLUME` paths and anonymous volumes, and adopts those of older containers
 engine_copy  copies one volume of the engine into another
+transfers    moves a stopped container's own files into its successor's new volumes; `container_copy` writes them
+layer_scans  looks for databases and uploads in containers' own layers; `layer_rules` recognises them by name
+ownership    makes the volumes that were added to a stack's service writable for its user
 container_files  prepares what a container finds in its file system
 host_paths   reports which of the paths that containers mount exist on this node
 provider     finds and checks the engine's volume that a container mounts, and creates it for new volumes only

@@ -15,7 +15,7 @@ from runtime.engine.docker.volume_access import is_reachable
 from runtime.engine.errors import ContainerNotFound
 from runtime.volumes.directories import copy_contents, replace_contents
 
-_PLACE = "/volume"
+PLACE = "/volume"
 _REMOVE_TIMEOUT_S = 10.0
 
 
@@ -38,19 +38,19 @@ async def copy_through_engine(
     archive of it is read."""
     await engine.ensure_image(HOLDER_IMAGE)
     async with (
-        _mounting(engine, source, f"{target.name}.from", labels) as reader,
-        _mounting(engine, target, f"{target.name}.to", labels) as writer,
-        engine.read_files(reader, _PLACE) as pieces,
+        mounting(engine, source, f"{target.name}.from", labels) as reader,
+        mounting(engine, target, f"{target.name}.to", labels) as writer,
+        engine.read_files(reader, PLACE) as pieces,
     ):
         await engine.write_files(writer, "/", pieces)
 
 
 @asynccontextmanager
-async def _mounting(engine: Engine, volume: VolumeState, name: str, labels: Mapping[str, str]) -> AsyncIterator[str]:
-    """The id of a container that has the volume at `_PLACE`."""
+async def mounting(engine: Engine, volume: VolumeState, name: str, labels: Mapping[str, str]) -> AsyncIterator[str]:
+    """The id of a container that has the volume at `PLACE`."""
     with suppress(ContainerNotFound):
         await engine.remove(name, force=True)  # The daemon may have been killed during an earlier copy.
-    mount = Mount(kind="volume", source=volume.name, target=_PLACE, is_scratch=True)
+    mount = Mount(kind="volume", source=volume.name, target=PLACE, is_scratch=True)
     spec = ContainerSpec(name=name, image=HOLDER_IMAGE, labels=labels, mounts=(mount,), network="none")
     engine_id = await engine.create(spec)
     try:

@@ -197,6 +197,9 @@ class FakeContainers:
         finally:
             self.ended.set()
 
+    async def find_layer_data(self, task: Task, **asked: Any) -> list[Any]:
+        return []
+
     async def former(
         self, node_id: str, *, namespace: str = "", app: str = "", container_id: str = ""
     ) -> list[FormerContainer]:

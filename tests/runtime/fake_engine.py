@@ -399,6 +399,10 @@ class FakeEngine:
         raise NoSuchFile(path)
         yield
 
+    async def list_changes(self, engine_id: str) -> Mapping[str, bool]:
+        await self._call("list_changes", engine_id)
+        return {}
+
     async def write_files(self, engine_id: str, path: str, pieces: AsyncIterator[bytes]) -> None:
         await self._call("write_files", engine_id)
         raise NoSuchFile(path)

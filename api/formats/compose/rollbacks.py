@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from api.deploy_engine.checkpoints import list_names, make_id, note_objects
 from api.deploy_engine.deploy_rows import MEMBER_KINDS, make_row, plan_begin, plan_rendering
 from api.deploy_engine.execution import Deployed, describe_object, execute, rehearse_plan
+from api.deploy_engine.layer_data import warn_of_layer_data
 from api.deploy_engine.outdated_jobs import note_outdated_jobs
 from api.deploy_engine.restoring import keep_rotations, omit_objects, omit_stops, plan_rollback
 from api.deploy_engine.reverts import warn_of_lost_routes
@@ -141,8 +142,9 @@ async def undo_last_deploy(call: Call, stack: str, checkpoint: str | None, faile
         return None
     rollback = await prepare_rollback(call, known, failed)
     plan, row, record = rollback.plan, None, rollback.record
+    of_layers = await warn_of_layer_data(call, plan) if failed is None else []
     if is_migrating(plan) or (failed is None and awaits_restore(plan)):
-        return await _queue_rollback(call, known, plan)
+        return replace(await _queue_rollback(call, known, plan), warnings=of_layers)
     records: list[AnyCommand] = [record, *plan_rendering(plan)]
     if plan.state.feature_level >= STACK_DEPLOYS:
         row = make_row(plan, call.author, DeploySource(), mode="immediate", warnings=tuple(rollback.warnings))
@@ -151,7 +153,7 @@ async def undo_last_deploy(call: Call, stack: str, checkpoint: str | None, faile
         records.append(plan_begin(plan, replace(row, source=DeploySource(kind="rollback"), checkpoint=own)))
     call.is_recovery = failed is not None
     done = await execute(call, plan.changes, rollback.files, records)
-    warnings = [*rollback.warnings, *done.warnings, *_warn_of_jobs(call, plan)]
+    warnings = [*of_layers, *rollback.warnings, *done.warnings, *_warn_of_jobs(call, plan)]
     return Deployed(done.objects, warnings, deploy=None if row is None else row.number)
 
 
@@ -196,7 +198,9 @@ async def prepare_return(call: Call, row: StackDeploy, *, restores_added: bool =
     )
     if all(each.verb == "none" for each in plan.changes):
         warnings.append(f"no service changes: they already have the images, specs and variables of deploy {row.number}")
-    warnings += [
+    warnings = [
+        *await warn_of_layer_data(call, plan),
+        *warnings,
         *settings.warnings,
         *await trio.to_thread.run_sync(list, warn_of_lost_routes(state, stack, plan.changes)),
     ]

@@ -229,6 +229,19 @@ class Stack(Struct, frozen=True, kw_only=True):
     adoption: AdoptionPlan | None = None
 
 
+class StackLayerData(Struct, frozen=True, kw_only=True):
+    """Databases and upload folders that are deleted with a service's container, because no volume has them.
+
+    Attributes:
+        paths: in the container.
+        message: the warning, with the commands that keep the data.
+    """
+
+    service: str
+    paths: list[str]
+    message: str
+
+
 class StackManualChange(Struct, frozen=True, kw_only=True):
     """A service that differs from the stack's files and settings. The next deploy of the files reverts that.
 
@@ -271,6 +284,8 @@ class StackDetail(Struct, frozen=True, kw_only=True):
         durable_responses: whether their guarantee holds now; null if no route has the option.
         unapplied: the commit, domains and settings that were asked for, and that its services lack.
         manual_changes: how its services differ from its files and settings; empty until version 0.8.0 has deployed it.
+        data_outside_volumes: the services with a database or uploads in their containers; null if it was not checked.
+            Only `GET /stacks/{stack_name}` checks, and only stacks without a compose file.
     """
 
     name: str
@@ -296,6 +311,7 @@ class StackDetail(Struct, frozen=True, kw_only=True):
     durable_responses: Durability | None = None
     unapplied: list[StackUnapplied] = field(default_factory=list)
     manual_changes: list[StackManualChange] = field(default_factory=list)
+    data_outside_volumes: list[StackLayerData] | None = None
 
 
 class ComposeFiles(Struct, frozen=True, kw_only=True):

@@ -15,6 +15,7 @@ workspaces     runs commands of pipelines in containers that share a directory
 holder         pure: the image of the containers that hold a replica's network namespace
 errors         maps the API's errors to those of `runtime.engine.errors`
 setups         pure: the restart policies, mounts and ports of other programs' containers
+changes        the files in which a container differs from its image
 volume_access  sets who may write to a volume
 sub_paths      mounts a directory of a volume alone
 networks       creates bridge networks for the overlay

@@ -35,6 +35,7 @@ from runtime.engine.base import (
     VolumeState,
 )
 from runtime.engine.docker.builds import DockerBuilds
+from runtime.engine.docker.changes import read_changes
 from runtime.engine.docker.errors import (
     CONTAINER_ERRORS,
     CREATE_ERRORS,
@@ -461,6 +462,10 @@ class DockerEngine:
         with translated(FILE_ERRORS):
             async with self._docker.containers.container(engine_id).get_archive(path) as pieces:
                 yield _Data(pieces)
+
+    async def list_changes(self, engine_id: str) -> Mapping[str, bool]:
+        with translated(CONTAINER_ERRORS):
+            return await read_changes(self._docker.containers.container(engine_id))
 
     async def write_files(self, engine_id: str, path: str, pieces: AsyncIterator[bytes]) -> None:
         with translated(FILE_ERRORS):

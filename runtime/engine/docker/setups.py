@@ -36,8 +36,13 @@ class _Network(Struct, rename="pascal"):
     ports: dict[str, list[_Binding] | None] | None = None
 
 
+class _Config(Struct, rename="pascal"):
+    user: str = ""
+
+
 class _Container(Struct, rename="pascal"):
     state: _State
+    config: _Config = field(default_factory=_Config)
     host_config: _HostConfig = field(default_factory=_HostConfig)
     network_settings: _Network = field(default_factory=_Network)
     mounts: list[MountPoint] | None = None
@@ -69,6 +74,7 @@ def read_setup(document: Mapping[str, Any]) -> ContainerSetup:
         mounts=tuple(mounts),
         host_ports=frozenset(ports),
         is_unready=health.status in ("starting", "unhealthy"),
+        user=container.config.user,
     )
 
 

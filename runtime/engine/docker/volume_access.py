@@ -40,7 +40,7 @@ def is_reachable(volume: VolumeState) -> bool:
 
 async def set_access(docker: Docker, volume: VolumeState, access: Access, image: str) -> None:
     """Implements `Engine.set_access`. Raises DockerError and OSError."""
-    if is_reachable(volume) and (os.geteuid() == 0 or access.gid is None):
+    if is_reachable(volume) and (os.geteuid() == 0 or access.gid is access.owner is None):
         await anyio.to_thread.run_sync(open_directory, Path(volume.path), access)
         return
     if docker.is_podman:
@@ -52,8 +52,9 @@ async def set_access(docker: Docker, volume: VolumeState, access: Access, image:
         entry = await _entry(container, _PLACE)
         mode = access.mode_after(entry.mode)
         gid = entry.gid if access.gid is None else access.gid
-        if (entry.mode, entry.gid) != (mode, gid):
-            entry.mode, entry.gid = mode, gid
+        uid = entry.uid or access.owner or 0
+        if (entry.mode, entry.uid, entry.gid) != (mode, uid, gid):
+            entry.mode, entry.uid, entry.gid = mode, uid, gid
             await container.put_archive("/", _archive([entry]))
 
 

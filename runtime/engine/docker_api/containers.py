@@ -188,6 +188,10 @@ class DockerContainer:
         answer = await self._connection.json(Created, "POST", f"{self._path}/exec", json=body)
         return Exec(self._connection, answer.id, tty=tty)
 
+    def changes(self) -> AnswerStream[Message]:
+        """The paths that differ from the image, as JSON whose bytes are in `.data`. GET /containers/{id}/changes"""
+        return raw_stream(lambda: self._connection.open("GET", f"{self._path}/changes"))
+
     def get_archive(self, path: str) -> AnswerStream[Message]:
         """A file or directory as a tar archive, whose bytes are in `.data`. GET /containers/{id}/archive"""
         params = {"path": path}

@@ -400,6 +400,11 @@ class ProcessEngine:
         async with files.packed(self._current_run(engine_id), self._task(engine_id).root, path) as pieces:
             yield pieces
 
+    async def list_changes(self, engine_id: str) -> Mapping[str, bool]:
+        """A task has no image, and so no layer."""
+        self._task(engine_id)
+        return {}
+
     async def write_files(self, engine_id: str, path: str, pieces: AsyncIterator[bytes]) -> None:
         await files.unpack(self._current_run(engine_id), self._task(engine_id).root, path, pieces)
 

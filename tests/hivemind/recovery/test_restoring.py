@@ -69,6 +69,7 @@ EMPTIED = {
     "join_tokens",
     "task_volumes",
     "volume_adoptions",
+    "data_transfers",
     "kept_copies",
     "discarded_copies",
     "volume_groups",

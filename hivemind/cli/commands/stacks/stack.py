@@ -332,6 +332,8 @@ def info(session: Session, name: str | None) -> None:
         print_remark(escape_controls(text))
     for line in _list_differences(answer) if session.output == "table" else ():
         print_remark(escape_controls(line))
+    for each in (answer.get("data_outside_volumes") or ()) if session.output == "table" else ():
+        print_remark(escape_controls(f"warning: {each['message']}"))
     if session.output == "table" and (status := answer.get("durable_responses")):
         print_remark(describe_durability(status))
     show(session.output, answer["services"] if session.output == "table" else answer, _APP_COLUMNS)

@@ -84,6 +84,7 @@ function Stack({ name, open, entry }) {
     command=${tab.command && [...tab.command, name]}>
     <${Problem} error=${error} />
     ${stack.unapplied?.slice(1).map((/** @type {any} */ one) => html`<p class="caution" role="note" key=${one.message}>${prose(one.message)}</p>`)}
+    ${stack.data_outside_volumes?.map((/** @type {any} */ one) => html`<p class="caution" role="note" key=${one.service}>${prose(one.message)}</p>`)}
     <${WaitingOperations} namespace=${name} />
     <${tab.show} stack=${stack} entry=${entry} />
   <//>`;

@@ -225,6 +225,9 @@ type StackDetail struct {
 	Unapplied []StackUnapplied `json:"unapplied"`
 	// ManualChanges: how its services differ from its files and settings; empty until version 0.8.0 has deployed it.
 	ManualChanges []StackManualChange `json:"manual_changes"`
+	// DataOutsideVolumes: the services with a database or uploads in their containers; null if it was not checked. Only
+	// GET /stacks/{stack_name} checks, and only stacks without a compose file.
+	DataOutsideVolumes []StackLayerData `json:"data_outside_volumes"`
 }
 
 // StackUnapplied is part of what GET /stacks/{stack_name} returns. Something that a user has asked for, and that the
@@ -250,6 +253,16 @@ type StackManualChange struct {
 	Service string `json:"service"`
 	// Fields: such as image or env.DEBUG; deleted if the service is gone.
 	Fields []string `json:"fields"`
+}
+
+// StackLayerData is part of what GET /stacks/{stack_name} returns. Databases and upload folders that are deleted with a
+// service's container, because no volume has them.
+type StackLayerData struct {
+	Service string `json:"service"`
+	// Paths: in the container.
+	Paths []string `json:"paths"`
+	// Message: the warning, with the commands that keep the data.
+	Message string `json:"message"`
 }
 
 // ComposeFiles is a compose file as it is written.

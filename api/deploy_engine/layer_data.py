@@ -1,0 +1,171 @@
+"""Asks nodes for the data that a stack's containers have outside their volumes, for its status and its deploys.
+
+Only stacks without a compose file are checked, because their files cannot declare volumes. A check waits for a limited
+time, and raises no error.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+import trio
+from msgspec import Struct, field
+from msgspec.structs import replace
+
+from api.deploy_engine.changes import Planned
+from api.deploy_engine.stages import Plan
+from api.dispatch.call import Call
+from api.specs.side_by_side import run_for_each
+from api.views.stack_layers import StackLayerData, advise, describe_layer_data, find_new_path, name_data
+from consensus.apply.naming import as_written
+from consensus.apply.rollout import keeps_replicas
+from consensus.model.app import App
+from consensus.model.app_spec import AppSpec
+from consensus.model.data_paths import is_within
+from consensus.model.namespace import short
+from consensus.model.stack_rendering import StoredSource
+from consensus.model.task import Task
+from consensus.queries.copy_records import is_away
+from consensus.queries.data_transfers import (
+    explain_no_transfer,
+    find_stored_source,
+    list_added_mounts,
+    list_covering_mounts,
+    list_mounted_paths,
+    list_replicas_with_containers,
+)
+from consensus.queries.data_uses import map_data_mounts
+from consensus.queries.stack_deploys import find_row
+from consensus.store.state import State
+from runtime.container_access import ContainerGone, GatewayError, LayerData
+
+_STATUS_WAIT_S, _DEPLOY_WAIT_S = 1.0, 2.0
+_NETWORK_WAIT_S = 0.5
+_MAX_REPLICAS, _MAX_CONTAINERS = 3, 30
+
+
+class _Result(Struct):
+    """What the replicas of an app have, by path. `problem` is why one of them could not be checked."""
+
+    found: dict[str, LayerData] = field(default_factory=dict)
+    problem: str = ""
+
+
+async def describe_stack_layers(call: Call, stack: str, apps: Sequence[App]) -> list[StackLayerData] | None:
+    """Return the services with data outside their volumes; None if the stack is of a kind that is not checked."""
+    state = call.state
+    if not _is_generated(find_stored_source(state, stack)):
+        return None
+    results = await _check(call, state, apps, is_deploy=False)
+    return [describe_layer_data(state, app, [*found.values()]) for app in apps if (found := results[app.name].found)]
+
+
+async def warn_of_layer_data(call: Call, plan: Plan) -> list[str]:
+    """Return what the plan does to the data in the containers that it replaces. Call it before the plan is applied."""
+    state, stored = plan.state, find_stored_source(plan.state, plan.stack)
+    source = stored if plan.wanted.rendering is None else plan.wanted.rendering.source
+    is_checked = _is_generated(stored) or _is_generated(source)
+    changes = [
+        each
+        for each in plan.changes
+        if each.kind == "app"
+        and (is_checked or (isinstance(each.after, AppSpec) and list_added_mounts(source, each.after)))
+    ]
+    replaced = list(_list_replaced(plan, changes))
+    results = await _check(call, state, [app for app, _ in replaced] if is_checked else [], is_deploy=True)
+    return [
+        warning
+        for app, spec in replaced
+        for warning in _warn_of_app(state, source, app, spec, results.get(app.name, _Result()))
+    ]
+
+
+def _is_generated(source: StoredSource | None) -> bool:
+    return source is not None and source.method == "dockerfile"
+
+
+def _list_replaced(plan: Plan, changes: Sequence[Planned]) -> Iterator[tuple[App, AppSpec | None]]:
+    """Yield the apps that lose their containers, each with its new spec; None if it gets no successors."""
+    state = plan.state
+    for each in changes:
+        app = find_row(state, "apps", plan.stack, each.name)
+        if app is None or not list_replicas_with_containers(state, app):
+            continue
+        if each.verb in ("delete", "stop"):
+            yield app, None
+        elif each.verb == "restart":
+            yield app, app.spec
+        elif each.verb == "update" and isinstance(each.after, AppSpec) and _needs_new_replicas(plan, app, each.after):
+            yield app, each.after
+
+
+def _needs_new_replicas(plan: Plan, app: App, spec: AppSpec) -> bool:
+    state = plan.state
+    unpinned = map_data_mounts(spec, lambda _, mount: replace(mount, pinned=0, skipped=0))
+    if not keeps_replicas(state, as_written(state, app.spec), unpinned):
+        return True
+    renewed = {each.name for each in plan.changes if each.kind in ("secret", "config-file") and each.verb == "update"}
+    pairs = zip((*app.spec.secrets, *app.spec.configs), (*spec.secrets, *spec.configs), strict=False)
+    return any(
+        new.on_change == "roll" and (short(new.name) in renewed or new.used_version not in (0, old.used_version))
+        for old, new in pairs
+    )
+
+
+def _warn_of_app(
+    state: State, source: StoredSource | None, app: App, spec: AppSpec | None, result: _Result
+) -> Iterator[str]:
+    name, covered, copied = short(app.name), list[str](), list[str]()
+    for mount in () if spec is None else list_covering_mounts(source, app.spec, spec):
+        assert spec is not None
+        covered.append(mount.mount_path)
+        if reason := explain_no_transfer(state, app, spec, mount):
+            if _has_layer(state, list_replicas_with_containers(state, app)[0]):
+                yield (
+                    f"{name}: the files that it has in {mount.mount_path} are not copied into volume"
+                    f" {short(mount.name)}, and are deleted with its containers, because {reason}"
+                )
+        else:
+            copied.append(mount.mount_path)
+    lost = []
+    for each in result.found.values():
+        if any(is_within(each.path, path) for path in covered):
+            continue
+        new_path = "" if each.folder else find_new_path(each)
+        if new_path in result.found and any(is_within(new_path, path) for path in copied):
+            yield f"{name}: this deploy keeps {new_path}, and deletes {each.path}; change the app to open the former"
+        else:
+            lost.append(each)
+    if lost:
+        loss = f"{name} has {name_data(lost)} outside a volume; this deploy deletes this data with the container"
+        yield loss if spec is None else f"{loss}. {advise(state, app, [*result.found.values()])}"
+    elif result.problem:
+        yield f"{name} was not checked for data outside its volumes: {result.problem}"
+
+
+def _has_layer(state: State, task: Task) -> bool:
+    node = state.nodes.get(task.node_id or "")
+    return node is not None and node.facts.engine != "process"
+
+
+async def _check(call: Call, state: State, apps: Sequence[App], *, is_deploy: bool) -> dict[str, _Result]:
+    """Return a result for each app, by its key."""
+    results, wait_s = {app.name: _Result() for app in apps}, _DEPLOY_WAIT_S if is_deploy else _STATUS_WAIT_S
+    tasks = [task for app in apps for task in list_replicas_with_containers(state, app)[:_MAX_REPLICAS]]
+    tasks = [task for task in tasks if _has_layer(state, task) and not is_away(state, task.node_id or "")]
+
+    async def ask(task: Task) -> None:
+        result, mounted = results[task.app], list_mounted_paths(state.specs[task.app, task.revision])
+        try:
+            with trio.fail_after(wait_s + _NETWORK_WAIT_S):
+                found = await call.deps.containers.find_layer_data(task, wait_s=wait_s, is_fresh=is_deploy)
+        except ContainerGone:
+            return
+        except (GatewayError, trio.TooSlowError) as error:
+            result.problem = str(error) or f"node {task.node_id} does not respond"
+            return
+        # The engine lists the mount points themselves as added files.
+        result.found |= {each.path: each for each in found if not any(is_within(each.path, path) for path in mounted)}
+
+    await run_for_each(ask, tasks[:_MAX_CONTAINERS])
+    return results

@@ -1,0 +1,167 @@
+"""Transfers of a replica's own files into new volumes (see model/data_transfer.py). They follow their deployments."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from consensus.apply import copy_record, volume_group
+from consensus.apply.deployment import advance
+from consensus.apply.draft import Draft
+from consensus.apply.task import retire
+from consensus.apply.volume import bind_empty
+from consensus.commands import AdvanceDeployment, FinishDataTransfer
+from consensus.log.features import DATA_TRANSFERS
+from consensus.model.data_transfer import DataTransfer, TransferredPath
+from consensus.model.deployment import Deployment, DeploymentStatus, Move
+from consensus.model.mounts import VolumeMount, normal
+from consensus.model.task import DesiredState, Task, TaskState, TaskStatus
+from consensus.model.wait import AwaitsWriter
+from consensus.outcomes import AnyOutcome, Done
+from consensus.queries.copy_records import find_live_copy, is_away, is_member
+from consensus.queries.data_transfers import (
+    explain_no_transfer,
+    find_stored_source,
+    list_covering_mounts,
+    list_mounted_paths,
+    list_replicas_with_containers,
+)
+
+_FORWARD = (DeploymentStatus.IN_PROGRESS, DeploymentStatus.PAUSED)
+
+
+def track(draft: Draft) -> None:
+    """At the end of an entry, begin the transfers of the deployments that it has started, and update the others.
+
+    A deploy stores its source after it has started its deployments, so no single command can tell what was added.
+    """
+    if draft.state.feature_level < DATA_TRANSFERS:
+        return
+    written = dict(draft.written) if draft.state.deployments is not draft.before.deployments else {}
+    for key in (key for table, key in written if table == "deployments"):
+        before, deployment = draft.before.deployments.get(key), draft.state.deployments.get(key)
+        is_new = before is None or before.status is DeploymentStatus.PENDING
+        if is_new and deployment is not None and deployment.status in _FORWARD and not deployment.in_place:
+            _begin(draft, deployment)
+    for _, row in sorted(draft.state.data_transfers.items()):
+        _follow(draft, row)
+
+
+def finish(draft: Draft, command: FinishDataTransfer) -> AnyOutcome:
+    """A report about an earlier transfer of the same replica is ignored."""
+    row = draft.state.data_transfers.get(command.task_id)
+    if row is None or (row.node_id, row.deployment_id) != (command.node_id, command.deployment_id):
+        return Done()
+    if row.status != "pending":
+        return Done()
+    deployment = draft.state.deployments.get(row.deployment_id)
+    if command.problem:
+        if deployment is None or deployment.status is not DeploymentStatus.IN_PROGRESS:
+            return Done()
+        failure = AdvanceDeployment(
+            deployment_id=deployment.id, version=deployment.version, move=Move.FAIL, message=command.problem
+        )
+        return advance(draft, failure)
+    if deployment is not None and deployment.status in _FORWARD:
+        # The deadline starts again, as after the removal of an old replica.
+        draft.put_deployment(replace(deployment, stopped_at_s=draft.time_s))
+    # A successor without a node, or one that is yet to be created, may be waiting for the old container's removal.
+    if any(task.node_id is not None for task in _list_successors(draft, row)):
+        draft.put(replace(row, status="copied"))
+    else:
+        draft.delete(DataTransfer, row.task_id)
+    return Done()
+
+
+def _begin(draft: Draft, deployment: Deployment) -> None:
+    state = draft.state
+    app, spec = state.apps[deployment.app], state.specs[deployment.app, deployment.new_revision]
+    source = find_stored_source(state, spec.namespace)
+    if source is None or not spec.volumes or not (replicas := list_replicas_with_containers(state, app)):
+        return
+    task = replicas[0]
+    before = state.specs[task.app, task.revision]
+    covering = list_covering_mounts(source, before, spec)
+    if mounts := [mount for mount in covering if not explain_no_transfer(state, app, spec, mount)]:
+        assert task.node_id is not None
+        draft.put(
+            DataTransfer(
+                task_id=task.id,
+                app=app.name,
+                node_id=task.node_id,
+                deployment_id=deployment.id,
+                paths=tuple(_prepare_volume(draft, task, task.node_id, mount) for mount in mounts),
+                skipped=tuple(list_mounted_paths(before)),
+            )
+        )
+
+
+def _prepare_volume(draft: Draft, task: Task, node_id: str, mount: VolumeMount) -> TransferredPath:
+    """Give the volume an empty copy on the node, which also makes the scheduler place the successor there."""
+    volume = draft.state.volumes[mount.name]
+    if volume.node_id is None:
+        bind_empty(draft, volume, task)
+    elif (copy := find_live_copy(draft.state, volume.name, node_id)) is not None and copy.status != "new":
+        # The successor of a reverted transfer may have written to it.
+        volume_group.leave_group(draft, volume.name)
+        copy_record.retire(draft, volume, node_id, "replaced")
+        copy_record.allow_new(draft, volume.name, node_id)
+    copy = find_live_copy(draft.state, volume.name, node_id)
+    assert copy is not None
+    return TransferredPath(normal(mount.mount_path), volume.name, copy.line)
+
+
+def _follow(draft: Draft, row: DataTransfer) -> None:
+    state = draft.state
+    task, deployment = state.tasks.get(row.task_id), state.deployments.get(row.deployment_id)
+    status = None if deployment is None else deployment.status
+    if task is None:
+        # The container of a lost node is copied when the node returns.
+        was_removed = row.task_id in draft.before.tasks and not is_away(state, row.node_id)
+        if row.status != "pending" or was_removed or not is_member(state, row.node_id):
+            draft.delete(DataTransfer, row.task_id)
+    elif row.status == "reverted":
+        return
+    elif status in _FORWARD:
+        if task.wanted and _is_awaited(draft, row):
+            retire(draft, task)
+    elif task.wanted or status is DeploymentStatus.ROLLING_BACK:
+        draft.put(replace(row, status="reverted"))
+        _revive(draft, task)
+        if row.status == "pending" and status is DeploymentStatus.ROLLING_BACK:
+            # They would start with empty volumes before the leader removes them.
+            for successor in _list_successors(draft, row):
+                retire(draft, successor)
+    elif row.status == "copied":
+        draft.delete(DataTransfer, row.task_id)
+
+
+def _list_successors(draft: Draft, row: DataTransfer) -> list[Task]:
+    deployment = draft.state.deployments.get(row.deployment_id)
+    revisions = () if deployment is None else deployment.new_revisions
+    return [task for task in draft.state.list_app_tasks(row.app) if task.wanted and task.revision in revisions]
+
+
+def _is_awaited(draft: Draft, row: DataTransfer) -> bool:
+    """Return whether a container has its image, and lacks only the files. It may be a hook's, or a migration's."""
+    users = (task for each in row.paths for task in draft.state.list_volume_users(each.volume))
+    return any(task.wanted and task.waits_for == AwaitsWriter(row.task_id) for task in users)
+
+
+def _revive(draft: Draft, task: Task) -> None:
+    """Start a retired replica again, in place of any that was created without its files meanwhile."""
+    if task.wanted:
+        return
+    for other in draft.state.list_app_tasks(task.app):
+        if other.wanted and (other.slot, other.revision) == (task.slot, task.revision):
+            retire(draft, other)
+    # A later run replaces whatever the node has yet to report about the stop, which is no failure.
+    run = task.status.restart_count + 1
+    status = TaskStatus(
+        state=TaskState.STARTING,
+        restart_count=run,
+        excused_restarts=run,
+        engine_id=task.status.engine_id,
+        image_id=task.status.image_id,
+        started_at_s=task.status.started_at_s,
+    )
+    draft.put_task(replace(task, desired_state=DesiredState.RUNNING, status=status, serving_since_s=None))

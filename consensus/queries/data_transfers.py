@@ -1,0 +1,105 @@
+"""Which new volumes get the files of the replica that they replace (see model/data_transfer.py). Pure.
+
+This concerns only the mounts that a user has added to a stack's service. Those in its files behave as in Docker.
+"""
+
+from __future__ import annotations
+
+from consensus.model.app import App
+from consensus.model.app_spec import STACK_LABEL, AppSpec
+from consensus.model.data_paths import is_within
+from consensus.model.data_transfer import DataTransfer
+from consensus.model.mounts import VolumeMount, mount_paths, normal
+from consensus.model.namespace import short
+from consensus.model.stack_rendering import StoredSource
+from consensus.model.task import Task
+from consensus.model.volume import Volume
+from consensus.queries.copy_records import find_live_copy, is_away
+from consensus.queries.stack_deploys import find_row
+from consensus.queries.volume_groups import can_have_pool
+from consensus.store.state import State
+
+
+def find_stored_source(state: State, stack: str) -> StoredSource | None:
+    row = state.stack_states.get(stack)
+    return None if row is None or row.rendering is None else row.rendering.source
+
+
+def list_added_mounts(source: StoredSource | None, spec: AppSpec) -> list[VolumeMount]:
+    """Return the writable mounts of whole volumes that a stack's service has, and that its `source` lacks."""
+    if source is None or STACK_LABEL not in spec.labels:
+        return []
+    base = source.apps.get(short(spec.name)) or source.jobs.get(short(spec.name))
+    declared = {(short(each.name), normal(each.mount_path)) for each in (() if base is None else base.volumes)}
+    whole = (each for each in spec.volumes if not each.read_only and each.sub_path is None)
+    return [each for each in whole if (short(each.name), normal(each.mount_path)) not in declared]
+
+
+def list_covering_mounts(source: StoredSource | None, before: AppSpec, after: AppSpec) -> list[VolumeMount]:
+    """Return the added mounts of `after` at paths that `before` has in its container, or in an anonymous volume."""
+    mounted = list_mounted_paths(before)
+    added = list_added_mounts(source, after)
+    return [mount for mount in added if not any(is_within(mount.mount_path, path) for path in mounted)]
+
+
+def list_mounted_paths(spec: AppSpec) -> list[str]:
+    """Return the paths of all mounts of the main container, except for anonymous volumes."""
+    paths = [path for field, path in mount_paths(spec) if not field.startswith("anonymous_volumes")]
+    paths += (each.path("secret") for each in spec.secrets if each.env is None)
+    paths += (each.path("config") for each in spec.configs if each.env is None)
+    return sorted(set(map(normal, paths)))
+
+
+def list_replicas_with_containers(state: State, app: App) -> list[Task]:
+    tasks = (task for task in state.list_app_tasks(app.name) if task.wanted and not task.run)
+    return [task for task in tasks if task.node_id is not None and task.status.engine_id is not None]
+
+
+def has_several_replicas(app: App) -> bool:
+    return app.spec.replicas > 1 or app.spec.is_global
+
+
+def explain_no_transfer(state: State, app: App, spec: AppSpec, mount: VolumeMount) -> str:
+    """Return why an update to `spec` copies nothing into the volume of a covering mount; "" if it does."""
+    replicas, name = list_replicas_with_containers(state, app), short(mount.name)
+    if has_several_replicas(app):
+        return "each of its replicas has files of its own"
+    if len(replicas) > 1:
+        return "its container is being replaced already"
+    node = state.nodes.get(replicas[0].node_id or "") if replicas else None
+    if node is None or is_away(state, node.id):
+        return "its container is not reachable"
+    if node.facts.engine == "process":
+        return "the process engine cannot read a stopped container"
+    if mount.no_copy or mount.per_replica:
+        return f"the mount has {'no_copy' if mount.no_copy else 'per_replica'}"
+    if sum(each.name == mount.name for each in spec.volumes) > 1:
+        return f"volume {name} is mounted twice"
+    volume = find_row(state, "volumes", app.spec.namespace, name)
+    return "" if volume is None else _explain_unfit_volume(state, volume, replicas[0], node.id)
+
+
+def _explain_unfit_volume(state: State, volume: Volume, task: Task, node_id: str) -> str:
+    name, policy = short(volume.name), state.volume_policies.get(volume.name)
+    if volume.type != "local" or volume.snapshot or volume.node_id not in (None, node_id):
+        return f"volume {name} is not a writable local volume of node {node_id}"
+    if volume.node_id is None:
+        needs_pool = policy is not None and policy.needs_pool and not can_have_pool(state, node_id)
+        return f"volume {name} needs a storage pool, which node {node_id} lacks" if needs_pool else ""
+    users = (each for each in state.list_volume_users(volume.name) if each.wanted and not each.is_ended_attempt)
+    if any(each.node_id is not None for each in users) or find_pending_transfer(state, volume.name) is not None:
+        return f"volume {name} is in use"
+    copy, earlier = find_live_copy(state, volume.name, node_id), state.data_transfers.get(task.id)
+    lines = [each.line for each in (() if earlier is None else earlier.paths) if each.volume == volume.name]
+    return "" if copy is not None and (copy.status == "new" or copy.line in lines) else f"volume {name} is not new"
+
+
+def find_pending_transfer(state: State, volume: str) -> DataTransfer | None:
+    """Return the transfer whose files the volume still lacks."""
+    return next((row for row in state.data_transfers.values() if row.status == "pending" and row.fills(volume)), None)
+
+
+def is_copying(state: State, task: Task) -> bool:
+    """Return whether the task's node is stopping the replica, or copying its files."""
+    row = state.data_transfers.get(task.id)
+    return row is not None and row.status == "pending" and not task.wanted and not is_away(state, row.node_id)

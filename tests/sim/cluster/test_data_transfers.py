@@ -1,0 +1,199 @@
+"""A volume that is added to a stack's service gets the files of the old container, whatever fails meanwhile."""
+
+from __future__ import annotations
+
+import json
+import time
+from contextlib import asynccontextmanager
+from functools import partial
+
+import pytest
+import trio
+from msgspec.structs import replace
+
+from runtime.engine.errors import EngineError
+from runtime.volumes import container_copy
+from tests.support.simulated.engine import SimulatedEngine
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.slow
+PATH = "/app/uploads"
+
+
+class Shop:
+    """Its containers have `layers`, the files at PATH by node and container. Reading them takes `copy_s`."""
+
+    def __init__(self, simulate, folder, patch, *, nodes=1, **service):
+        self.layers, self.copy_s, self.problem, self.is_copying = {}, 0.0, "", False
+        self.entry, info = 1, SimulatedEngine.info
+
+        async def report_docker(engine):
+            return replace(await info(engine), name="docker")
+
+        patch.setattr(SimulatedEngine, "info", report_docker)
+        patch.setattr(SimulatedEngine, "read_files", lambda *arguments: self._read_files(*arguments))
+        patch.setattr(container_copy, "fill_volume", self._fill_volume)
+        self.cluster = simulate(nodes=nodes, programs={"app": self._serve}, options=("--runtime", "docker"))
+        web = {"image": "app:local", "pull_policy": "never", "command": ["app"], **service}
+        project = {"name": "shop", "services": {"web": web}, "volumes": {"other": {}}}
+        (folder / "compose.yaml").write_text(json.dumps(project))
+        self.run("stack", "deploy", "-f", str(folder / "compose.yaml"))
+        self.first = self.cluster.list_running()[0]
+        self.node, self.layer = self.cluster.node(self.first.node), self.layers[self.first.spec.name]
+        self.layer["a"] = b"one"
+        self.entry = next((node.number for node in self.cluster.nodes if node is not self.node), 1)
+
+    async def _serve(self, process):
+        self.layers.setdefault(process.spec.name, {})
+        return 1 if "CRASH" in process.env else await trio.sleep_forever()
+
+    @asynccontextmanager
+    async def _read_files(self, engine, engine_id, path):
+        container = await engine.inspect(engine_id)
+        assert container.status == "exited"
+        yield self._list_chunks(self.layers[container.name])
+
+    async def _list_chunks(self, files):
+        self.is_copying = True
+        for _ in range(10):
+            await trio.sleep(self.copy_s / 10)
+            yield b""
+        if self.problem:
+            raise EngineError(self.problem)
+        yield json.dumps({name: data.decode() for name, data in files.items()}).encode()
+
+    async def _fill_volume(self, engine, volume, archive, *_):
+        """The real function needs threads."""
+        for name, text in json.loads(b"".join([chunk async for chunk in archive])).items():
+            (engine._find_volume(volume.name) / name).write_text(text)
+
+    def run(self, *words):
+        done = self.cluster.cli(self.entry, *words, timeout_s=2000)
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout + done.stderr
+
+    def ask(self, method, path, body=None):
+        with self.cluster.client(self.entry) as client:
+            answer = client.request(method, f"/api{path}", json=body)
+        assert answer.status_code < 300, answer.text
+        return answer.json()["data"]
+
+    def mount(self, **more):
+        patch = {"volumes": [{"name": "uploads", "mount_path": PATH}], **more}
+        return self.ask("PATCH", "/stacks/shop/settings", {"services": {"web": {"patch": patch}}})["warnings"]
+
+    def settle(self, status):
+        """Return the stack's message once it has no deploy, `status` and one container."""
+        read = partial(self.ask, "GET", "/stacks/shop")
+        wait_until(lambda: read()["summary"]["tone"] != "busy", 3000.0, lambda: str(read()), poll_s=2.0)
+        wait_until(lambda: len(self.list_containers()) == 1, 5.0, lambda: str(self.list_containers()))
+        summary = read()["summary"]
+        assert summary["status"] == status, summary
+        return summary["message"]
+
+    def list_containers(self):
+        found = (each for node in self.cluster.nodes for each in node.engine.containers.values())
+        return [each for each in found if not each.name.endswith("_network")]
+
+    def read_files(self):
+        """Return what the running container has at PATH."""
+        (process,) = (each for each in self.cluster.list_running() if each.argv[0] == "app")
+        if PATH not in process.volumes:
+            return self.layers[process.spec.name]
+        return {file.name: file.read_bytes() for file in process.volumes[PATH].iterdir()}
+
+
+@pytest.fixture
+def start(simulate, tmp_path, monkeypatch):
+    return partial(Shop, simulate, tmp_path, monkeypatch)
+
+
+def test_a_failure_returns_to_the_old_container_and_a_retry_copies_its_newer_files(start):
+    shop = start()
+    shop.problem = "no space left"
+    shop.mount()
+    assert "cannot be copied into volume uploads: no space left" in shop.settle("deploy_failed")
+    assert shop.read_files() == {"a": b"one"}
+
+    shop.problem = ""
+    shop.mount(env={"CRASH": "1"})
+    shop.settle("deploy_failed")
+    assert shop.read_files() is shop.layer
+
+    shop.layer["b"] = b"two"
+    assert shop.mount() == []
+    shop.settle("running")
+    assert shop.read_files() == {"a": b"one", "b": b"two"}
+    assert shop.list_containers()[0].name != shop.first.spec.name
+
+
+@pytest.mark.parametrize(
+    "fault", ["power", *(pytest.param(each, marks=pytest.mark.soak) for each in ("daemon", "none"))]
+)
+def test_the_successor_stays_on_the_node_and_an_interrupted_copy_is_repeated(start, fault):
+    shop = start(nodes=3)
+    # Longer than the deadline of a rollout.
+    shop.copy_s = 400.0 if fault == "none" else 5.0
+    shop.mount()
+    wait_until(lambda: shop.is_copying, 60.0)
+    if fault != "none":
+        shop.node.kill9()
+        if fault == "power":
+            shop.node.engine.kill_all()
+        shop.node.start()
+        shop.cluster.wait_ready([1, 2, 3])
+    shop.settle("running")
+    assert shop.read_files() == {"a": b"one"}
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("meanwhile", ["nothing", "cancel", "reset"])
+def test_a_lost_node_copies_the_files_when_it_returns(start, meanwhile):
+    shop = start(nodes=3)
+    shop.copy_s = 5.0
+    shop.mount()
+    wait_until(lambda: shop.is_copying, 60.0)
+    shop.node.kill9()
+    shop.node.engine.kill_all()
+    time.sleep(90)
+    if meanwhile != "nothing":
+        shop.run("stack", "cancel", "shop", "--deploy", "2")
+    if meanwhile == "reset":
+        shop.run("volume", "reset", "uploads", "-n", "shop", "--yes")
+    shop.node.start()
+    shop.cluster.wait_ready([1, 2, 3])
+    time.sleep(30)
+    if meanwhile == "reset":
+        kept = (shop.node.engine._find_volume(name) / "a" for name in shop.node.engine.volumes)
+        assert [file.read_bytes() for file in kept if file.exists()] == [b"one"]
+        return
+    if meanwhile == "cancel":
+        assert "volume uploads is not" in shop.mount()[0]
+    shop.settle("running")
+    assert shop.read_files() == {"a": b"one"}
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize(
+    "more",
+    [
+        {"deploy": {"update_config": {"order": "stop-first"}}},
+        {"volumes": ["other:/other"]},
+        {"volumes": [PATH]},
+        {"deploy": {"resources": {"reservations": {"memory": "10g"}}}},
+    ],
+    ids=["stop-first", "other-volume", "anonymous", "no-room"],
+)
+def test_a_successor_that_needs_what_the_old_container_holds_gets_the_files(start, more):
+    shop = start(**more)
+    shop.mount()
+    shop.settle("running")
+    assert shop.read_files() == {"a": b"one"}
+
+
+@pytest.mark.soak
+def test_several_replicas_get_a_warning_and_no_copy(start):
+    shop = start(deploy={"replicas": 2})
+    assert "are not copied into volume uploads" in shop.mount()[0]
+    time.sleep(60)
+    assert not shop.is_copying
