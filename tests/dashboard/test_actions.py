@@ -174,10 +174,8 @@ def test_a_failed_deploy_of_a_stack_is_shown_until_it_is_taken_back(open_page: A
 
     page.get_by_role("table", name="services").get_by_role("link", name="api").click()
     expect(page.locator(".about").get_by_role("link")).to_have_text("wiki")
-    page.get_by_role("link", name="Edit", exact=True).click()
-    page.get_by_label("Arguments").fill("sleep 602")
-    page.get_by_role("button", name="Show the plan").click()
-    expect(page.get_by_role("note")).to_contain_text("next deploy undoes the change of args")
+    page.get_by_role("button", name="Delete").click()
+    expect(page.get_by_role("note")).to_contain_text("next deploy creates it again")
     page.get_by_role("link", name="its files").click()
     deploy(bad)
     expect(result).to_contain_text("Deploy failed")

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import json
 import re
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
 from playwright.sync_api import expect
 
+from consensus.outcomes import refuse_level
 from tests.dashboard.conftest import MARKUP
 from tests.dashboard.test_pages import visit
 from tests.support.browser import faults, load, open_tab
@@ -88,11 +91,13 @@ def test_the_forms_write_settings_that_survive_a_deploy(open_page: Any, cluster:
         dialog.get_by_label("Domain", exact=True).fill("kiosk.test")
         expect(dialog.get_by_label("Service", exact=True)).to_have_value("kiosk/api")
         dialog.get_by_label("HTTPS").uncheck()
+        dialog.get_by_label("Redirect www.kiosk.test to it").check()
         dialog.get_by_role("button", name="Add", exact=True).click()
         wait_for_deploy(5)
 
         load(page, f"{cluster.node(1).url}/deploy?app=web&namespace=kiosk")
         page.get_by_label("Memory limit").fill("64M")
+        page.get_by_label("Volumes").fill("uploads:/uploads")
         submit("Update")
         wait_for_deploy(6)
         page.get_by_role("button", name="Scale").click()
@@ -105,17 +110,112 @@ def test_the_forms_write_settings_that_survive_a_deploy(open_page: Any, cluster:
         web, api = (get(f"/apps/{name}?namespace=kiosk") for name in ("web", "api"))
         assert (web["env"], web["replicas"]) == ({"GREETING": MARKUP}, 2)
         assert "STRIPE_KEY" in [each["env"] for each in web["secrets"]]
-        assert (web["resources"]["memory_limit"], api["domains"]) == ("64M", ["kiosk.test"])
+        assert (web["resources"]["memory_limit"], api["domains"]) == ("64M", ["kiosk.test", "www.kiosk.test"])
+        assert [each["mount_path"] for each in web["volumes"]] == ["/uploads"]
 
         load(page, home)
         open_tab(page, "Settings")
-        expect(page.get_by_role("list", name="services")).to_contain_text("replicas 2, memory limit 64M")
+        saved = page.get_by_role("list", name="settings of web").get_by_role("listitem")
+        expect(saved).to_contain_text(["replicas 2", "memory limit 64M", "volumes /uploads"])
         open_tab(page, "Domains")
-        page.get_by_role("list", name="domains").get_by_role("button", name="Remove").click()
+        domains = page.get_by_role("list", name="domains")
+        redirect = domains.get_by_role("listitem").filter(has_text="redirects to http://kiosk.test")
+        redirect.get_by_role("button", name="Remove").click()
         dialog.get_by_role("button", name="Remove").click()
         wait_for_deploy(9)
-        expect(page.get_by_role("list", name="domains")).to_contain_text("No domains.")
+        expect(domains.get_by_role("button")).to_have_text(["Redirect www", "Remove"])
         client.delete("/api/stacks/kiosk?volumes=true&secrets=true").raise_for_status()
+
+
+@pytest.fixture
+def office(cluster: Any) -> Iterator[Callable[..., Any]]:
+    """A stack. Returns the function that waits for a deploy of it, and then gets a path."""
+    with cluster.client(1) as client:
+
+        def get(path: str, *, after: int = 0) -> Any:
+            def has_succeeded() -> bool:
+                last = client.get("/api/stacks/office").json()["data"]["last_deploy"]
+                return (last["number"], last["status"]) == (after, "succeeded")
+
+            wait_until(lambda: not after or has_succeeded(), 60, f"deploy {after}", poll_s=0.2)
+            return client.get(f"/api{path}", params={"namespace": "office"} if "stacks" not in path else {}).json()[
+                "data"
+            ]
+
+        web = {"image": "busybox", "command": ["sleep", "600"], "environment": {"GREETING": "hello"}}
+        client.put(
+            "/api/stacks/office", json={"compose": {"services": {"web": web}}, "atomic": True}
+        ).raise_for_status()
+        get("/stacks/office", after=1)
+        yield get
+        client.delete("/api/stacks/office?volumes=true&secrets=true").raise_for_status()
+
+
+def test_a_cron_job_is_added_edited_rolled_back_and_deleted(open_page: Any, office: Any) -> None:
+    page = open_page("deploy/cron?namespace=office")
+    dialog = page.get_by_role("dialog")
+
+    def click(name: str) -> None:
+        page.get_by_role("button", name=name, exact=True).last.click()
+
+    page.get_by_label("Schedule").fill("@yearly")
+    page.get_by_label("Command", exact=True).fill(f"echo '{MARKUP}'")
+    assert not faults(page)
+    click("Add")
+    spec = office("/jobs/cron", after=2)["spec"]
+    assert (spec["args"], spec["env"]) == (["echo", MARKUP], {"GREETING": "hello"})
+
+    visit(page, "jobs/cron?namespace=office")
+    click("Edit")
+    dialog.get_by_label("Time limit").fill("5m")
+    expect(dialog).to_contain_text("hivemind set cron -n office --field timeout=5m")
+    click("Save")
+    assert office("/jobs/cron", after=3)["spec"]["timeout"] == "5m"
+
+    visit(page, "stacks/office/settings")
+    saved = page.get_by_role("list", name="settings of cron").get_by_role("listitem")
+    expect(saved).to_contain_text([MARKUP, "schedule @yearly", "timeout 5m"])
+    saved.last.get_by_role("button", name="Reset").click()
+    dialog.get_by_role("button", name="Reset").click()
+    assert "timeout" not in office("/jobs/cron", after=4)["spec"]
+
+    click("Roll back")
+    expect(dialog.locator(".facts")).to_contain_text("cron")
+    assert not faults(page)
+    dialog.get_by_role("button", name="Roll back").click()
+    assert office("/jobs/cron", after=5)["spec"]["timeout"] == "5m"
+
+    visit(page, "jobs/cron?namespace=office")
+    click("Delete")
+    expect(dialog).to_contain_text("also removed from the settings")
+    click("Delete")
+    assert office("/stacks/office/settings", after=6)["services"] == []
+
+
+@pytest.mark.soak
+def test_an_edit_is_a_manual_change_until_all_nodes_are_upgraded(open_page: Any, office: Any) -> None:
+    def serve(socket: Any) -> None:
+        node = socket.connect_to_server()
+
+        def ask(text: str) -> None:
+            if (message := json.loads(text)).get("method") != "PATCH":
+                node.send(text)
+                return
+            error = {"code": "CONFLICT", "message": refuse_level(7, 8).message}
+            socket.send(json.dumps({"id": message["id"], "status": 409, "body": {"error": error}}))
+
+        socket.on_message(ask)
+
+    page = open_page(
+        "deploy?app=web&namespace=office",
+        prepare=lambda page: page.route_web_socket(re.compile("/api/requests"), serve),
+    )
+    page.get_by_label("Arguments").fill("sleep 601")
+    page.get_by_role("button", name="Show the plan").click()
+    expect(page.get_by_role("note")).to_contain_text("Until all nodes are upgraded, this is a manual change")
+    page.get_by_role("button", name="Update").click()
+    expect(page.locator(".notes")).to_contain_text("this is a manual change")
+    wait_until(lambda: office("/apps/web")["args"] == ["sleep", "601"], 60, "the manual change")
 
 
 def test_a_connected_database_takes_three_clicks(open_page: Any, cluster: Any) -> None:

@@ -23,7 +23,7 @@ EXCEPTIONS = {
     "hivemind/cli/exits.py": "rewords the errors of requests, which are not stored",
     "hivemind/dashboard/static/pages/deploy/compose-files.js": "finds the line that an error of a request names",
     "hivemind/dashboard/static/pages/stacks/atomic.js": "the refusal for a feature level has no code of its own",
-    "hivemind/dashboard/static/parts/stack-settings.js": "nor has the refusal of a preview's settings",
+    "hivemind/dashboard/static/parts/workloads.js": "nor has the refusal of a preview's settings",
     "api/formats/compose/routes.py": "a note about a file, which is not stored",
 }
 NOT_OURS = ("consensus/raft/", "runtime/engine/")

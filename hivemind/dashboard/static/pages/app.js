@@ -6,12 +6,13 @@ import { useLive } from "../core/live.js";
 import { go, to, useNamespace } from "../core/router.js";
 import { may } from "../core/session.js";
 import { inNamespace } from "../parts/command.js";
-import { Action, Delete } from "../parts/dialog.js";
+import { DeleteWorkload } from "../parts/delete-workload.js";
+import { Action } from "../parts/dialog.js";
 import { Field } from "../parts/form.js";
 import { Page, Waiting } from "../parts/page.js";
-import { StackNote, findStack } from "../parts/stack-note.js";
-import { saveService } from "../parts/stack-settings.js";
+import { SavedNote, StackNote, findStack } from "../parts/stack-note.js";
 import { Problem, Status } from "../parts/state.js";
+import { apply, scaling } from "../parts/workloads.js";
 import { AppDatabase } from "./app/database.js";
 import { AppLogs } from "./app/logs.js";
 import { AppOverview } from "./app/overview.js";
@@ -68,7 +69,6 @@ function Actions({ app }) {
   const query = { namespace };
   const isStopped = app.status === "scaled_down";
   const isSetting = Boolean(findStack(app)) && !app.autoscale && app.mode !== "global" && may("POST /deploy", namespace);
-  const scale = () => post("/scale", { name, replicas: Number(replicas) }, query);
   return html`
     ${(isStopped || ["completed", "failed"].includes(app.status)) &&
     html`<${Action} needs="POST /apps/{app_name}/start" namespace=${namespace} label="Start" kind=${isStopped ? "primary" : ""} done=${`Starting ${name}`} run=${() => post(`/apps/${part(name)}/start`, undefined, query)} />`}
@@ -76,21 +76,15 @@ function Actions({ app }) {
     html`<${Action} needs="POST /apps/{app_name}/stop" namespace=${namespace} label="Stop" title=${`Stop ${name}?`} command=${["app", "stop", name, ...where]} done=${`Stopping ${name}`}
       about=${`Its containers stop until you start it${findStack(app) && " or deploy its stack"} again. Its settings and volumes are kept.`} run=${() => post(`/apps/${part(name)}/stop`, undefined, query)} />`}
     <${Action} needs="POST /scale" namespace=${namespace} label="Scale" title=${`Scale ${name}`} opened=${() => setReplicas(String(app.replicas))}
-      command=${isSetting ? undefined : ["app", "scale", name, replicas || "0", ...where]} done=${`${name} scaled to ${replicas}`}
-      run=${() => (isSetting ? saveService(namespace, name, { replicas: Number(replicas) }, scale) : scale())}>
-      ${isSetting
-        ? html`<p class="faint">Saved in the settings of stack ${namespace}, so every deploy keeps it.</p>`
-        : html`<${StackNote} of=${app} effect="resets the number of replicas if the file sets one" />`}
+      command=${isSetting ? ["set", name, "--replicas", replicas || "0", "-n", namespace] : ["app", "scale", name, replicas || "0", ...where]} done=${`${name} scaled to ${replicas}`}
+      run=${() => apply(scaling(app, Number(replicas), isSetting))}>
+      ${isSetting ? html`<${SavedNote} of=${app} />` : html`<${StackNote} of=${app} effect="resets the number of replicas if the file sets one" />`}
       <${Field} label="Replicas" type="number" value=${replicas} set=${setReplicas} required more=${{ min: 0, autofocus: true }} />
     <//>
     <${Action} needs="POST /restart" namespace=${namespace} label="Restart" disabled=${isStopped} title=${`Restart ${name}`} command=${["app", "restart", name, ...where]}
       about="Its replicas are replaced one at a time." done=${`Restarting ${name}`} run=${() => post("/restart", { name }, query)} />
     ${may("PUT /apps/{app_name}", namespace) && html`<a class="button" href=${`deploy?app=${part(name)}&namespace=${part(namespace)}`}>Edit</a>`}
-    <${Delete} needs="DELETE /apps/{app_name}" namespace=${namespace} name=${name}
-      command=${["app", "delete", name, ...where]}
-      about="Its containers and revisions are removed. Volumes and secrets are kept."
-      path=${`/apps/${part(name)}`} parameters=${query} back="apps">
-      <${StackNote} of=${app} effect="creates it again" />
-    <//>
+    <${DeleteWorkload} needs="DELETE /apps/{app_name}" namespace=${namespace} of="apps" spec=${app} command=${findStack(app) ? undefined : ["app", "delete", name, ...where]}
+      about="Its containers and revisions are removed. Volumes and secrets are kept." />
   `;
 }

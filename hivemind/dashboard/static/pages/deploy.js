@@ -6,6 +6,7 @@ import { useStore } from "../core/store.js";
 import { Page } from "../parts/page.js";
 import { AppForm } from "./deploy/app-form.js";
 import { ComposeForm } from "./deploy/compose-form.js";
+import { WorkerForm } from "./deploy/worker-form.js";
 
 /** @param {{path: string[]}} props */
 export function Deploy({ path }) {
@@ -21,6 +22,17 @@ export function Deploy({ path }) {
     return html`<${Page} title=${`Edit ${app}`} up=${[["Services", "apps"]]}><${AppForm} key=${`${namespace}/${app}`} app=${app} namespace=${namespace} /><//>`;
   }
   const stack = !compose && query.get("namespace");
-  if (stack) return html`<${Page} title="Add a service" up=${[["Stacks", "stacks"], [stack, to("stacks", stack)]]}><${AppForm} namespace=${stack} /><//>`;
+  if (stack) return html`<${AddService} stack=${stack} open=${path[0] ?? ""} />`;
   return html`<${Page} title="Deploy" tabs=${tabs}>${compose ? html`<${ComposeForm} stack="" />` : html`<${AppForm} />`}<//>`;
+}
+
+const KINDS = [["", "Image"], ["worker", "Worker"], ["cron", "Cron job"]];
+
+/** @param {{stack: string, open: string}} props `open`: the path of the tab */
+function AddService({ stack, open }) {
+  const [kind] = KINDS.find(([path]) => path === open) ?? KINDS[0];
+  const tabs = KINDS.map(([path, name]) => ({ name, href: `deploy${path && `/${path}`}?${new URLSearchParams({ namespace: stack })}`, here: path === kind }));
+  return html`<${Page} title="Add a service" up=${[["Stacks", "stacks"], [stack, to("stacks", stack)]]} tabs=${tabs}>
+    ${kind ? html`<${WorkerForm} key=${kind} stack=${stack} isScheduled=${kind === "cron"} />` : html`<${AppForm} namespace=${stack} />`}
+  <//>`;
 }

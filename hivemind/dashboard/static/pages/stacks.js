@@ -20,6 +20,7 @@ import { History, HistoryEntry } from "./stacks/history.js";
 import { NewStackLink } from "./stacks/new-link.js";
 import { Previews } from "./stacks/previews.js";
 import { Protection } from "./stacks/protection.js";
+import { Revert, RollBack } from "./stacks/roll-back.js";
 import { Settings } from "./stacks/settings.js";
 import { StackSentence, StackStatus } from "./stacks/sites.js";
 import { shortHash } from "./stacks/source.js";
@@ -104,10 +105,8 @@ function Actions({ stack }) {
         about="All its services stop until you start or deploy it again. Settings and volumes are kept." run=${() => post(`/stacks/${part(name)}/stop`)} />
       <${Action} needs="POST /restart" namespace=${name} label="Restart" title=${`Restart ${name}?`} command=${["stack", "restart", name]} done=${`Restarting ${name}`}
         about="The containers of all its services are replaced, and stopped services start." run=${() => post(`/stacks/${part(name)}/restart`)} />`}
-    ${stack.can_revert &&
-    !["queued", "applying", "finishing", "rolling_back"].includes(stack.last_deploy?.status) &&
-    !stack.source &&
-    html`<${Action} needs="PUT /apps/{app_name}" namespace=${name} label="Roll back" title=${`Roll back ${name}?`} command=${["stack", "rollback", name]} done=${`Rolling back ${name}`}
-      about="All services return to their state before the last deploy. Volume data is kept, and a second rollback undoes this one." run=${() => post(`/stacks/${part(name)}/revert`)} />`}
+    ${stack.last_deploy?.number > 1
+      ? html`<${RollBack} stack=${name} disabled=${["queued", "applying", "finishing", "rolling_back"].includes(stack.last_deploy.status)} />`
+      : stack.can_revert && !stack.source && html`<${Revert} stack=${name} />`}
   `;
 }

@@ -84,8 +84,9 @@ export async function replace(path, body, known, specOf = (answer) => answer) {
  * @param {import("./settings.js").Settings} [props.settings]
  * @param {(field: any, values: any) => any} [props.fields] the template of the fields
  * @param {unknown[]} props.command the words of the matching command, without the flags of `settings`
+ * @param {(flags: string[]) => unknown[]} [props.withFlags] the whole command instead, if it takes other flags
  */
-export function SpecAction({ spec, save, settings = {}, fields = () => null, command, ...action }) {
+export function SpecAction({ spec, save, settings = {}, fields = () => null, command, withFlags = (flags) => [...command, ...flags], ...action }) {
   const { values, field, form, open, read, flags, first } = useSpec(settings);
-  return html`<${Action} wide ...${action} opened=${() => open(spec)} run=${async () => save(await read(), first)} command=${[...command, ...flags]}>${form(fields(field, values))}<//>`;
+  return html`<${Action} wide ...${action} opened=${() => open(spec)} run=${async () => save(await read(), first)} command=${withFlags(flags)}>${form(fields(field, values))}<//>`;
 }

@@ -1,6 +1,6 @@
 // The revisions of an app with their differences, and rollbacks.
 
-import { part, post } from "../../core/api.js";
+import { part } from "../../core/api.js";
 import { HIDDEN, differences, isCredential } from "../../core/differences.js";
 import { html, useState } from "../../core/html.js";
 import { useRows } from "../../core/live.js";
@@ -8,8 +8,9 @@ import { goAfter, to } from "../../core/router.js";
 import { inNamespace } from "../../parts/command.js";
 import { Action } from "../../parts/dialog.js";
 import { Check } from "../../parts/form.js";
-import { StackNote } from "../../parts/stack-note.js";
+import { findStack } from "../../parts/stack-note.js";
 import { Ago, Loading, Problem, Status } from "../../parts/state.js";
+import { rollBackApp } from "../../parts/workloads.js";
 
 /**
  * Old and new values of fields; null or undefined where there is none.
@@ -47,8 +48,11 @@ export function Revisions({ app }) {
   const current = rows.find((row) => row.current);
   const hides = rows.some((row) => differences({}, row.spec).some(isCredential));
   // The first tab shows the rollout.
-  const back = (/** @type {number} */ number) => goAfter(post(`/apps/${part(name)}/rollback`, { to: number }, { namespace }), to("apps", name, "", namespace));
-  return html`${hides && html`<div class="tools"><${Check} label="Show passwords" value=${values} set=${setValues} /></div>`}
+  const back = (/** @type {number} */ number) => goAfter(rollBackApp(app, number), to("apps", name, "", namespace));
+  // A rollback of one service would leave its workers on other code, and the next deploy would undo it.
+  const stack = findStack(app);
+  return html`${stack && html`<p class="faint">To return to an earlier version, roll back <a href=${to("stacks", stack, "deploys")}>a deploy of stack ${stack}</a>.</p><br />`}
+  ${hides && html`<div class="tools"><${Check} label="Show passwords" value=${values} set=${setValues} /></div>`}
   <ol class="revisions">
     ${rows.map((row, at) => {
       const before = rows[at + 1];
@@ -59,10 +63,10 @@ export function Revisions({ app }) {
           <span class="faint"><${Ago} at=${row.created_at} /></span>
           <div class="actions">
             ${!row.current &&
+            !stack &&
             html`<${Action} needs="POST /apps/{app_name}/rollback" namespace=${namespace} label="Roll back" title=${`Roll back to revision ${row.number}`} wide
               command=${["app", "rollback", name, "--to", row.number, ...inNamespace(namespace)]} done="Rollback started"
               run=${() => back(row.number)}>
-              <${StackNote} of=${app} effect="undoes this rollback" />
               <p>The rollback changes these settings:</p>
               <${Differences} before=${withVersions(current)} after=${{ ...withVersions(row), replicas: current?.spec.replicas }} values=${values} />
             <//>`}

@@ -1,6 +1,6 @@
 // The form of an app, new or existing.
 
-import { get, part, post } from "../../core/api.js";
+import { get, part } from "../../core/api.js";
 import { plural } from "../../core/format.js";
 import { html, useEffect, useState } from "../../core/html.js";
 import { goAfter, to } from "../../core/router.js";
@@ -9,10 +9,11 @@ import { Command, inNamespace } from "../../parts/command.js";
 import { note } from "../../parts/dialog.js";
 import { PlannedAction, useAttempt, usePlan } from "../../parts/form.js";
 import { Panel } from "../../parts/page.js";
-import { replace, useSpec } from "../../parts/spec.js";
-import { StackNote, findStack } from "../../parts/stack-note.js";
-import { findSettings, saveService, splitEdit } from "../../parts/stack-settings.js";
+import { useSpec } from "../../parts/spec.js";
+import { PinnedImage, findStack } from "../../parts/stack-note.js";
+import { setCommand } from "../../parts/stack-settings.js";
 import { Loading, Problem, Status, prose } from "../../parts/state.js";
+import { apply, creation, edit, planPlacement, rehearse } from "../../parts/workloads.js";
 import { Differences } from "../app/revisions.js";
 import { APP, withImage, withPorts } from "./spec.js";
 
@@ -51,24 +52,21 @@ export function AppForm({ app = "", namespace = "" }) {
   }, [app, namespace]);
   if (before === null) return error ? html`<${Problem} error=${error} />` : html`<${Loading} />`;
 
+  // Autoscaling goes on, whatever number the form shows.
+  const sameScale = async (/** @type {any} */ now) => ({ ...(await specOf(now)), ...(before.autoscale && { replicas: before.replicas }) });
   const review = (/** @type {Event} */ event) => {
     event.preventDefault();
     return attempt(() =>
       make(async () => {
         const spec = withPorts(withImage(await read(), before));
-        const answer = await post("/deploy", spec, { dry_run: true, update: app ? true : undefined });
-        return { spec, answer, ...(await planSettings(app ? before : null, spec)) };
+        const answer = await planPlacement(spec, Boolean(app));
+        const change = app ? edit("apps", before, spec, sameScale) : await creation(spec);
+        return { spec, answer, change, saved: await rehearse(change) };
       }),
     );
   };
-  // Autoscaling goes on, whatever number the form shows.
-  const sameScale = async (/** @type {any} */ now) => ({ ...(await specOf(now)), ...(before.autoscale && { replicas: before.replicas }) });
-  const send = async (/** @type {any} */ { spec, change, manual }) => {
-    const write = () => (app ? replace(`/apps/${part(app)}?namespace=${part(namespace)}`, spec, before, sameScale) : post("/deploy", spec));
-    const isDirect = !change || manual.length > 0;
-    const answers = isDirect ? [await write()] : [];
-    if (change) answers.push(await saveService(spec.namespace ?? "default", spec.name, change, isDirect ? async () => null : write));
-    for (const warning of answers.flatMap((answer) => answer.warnings ?? [])) note(warning);
+  const send = async (/** @type {any} */ { spec, change }) => {
+    for (const warning of (await apply(change)).warnings ?? []) note(warning);
     note(app ? `Updating ${app}` : `Deploying ${spec.name}`);
   };
   const deploy = () => attempt(() => goAfter(send(plan), to("apps", plan.spec.name, "", plan.spec.namespace)), { noted: true });
@@ -104,31 +102,18 @@ export function AppForm({ app = "", namespace = "" }) {
     <//>`;
   return html`<form class="deploy" onSubmit=${review}>
     ${stack &&
-    html`<p class="caution">Limits and replicas are saved in the settings of stack ${stack}, so every deploy keeps them.
+    html`<p class="faint">Changes are saved in the <a href=${to("stacks", stack, "settings")}>settings</a> of stack ${stack}, so every deploy keeps them.
       The stack also has the <a href=${to("stacks", stack, "variables")}>variables</a> and <a href=${to("stacks", stack, "domains")}>domains</a>.</p>`}
     ${form(fields)}
     <${Problem} error=${error} />
     ${plan && html`<${Plan} plan=${plan} before=${before} isNew=${!app} />`}
     <${PlannedAction} planned=${Boolean(plan)} busy=${busy} label=${app ? "Update" : "Deploy"} run=${deploy} />
-    <${Command} words=${[...(app ? ["app", "update", app, ...inNamespace(namespace)] : ["app", "deploy"]), ...flags]} />
+    <${Command} words=${stack ? setCommand(stack, app, flags) : [...(app ? ["app", "update", app, ...inNamespace(namespace)] : ["app", "deploy"]), ...flags]} />
   </form>`;
 }
 
-/**
- * What a stack's settings get of the form: `change`, or null. `manual` are the fields that change only in the app.
- * @param {any} before null for a new app, which becomes a service if its namespace is a stack
- * @param {any} spec
- */
-async function planSettings(before, spec) {
-  const settings = !before || findStack(before) ? await findSettings(spec.namespace ?? "default") : null;
-  if (!settings) return { change: null, manual: [] };
-  if (!before) return { change: { spec }, manual: [] };
-  const { change, manual } = splitEdit(before, spec, settings);
-  return { change: Object.keys(change).length ? change : null, manual };
-}
-
-/** @param {{plan: {spec: any, answer: any, change: any, manual: string[]}, before: any, isNew: boolean}} props */
-const Plan = ({ plan: { spec, answer, change, manual }, before, isNew }) =>
+/** @param {{plan: {spec: any, answer: any, change: any, saved: any}, before: any, isNew: boolean}} props `saved`: the dry run of the setting */
+const Plan = ({ plan: { spec, answer, change, saved }, before, isNew }) =>
   html`<${Panel} title="Plan" kind="plan">
     <p>${answer.message}</p>
     <ul class="rows">
@@ -139,8 +124,9 @@ const Plan = ({ plan: { spec, answer, change, manual }, before, isNew }) =>
         return html`<li key=${node}><${Status} of=${node ?? "no node"} tone=${node ? "good" : "bad"} /><span class="grow faint">${[plural(same.length, "replica"), why].filter(Boolean).join("; ")}</span></li>`;
       })}
     </ul>
-    ${(answer.warnings ?? []).map((/** @type {string} */ warning) => html`<p key=${warning} class="warning">${prose(warning)}</p>`)}
+    ${((saved && !saved.manual ? saved : answer).warnings ?? []).map((/** @type {string} */ warning) => html`<p key=${warning} class="warning">${prose(warning)}</p>`)}
     ${!isNew && html`<${Differences} before=${before} after=${spec} />`}
-    ${isNew && change && html`<p>It becomes a service of stack ${spec.namespace}, and every deploy keeps it.</p>`}
-    ${manual.length > 0 && html`<br /><${StackNote} of=${before} effect=${`undoes the change of ${manual.join(", ")}`} />`}
+    ${saved?.manual
+      ? html`<p class="caution" role="note">${saved.manual}</p>`
+      : saved && (isNew ? html`<p>It becomes a service of stack ${change.stack}, and every deploy keeps it.</p>` : html`<${PinnedImage} before=${before} after=${spec} />`)}
   <//>`;

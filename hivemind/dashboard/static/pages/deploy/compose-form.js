@@ -44,7 +44,7 @@ export function ComposeForm({ stack, draft }) {
   const [tried, setTried] = useState(NONE);
   const { domain, setDomain, isPending } = useDomain(stack ? "" : name.trim());
   const [target, setTarget] = useState("0");
-  const saveSettings = useFirstSettings();
+  const settings = useFirstSettings();
   const form = useRef(/** @type {HTMLFormElement | null} */ (null));
   const path = `/stacks/${part(name.trim())}`;
 
@@ -75,7 +75,7 @@ export function ComposeForm({ stack, draft }) {
     );
   };
   const submit = async () => {
-    if (plan.ports.length) await saveSettings(name.trim(), {}, domain, plan.ports[Number(target)]);
+    if (plan.ports.length) await settings.save(name.trim(), { variables: {}, domain, target: plan.ports[Number(target)] });
     const answer = await put(path, plan.body);
     keepDraft(name.trim(), { number: answer.deploy, source, shell });
     return answer;

@@ -7,32 +7,36 @@ import { may } from "../../core/session.js";
 import { inNamespace } from "../../parts/command.js";
 import { Action, note } from "../../parts/dialog.js";
 import { useFields } from "../../parts/form.js";
-import { replace } from "../../parts/spec.js";
-import { findStack } from "../../parts/stack-note.js";
-import { routeName, saveService } from "../../parts/stack-settings.js";
+import { SavedNote } from "../../parts/stack-note.js";
 import { Loading, Problem } from "../../parts/state.js";
+import { apply, routing } from "../../parts/workloads.js";
 import { specOf } from "../deploy/app-form.js";
 import { route, withPorts } from "../deploy/spec.js";
 
 const DATABASE_IMAGE = /postgres|mariadb|mysql|redis|valkey/;
 
-/** @param {string} key the namespace and the name of the app: "shop/web" @param {string} line the route in its short form
- * @param {string[]} groups those that may log in; none for a route without a login */
-async function addRoute(key, line, groups) {
-  const [namespace, name] = key.split("/");
-  const path = `/apps/${part(name)}?namespace=${part(namespace)}`;
-  const app = await get(path);
-  const spec = await specOf(app);
-  const added = groups.length ? { ...route(line), login: { groups } } : route(line);
-  const update = () => {
-    // Its spec is still the old one, with which this update would undo the other.
-    if (app.deployment_id) throw new Error(`${name} is being updated. Add the domain when that has finished.`);
-    return replace(path, withPorts({ ...spec, routes: [...(spec.routes ?? []), added] }), spec, specOf);
-  };
-  // A route that exists keeps its other settings, such as its guards.
-  const known = spec.routes?.find((/** @type {any} */ one) => routeName(one) === routeName(added));
-  const answer = await (findStack(app) ? saveService(namespace, name, { routes: [{ ...known, ...added }] }, update) : update());
+/** @param {string} namespace @param {string} name that of the app @param {any[]} routes */
+async function addRoutes(namespace, name, routes) {
+  const app = await get(`/apps/${part(name)}`, { namespace });
+  const answer = await apply(routing(app, await specOf(app), routes, withPorts, specOf));
   for (const warning of answer.warnings ?? []) note(warning);
+}
+
+/** The name with www., or without it if it has it; "" for a wildcard or a name without a dot. @param {string} domain */
+export function findTwin(domain) {
+  if (!/^[^*]+\.[^.]/.test(domain)) return "";
+  return /^www\..+\./i.test(domain) ? domain.slice(4) : `www.${domain}`;
+}
+
+/** The route that redirects the twin of a route's domain to it. @param {{domain: string, tls?: string}} target */
+const redirectTo = ({ domain, tls }) => ({ domain: findTwin(domain), redirect: `${tls === "off" ? "http" : "https"}://${domain}`, ...(tls === "off" && { tls }) });
+
+/** @param {{stack: string, service: string, target: any}} props `target`: the route to which visitors are sent */
+export function AddRedirect({ stack, service, target }) {
+  const added = redirectTo(target);
+  return html`<${Action} needs="PUT /apps/{app_name}" namespace=${stack} label=${added.domain.startsWith("www.") ? "Redirect www" : `Redirect ${added.domain}`} confirm="Add" title=${`Redirect ${added.domain}?`}
+    about=${`Its visitors are sent to ${added.redirect}, with the same path. Point its DNS record at your nodes, too.`} done=${`Adding ${added.domain}`}
+    command=${["set", service, "--redirect", `${added.tls ? "http://" : ""}${added.domain}=${target.domain}`, "-n", stack]} run=${() => addRoutes(stack, service, [added])} />`;
 }
 
 /** The one service of a stack that a domain is likely for; "" if there is no such one. @param {any} stack */
@@ -44,17 +48,23 @@ function suggestService({ name, services }) {
 
 /** @param {{stack?: any}} props the stack whose services to choose from; by default all services */
 export function AddDomain({ stack }) {
-  const { values, field, reset } = useFields({ domain: "", app: "", port: "", https: true, login: "" });
+  const { values, field, reset } = useFields({ domain: "", app: "", port: "", https: true, redirects: false, login: "" });
   const [namespace, name] = values.app.split("/");
   const domain = values.domain.trim().replace(/^https?:\/\//, "");
   const line = `${values.https ? "" : "http://"}${domain || "DOMAIN"}${values.port && `=${values.port}`}`;
   const groups = values.login.split(/[\s,]+/).filter(Boolean);
+  const twin = domain.includes("/") ? "" : findTwin(domain);
+  const add = () => {
+    const added = { ...route(line), ...(groups.length > 0 && { login: { groups } }) };
+    return addRoutes(namespace, name, twin && values.redirects ? [added, redirectTo(added)] : [added]);
+  };
   const words = ["domain", "add", line, name || "APP", "--save", ...groups.flatMap((/** @type {string} */ group) => ["--login", group])];
   return html`<${Action} needs="PUT /apps/{app_name}" namespace=${stack?.name} label="Add a domain" confirm="Add" kind="primary" icon="deploy" opened=${() => reset({ app: stack ? suggestService(stack) : "" })}
-    command=${[...words, ...inNamespace(namespace)]} run=${() => addRoute(values.app, line, groups)} done=${`Adding ${domain} to ${name}`}>
+    command=${[...words, ...inNamespace(namespace)]} run=${add} done=${`Adding ${domain} to ${name}`}>
     ${field("domain", "Domain", { required: true, hint: "Such as shop.example.com or shop.example.com/api. Point its DNS records at your nodes.", more: { autofocus: true } })}
     <${Target} field=${field} chosen=${values.app} only=${stack?.name ?? ""} />
     ${field("https", "HTTPS", { hint: "The certificate is obtained and renewed automatically." })}
+    ${twin && field("redirects", `Redirect ${twin} to it`, { hint: "That name needs a DNS record, too." })}
     ${field("login", "Login for groups", { hint: "Only members of these groups get access, after logging in to the cluster. Comma-separated; leave empty to allow everyone." })}
   <//>`;
 }
@@ -70,7 +80,7 @@ function Target({ field, chosen, only }) {
   const isKnown = ports.length === 1;
   return html`
     ${field("app", "Service", { type: "choice", required: true, options: [["", apps.length ? "Choose…" : "Deploy a service first"], ...options] })}
-    ${findStack(app) && html`<p class="faint">Saved in the settings of stack ${findStack(app)}, so every deploy keeps it.</p>`}
+    <${SavedNote} of=${app} />
     ${field("port", "Container port", { type: "number", required: !isKnown, options: ports.slice(0, 20), hint: "The port that the service listens on.", more: { min: 1, max: 65535, placeholder: isKnown ? ports[0] : "" } })}
   `;
 }

@@ -1,12 +1,13 @@
 // The form of a job, new or existing.
 
-import { part, post } from "../../core/api.js";
 import { html } from "../../core/html.js";
 import { goAfter, to } from "../../core/router.js";
 import { inNamespace } from "../../parts/command.js";
 import { mounts, text, variables, words } from "../../parts/settings.js";
-import { SpecAction, replace } from "../../parts/spec.js";
-import { StackNote } from "../../parts/stack-note.js";
+import { SpecAction } from "../../parts/spec.js";
+import { PinnedImage, SavedNote, findStack } from "../../parts/stack-note.js";
+import { setCommand } from "../../parts/stack-settings.js";
+import { apply, createJob, edit } from "../../parts/workloads.js";
 import { VOLUMES, withImage } from "../deploy/spec.js";
 
 /** @type {import("../../parts/settings.js").Settings} */
@@ -41,14 +42,16 @@ const more = (field) => html`<div class="pair">
   </div>`;
 
 export function NewJob() {
-  const create = (/** @type {any} */ spec) => goAfter(post("/jobs", spec), to("jobs", spec.name, "", spec.namespace));
+  const create = (/** @type {any} */ spec) => goAfter(createJob(spec), to("jobs", spec.name, "", spec.namespace));
   return html`<${SpecAction} needs="POST /jobs" label="New job" icon="deploy" kind="primary" command=${["job", "create"]} settings=${JOB} spec=${{}} save=${create}
+    about="For a job with a stack's code and variables, choose Add a service in that stack's Settings."
     fields=${(/** @type {any} */ field) => html`<div class="pair">${field("name", "Name", { required: true, more: { autofocus: true } })} ${field("namespace", "Namespace", { required: true })} ${usual(field)}</div>${more(field)}`} />`;
 }
 
 /** @param {{job: any}} props */
 export function EditJob({ job: { name, namespace, spec } }) {
-  const save = (/** @type {any} */ changed, /** @type {any} */ known) => replace(`/jobs/${part(name)}?namespace=${part(namespace)}`, withImage(changed, known), known, (job) => job.spec);
-  return html`<${SpecAction} needs="PUT /jobs/{name}" namespace=${namespace} label="Edit" title=${`Edit ${name}`} command=${["job", "update", "--name", name, ...inNamespace(namespace)]} settings=${JOB} spec=${spec} save=${save} done=${`${name} updated`}
-    about="Runs in progress keep their settings." fields=${(/** @type {any} */ field) => html`<${StackNote} of=${spec} /><div class="pair">${usual(field)}</div>${more(field)}`} />`;
+  const save = (/** @type {any} */ changed, /** @type {any} */ known) => apply(edit("jobs", known, withImage(changed, known), (job) => job.spec));
+  return html`<${SpecAction} needs="PUT /jobs/{name}" namespace=${namespace} label="Edit" title=${`Edit ${name}`} command=${["job", "update", "--name", name, ...inNamespace(namespace)]}
+    withFlags=${findStack(spec) ? (/** @type {string[]} */ flags) => setCommand(namespace, name, flags) : undefined} settings=${JOB} spec=${spec} save=${save} done=${`${name} updated`}
+    about="Runs in progress keep their settings." fields=${(/** @type {any} */ field, /** @type {any} */ values) => html`<${SavedNote} of=${spec} /><div class="pair">${usual(field)}</div><${PinnedImage} before=${spec} after=${values} />${more(field)}`} />`;
 }

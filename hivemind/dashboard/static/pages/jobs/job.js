@@ -7,9 +7,11 @@ import { to, useNamespace } from "../../core/router.js";
 import { may } from "../../core/session.js";
 import { since } from "../../parts/columns.js";
 import { inNamespace } from "../../parts/command.js";
-import { Action, Delete } from "../../parts/dialog.js";
+import { DeleteWorkload } from "../../parts/delete-workload.js";
+import { Action } from "../../parts/dialog.js";
 import { Logs } from "../../parts/logs.js";
 import { Facts, Page, Panel, Waiting } from "../../parts/page.js";
+import { findStack } from "../../parts/stack-note.js";
 import { Ago, Duration, Empty, Problem, RunStatus } from "../../parts/state.js";
 import { Table } from "../../parts/table.js";
 import { EditJob, OVERLAPS } from "./form.js";
@@ -55,9 +57,8 @@ export function Job({ name, tab }) {
     html`<${Action} needs=${`POST /jobs/{name}/${job.suspended ? "resume" : "suspend"}`} namespace=${namespace} label=${job.suspended ? "Resume" : "Suspend"}
       run=${() => post(`${path}/${job.suspended ? "resume" : "suspend"}${query}`)} done=${job.suspended ? "Schedule resumed" : "Schedule suspended"} />`}
     <${EditJob} job=${job} />
-    <${Delete} needs="DELETE /jobs/{name}" namespace=${namespace} what="job" name=${name} command=${["job", "delete", name, ...where]}
-      about="Its running containers stop, and its runs are deleted with their logs."
-      path=${path + query} back="jobs" />
+    <${DeleteWorkload} needs="DELETE /jobs/{name}" namespace=${namespace} of="jobs" spec=${job.spec} command=${findStack(job.spec) ? undefined : ["job", "delete", name, ...where]}
+      about="Its running containers stop, and its runs are deleted with their logs." />
   `;
   const [newest] = runs.rows ?? [];
   const command = tab === "settings" ? ["job", "info", name, ...where] : tab ? undefined : ["job", "runs", name, ...where];

@@ -3,7 +3,7 @@
 import { get, part, patch } from "../../core/api.js";
 import { html, useEffect, useRef, useState } from "../../core/html.js";
 import { greeting } from "../../core/session.js";
-import { Field } from "../../parts/form.js";
+import { Check, Field } from "../../parts/form.js";
 import { looksSecret, parseVariables } from "../../parts/variables.js";
 import { route } from "../deploy/spec.js";
 
@@ -72,28 +72,78 @@ export async function readVariables(text) {
   return Object.fromEntries(Object.entries(variables).filter(([, value]) => value));
 }
 
+const URL_VARIABLES = /** @type {Record<string, string>} */ ({ postgres: "DATABASE_URL", mariadb: "DATABASE_URL", redis: "REDIS_URL" });
+
+/** The databases of a new stack: `fields` offers them, `engines` are the chosen ones, and `suggest` chooses those for missing variables. */
+export function useDatabases() {
+  // Null until the user chooses.
+  const [engine, setEngine] = useState(/** @type {string | null} */ (null));
+  const [hasRedis, setRedis] = useState(/** @type {boolean | null} */ (null));
+  const [missing, suggest] = useState(/** @type {string[]} */ ([]));
+  const [sql, redis] = [engine ?? (missing.includes("DATABASE_URL") ? "postgres" : ""), hasRedis ?? missing.includes("REDIS_URL")];
+  const fields = html`<div>
+    <${Field} label="Database" type="choice" value=${sql} set=${setEngine} options=${[["", "None"], ["postgres", "PostgreSQL"], ["mariadb", "MariaDB"]]} hint="Added before the first deploy. The services get DATABASE_URL." />
+    <${Check} label="Add Redis" value=${redis} set=${setRedis} hint="The services get REDIS_URL." />
+  </div>`;
+  return { fields, engines: [sql, redis ? "redis" : ""].filter(Boolean), suggest };
+}
+
+/** Whether an added database can set the variable. @param {string} name */
+export const isDatabaseUrl = (name) => Object.values(URL_VARIABLES).includes(name);
+
 /**
- * Returns the function that stores the settings for a stack's first deploy. When that deploy is refused and the form is sent
- * again, it replaces what it has stored before.
+ * @typedef {object} FirstSettings
+ * @property {Record<string, string>} variables
+ * @property {string} domain
+ * @property {{service: string, port?: number}} [target] where the domain leads
+ * @property {string[]} [engines] of databases
+ * @property {{service: string, path: string}} [volume]
+ */
+
+/** @param {FirstSettings} settings @returns {[string, any][]} the changes that store those of services, by service */
+function listChanges({ domain, target, engines = [], volume }) {
+  const text = domain.trim().replace(/^https:\/\//, "").replace(/\/$/, "");
+  const changes = engines.map((engine) => /** @type {[string, any]} */ ([engine, { database: { engine } }]));
+  if (text && target) changes.push([target.service, { routes: [{ ...route(text), ...(target.port && { port: target.port }) }] }]);
+  if (volume) changes.push([volume.service, { patch: { volumes: [{ name: "data", mount_path: volume.path }] } }]);
+  return changes;
+}
+
+/** The change that takes back one of `listChanges`. @param {any} change */
+function reverse({ database, routes, patch: fields }) {
+  if (database) return { spec: null };
+  return routes ? { remove_routes: [routes[0].domain] } : { unset: [`volumes.${fields.volumes[0].mount_path}`] };
+}
+
+/**
+ * Stores the settings for a stack's first deploy. When that deploy is refused and the form is sent again, `save` replaces what
+ * it has stored before, and `claim` accepts the name, although a database has taken it.
  */
 export function useFirstSettings() {
-  const saved = useRef({ stack: "", names: /** @type {string[]} */ ([]), service: "", domain: "" });
-  /** @param {string} stack @param {Record<string, string>} given @param {string} domain @param {{service: string, port?: number}} [target] */
-  return async (stack, given, domain, target) => {
-    const before = saved.current.stack === stack ? saved.current : { names: [], service: "", domain: "" };
+  const saved = useRef({ stack: "", names: /** @type {string[]} */ ([]), changes: /** @type {[string, any][]} */ ([]) });
+  /** @param {string} stack */
+  const claim = (stack) => (saved.current.stack === stack && saved.current.changes.some(([, change]) => change.database) ? checkName(stack) : requireFreeName(stack));
+  /** @param {string} stack @param {FirstSettings} settings */
+  const save = async (stack, settings) => {
+    const { variables: given, engines = [] } = settings;
+    const taken = engines.map((engine) => URL_VARIABLES[engine]).find((name) => name in given);
+    if (taken) throw new Error(`Variables: the added database sets ${taken}. Remove that line, or add no database.`);
+    const before = saved.current.stack === stack ? saved.current : { names: [], changes: [] };
     const variables = Object.fromEntries([...before.names.map((name) => [name, null]), ...Object.keys(given).map((name) => [name, { value: given[name], secret: looksSecret(name, given[name]) }])]);
-    const text = domain.trim().replace(/^https:\/\//, "").replace(/\/$/, "");
-    const added = text && target ? { ...route(text), ...(target.port && { port: target.port }) } : null;
+    const changes = listChanges(settings);
+    const without = (/** @type {[string, any][]} */ all, /** @type {[string, any][]} */ others) => all.filter((one) => !others.some((other) => JSON.stringify(other) === JSON.stringify(one)));
     /** @type {Record<string, any>} */
-    const services = before.domain ? { [before.service]: { remove_routes: [before.domain] } } : {};
-    if (added && target) services[target.service] = { ...services[target.service], routes: [added] };
+    const services = {};
+    for (const [name, change] of without(before.changes, changes)) services[name] = { ...services[name], ...reverse(change) };
+    for (const [name, change] of without(changes, before.changes)) services[name] = { ...services[name], ...change };
     if (Object.keys(variables).length || Object.keys(services).length) await patch(`/stacks/${part(stack)}/settings`, { variables, services });
-    saved.current = { stack, names: Object.keys(given), service: target?.service ?? "", domain: added?.domain ?? "" };
+    saved.current = { stack, names: Object.keys(given), changes };
   };
+  return { claim, save };
 }
 
 /** Throws if a stack has the name, because a deploy would replace it. @param {string} name */
-export async function requireFreeName(name) {
+async function requireFreeName(name) {
   const answer = await checkName(name);
   if (answer.is_taken) throw new Error(`Name: a stack named ${name} already exists. Choose another name.`);
   return answer;

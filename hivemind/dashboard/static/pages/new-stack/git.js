@@ -8,7 +8,7 @@ import { Field, useAttempt, useFields } from "../../parts/form.js";
 import { Facts, Panel } from "../../parts/page.js";
 import { SecretField } from "../../parts/secret-field.js";
 import { Problem, prose } from "../../parts/state.js";
-import { DomainField, NameField, ServiceField, VariablesField, readVariables, requireFreeName, suggestName, useDomain, useFirstSettings } from "./common.js";
+import { DomainField, NameField, ServiceField, VariablesField, isDatabaseUrl, readVariables, suggestName, useDatabases, useDomain, useFirstSettings } from "./common.js";
 import { GeneratedDockerfile } from "./dockerfile.js";
 
 export const FORMATS = [["auto", "Detect"], ["dockerfile", "Dockerfile, or a generated one"], ["compose", "Compose file"], ["helm", "Helm chart"], ["kubernetes", "Kubernetes manifests"]];
@@ -23,7 +23,9 @@ export function GitForm() {
   const [variables, setVariables] = useState("");
   const [read, setRead] = useState(/** @type {{key: string, found: any} | null} */ (null));
   const { domain, setDomain, isPending } = useDomain(name.trim());
-  const saveSettings = useFirstSettings();
+  const [dataPath, setDataPath] = useState("");
+  const databases = useDatabases();
+  const settings = useFirstSettings();
   const { attempt, busy, error } = useAttempt();
   const form = useRef(/** @type {HTMLFormElement | null} */ (null));
 
@@ -32,6 +34,8 @@ export function GitForm() {
   const source = { repository_url: url, repository_secret: values.secret.trim() || null, branch: branch?.url === url ? branch.name.trim() : "", path: values.path.trim(), format: values.format };
   const found = read?.key === JSON.stringify(source) ? read.found : null;
   const isBuilt = BUILT.includes(found?.method);
+  // Other formats declare their volumes in their files.
+  const mainService = isBuilt && found.services.find((/** @type {string} */ one) => one !== "release");
 
   /** Fields may have to store something first, such as a pasted secret. */
   const prepare = async () => {
@@ -48,20 +52,27 @@ export function GitForm() {
     setRead({ key: JSON.stringify({ ...source, branch: answer.branch }), found: answer });
     setPort(String(answer.web_ports[0]?.port ?? ""));
     setTarget("0");
+    databases.suggest(answer.missing_variables);
     setVariables((/** @type {string} */ text) => {
       const listed = text.split("\n").map((line) => line.split("=")[0].trim());
-      return [text.trimEnd(), ...answer.missing_variables.filter((/** @type {string} */ one) => !listed.includes(one)).map((/** @type {string} */ one) => `${one}=`)].filter(Boolean).join("\n");
+      return [text.trimEnd(), ...answer.missing_variables.filter((/** @type {string} */ one) => !listed.includes(one) && !isDatabaseUrl(one)).map((/** @type {string} */ one) => `${one}=`)].filter(Boolean).join("\n");
     });
   };
   const deploy = async () => {
     const stack = name.trim();
-    const { has_settings: hasSettings } = await requireFreeName(stack);
+    const { has_settings: hasSettings } = await settings.claim(stack);
     const chosen = found.web_ports[Number(target)];
     const given = { ...(await readVariables(variables)), ...(isBuilt && chosen && Number(port) !== chosen.port && { PORT: port }) };
     await prepare();
     const { path, format, ...repository } = source;
-    // A built service has one port, which its domain follows.
-    await saveSettings(stack, hasSettings ? given : {}, domain, chosen && isBuilt ? { service: chosen.service } : chosen);
+    await settings.save(stack, {
+      variables: hasSettings ? given : {},
+      domain,
+      // A built service has one port, which its domain follows.
+      target: chosen && isBuilt ? { service: chosen.service } : chosen,
+      engines: databases.engines,
+      volume: mainService && dataPath.trim() ? { service: mainService, path: dataPath.trim() } : undefined,
+    });
     const body = hasSettings ? { stack_config: { path, format, poll_until_webhook: true } } : { poll_interval: "1m", stack_config: { path, format, variables: given } };
     return put(`/stacks/${part(stack)}/source`, { ...repository, ...body });
   };
@@ -104,6 +115,11 @@ export function GitForm() {
             ? html`<${Field} label="Port" type="number" required value=${port} set=${setPort} hint="The service gets it as PORT, and must listen on it." more=${{ min: 1, max: 65535 }} />`
             : html`<${ServiceField} ports=${found.web_ports} value=${target} set=${setTarget} />`}
         </div>`}
+        <div class="pair">
+          ${databases.fields}
+          ${mainService &&
+          html`<${Field} label="Data directory" value=${dataPath} set=${setDataPath} more=${{ pattern: "/.+" }} hint="Such as /app/uploads. It gets a volume; other files are lost at each deploy." />`}
+        </div>
         <${VariablesField} value=${variables} set=${setVariables} />
         <p class="faint">Each push is deployed with your permissions. The cluster polls every minute until you add a webhook.</p>
       <//>`}

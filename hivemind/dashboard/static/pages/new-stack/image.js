@@ -8,7 +8,7 @@ import { useAttempt, useFields } from "../../parts/form.js";
 import { Panel } from "../../parts/page.js";
 import { Problem } from "../../parts/state.js";
 import { planAtomically } from "../stacks/atomic.js";
-import { DomainField, NameField, VariablesField, readVariables, requireFreeName, suggestName, useDomain, useFirstSettings } from "./common.js";
+import { DomainField, NameField, VariablesField, readVariables, suggestName, useDatabases, useDomain, useFirstSettings } from "./common.js";
 
 /** A YAML string in which compose replaces nothing. @param {string} text */
 const literal = (text) => JSON.stringify(text.split("$").join("$$"));
@@ -26,7 +26,8 @@ export function ImageForm() {
   const [name, setName] = useState("");
   const isNamed = useRef(false);
   const { domain, setDomain, isPending } = useDomain(name.trim());
-  const saveSettings = useFirstSettings();
+  const databases = useDatabases();
+  const settings = useFirstSettings();
   const { attempt, busy, error } = useAttempt();
   const naming = useAttempt();
 
@@ -41,8 +42,8 @@ export function ImageForm() {
   };
   const deploy = async () => {
     const [stack, path] = [name.trim(), `/stacks/${part(name.trim())}`];
-    await requireFreeName(stack);
-    await saveSettings(stack, await readVariables(values.variables), domain, { service: "web" });
+    await settings.claim(stack);
+    await settings.save(stack, { variables: await readVariables(values.variables), domain, target: { service: "web" }, engines: databases.engines });
     const { compose, source } = await post(`${path}/compose`, { file: writeFile(values) });
     const { atomic } = await planAtomically((fields) => put(path, { compose, source, ...fields }));
     return put(path, { compose, source, atomic });
@@ -59,6 +60,7 @@ export function ImageForm() {
         <${DomainField} value=${domain} set=${setDomain} />
         ${field("port", "Port", { type: "number", required: domain.trim() !== "", hint: "The container's HTTP port.", more: { min: 1, max: 65535 } })}
         ${field("data", "Data directory", { hint: "Such as /data. It gets a volume; other files are lost at each restart." })}
+        ${databases.fields}
       </div>
       ${field("variables", "Variables", { as: VariablesField })}
     <//>

@@ -79,7 +79,7 @@ const Progress = ({ stack, service: { kind, name, state, ready, wanted, message 
 </li>`;
 
 /** @param {{stack: any, deploy: any, failure: any}} props */
-function Failure({ stack, deploy, failure: { name, message, deployment_id: rollout, failed_replicas: replicas } }) {
+function Failure({ stack, deploy, failure: { name, message, deployment_id: rollout, failed_replicas: replicas, advice } }) {
   // The rollback has removed a service that the deploy added.
   const service = stack.services.find((/** @type {any} */ one) => one.name === name);
   // Where the stack is not rolled back as a whole, a failed rollout still is.
@@ -89,6 +89,8 @@ function Failure({ stack, deploy, failure: { name, message, deployment_id: rollo
     <p>${prose(message)}</p>
     <${FailedReplicas} rows=${replicas} />
     ${isBack && html`<p>The previous version is running: <code>${service.image}</code></p>`}
-    <${StepAfterRollout} app=${{ name, namespace: stack.name }} stack=${stack.name} message=${message} replicas=${replicas} />
+    ${advice
+      ? html`<p class="next"><b>Next step:</b> ${prose(advice)}. So does <a href=${to("stacks", stack.name, "data")}>Add a database</a>.</p>`
+      : html`<${StepAfterRollout} app=${{ name, namespace: stack.name }} stack=${stack.name} message=${message} replicas=${replicas} />`}
   </li>`;
 }

@@ -4,7 +4,7 @@ import { part, post } from "../../core/api.js";
 import { kindName } from "../../core/format.js";
 import { html } from "../../core/html.js";
 import { useLive, useRows } from "../../core/live.js";
-import { goAfter, to } from "../../core/router.js";
+import { to } from "../../core/router.js";
 import { may } from "../../core/session.js";
 import { actions, since } from "../../parts/columns.js";
 import { Action } from "../../parts/dialog.js";
@@ -13,6 +13,7 @@ import { Ago, Loading, Problem, Status, prose } from "../../parts/state.js";
 import { Table } from "../../parts/table.js";
 import { StepLog } from "../pipelines/log.js";
 import { CancelDeploy, DeployResult, useDeploy } from "./deploy-result.js";
+import { RollBack } from "./roll-back.js";
 
 const NAMED = 6;
 /** By the status of an entry; the others are in progress. @type {Record<string, string>} */
@@ -33,17 +34,6 @@ const describe = ({ kind, title }) => (kind === "deploy" ? title : `${kind}: ${t
 /** @param {{entry: any}} props */
 const Result = ({ entry }) => html`<${Status} of=${entry.status} tone=${TONES[entry.status] ?? "busy"} why=${entry.current ? "current" : ""} />`;
 
-/** @param {{stack: any, entry: any}} props */
-function RollBack({ stack: { name, source }, entry }) {
-  return (
-    entry.can_roll_back &&
-    html`<${Action} needs="PUT /apps/{app_name}" namespace=${name} label="Roll back to this deploy" confirm="Roll back"
-      title=${`Roll ${name} back to deploy #${entry.number}?`} command=${["stack", "rollback", name, "--to", entry.number, ...(source ? ["--exact"] : [])]}
-      about=${`Its images, specs and variables are restored without a build${source ? ", and stay until the next push" : ""}. Data in volumes, and what migrations have changed, are not rolled back.`}
-      run=${() => goAfter(post(`/stacks/${part(name)}/deploys/${entry.deploy}/redeploy`), to("stacks", name))} />`
-  );
-}
-
 /** @param {{stack: string, entry: any}} props */
 const CancelBuild = ({ stack, entry }) =>
   html`<${Action} needs="POST /cicd/pipelines/{id}/runs/{run_id}/cancel" namespace=${stack} label="Cancel build" title=${`Cancel the build of ${entry.title}?`}
@@ -52,7 +42,7 @@ const CancelBuild = ({ stack, entry }) =>
 /** @param {{stack: any, entry: any}} props */
 const Actions = ({ stack, entry }) =>
   entry.deploy
-    ? html`<${CancelDeploy} stack=${stack.name} deploy=${{ ...entry, number: entry.deploy }} /><${RollBack} stack=${stack} entry=${entry} />`
+    ? html`<${CancelDeploy} stack=${stack.name} deploy=${{ ...entry, number: entry.deploy }} />${entry.can_roll_back && html`<${RollBack} stack=${stack.name} deploy=${entry.deploy} />`}`
     : entry.status === "building" && html`<${CancelBuild} stack=${stack.name} entry=${entry} />`;
 
 /** @param {{stack: any}} props */
