@@ -11,6 +11,7 @@ deploying.py  plans the changes for a stack or manifests; execution.py: commits 
 deploy_rows.py  the rows that record stack deploys
 digests.py    chooses the image digests of a deploy
 endpoints.py  adapts service names to clusters that cannot give them stable addresses
+expansions.py checks the variables that name others, or that have the name of a database's URL
 free_ports.py assigns the node ports that a file leaves unspecified
 fields.py     the field-level diff of a plan, for display
 generated_secrets.py  lets every deploy write and mount the secrets that hold the values of settings

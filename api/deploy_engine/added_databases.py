@@ -8,7 +8,15 @@ from collections.abc import Iterable
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from api.deploy_engine.database_specs import ENGINE_LABEL, get_default_variable, make_spec, mount_password, name_volume
+from api.deploy_engine.database_specs import (
+    ENGINE_LABEL,
+    add_password_step,
+    get_default_variable,
+    make_spec,
+    mount_password,
+    name_volume,
+)
+from api.deploy_engine.render.passwords import uses_password
 from api.deploy_engine.settings_patch import DatabaseChange, StackSettingsChange
 from api.deploy_engine.wanted import ComposeContent, Wanted
 from api.http.errors import Conflict
@@ -53,6 +61,7 @@ def complete_databases(
             spec = replace(own.spec, image=_find_data_image(state, stack, name) or own.spec.image)
             spec = _change_image(state, stack, spec, given.image or spec.image)
             variable, clients = own.database.variable, own.database.services
+        spec = add_password_step(spec, given.engine) if given.applies_password else spec
         clients = clients if given.services is UNSET else given.services
         database = replace(given, variable=given.variable or variable, services=clients)
         services[name] = replace(change, spec=spec, database=database)
@@ -121,7 +130,7 @@ def provide_databases(state: State, stack: str, wanted: Wanted) -> Wanted:
     for name in names:
         app = find_row(state, "apps", stack, name)
         running = None if app is None else app.spec
-        clients = (spec for spec in wanted.workloads if name in settings.list_connections(spec.name))
+        clients = (spec for spec in wanted.workloads if spec.name != name and uses_password(spec, name))
         networks = _choose_networks(stack, () if running is None else running.networks, clients)
         apps[name] = replace(apps[name], networks=networks)
         volume, password = name_volume(name), mount_password(name).name

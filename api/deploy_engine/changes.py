@@ -33,6 +33,7 @@ from consensus.model.volume_group import PolicyRequest
 from consensus.model.workload import WorkloadSpec
 from consensus.queries import data_uses
 from consensus.queries.data_holds import explain_hold, is_held
+from consensus.queries.database_passwords import find_following_server
 from consensus.queries.endings import count_replicas_at_start, is_stopped, list_ended_replicas
 from consensus.queries.migrations import needs_request
 from consensus.queries.namespaces import map_namespaces
@@ -181,13 +182,18 @@ def _plan_release(state: State, app: App, moving: Entrances) -> Operation:
 
 
 def name_old_versions(state: State, spec: W) -> W:
-    """Return a spec with pins in the form of a request: it names the versions that exist, and are not the newest."""
+    """Return a spec with pins in the form of a request: it names the versions that exist, and are not the newest.
+
+    An added database's password is never named, because its server accepts only the newest.
+    """
 
     def name(table: str, mount: DataMount) -> DataMount:
         row = getattr(state, table).get(_find_key(state, table, spec.namespace, mount.name))
         if mount.is_fixed:
             return replace(mount, pinned=0)
         if row is None or mount.used_version not in row.versions or mount.used_version == row.version:
+            return _follow_newest(mount)
+        if table == "secrets" and find_following_server(state, row) is not None:
             return _follow_newest(mount)
         skipped = row.version if state.feature_level >= STACK_STATES else 0
         return replace(mount, pinned=0, version=mount.used_version, skipped=skipped)

@@ -1,7 +1,8 @@
-"""The spec and the connection URL of each kind of database that can be added to a stack. Pure.
+"""The spec of each kind of database that can be added to a stack. Pure.
 
 The password is a secret of its own, and specs only refer to it. It is not among the settings, because it must stay
-with the data when they are rolled back or the database is removed.
+with the data when they are rolled back or the database is removed. A server takes that password at each start, before
+it counts as ready. So the two agree after a new version, a failover, a clone, and a restore of older data.
 """
 
 from __future__ import annotations
@@ -9,26 +10,47 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from msgspec import Struct
+from msgspec.structs import replace
 
-from consensus.model.added_database import name_password
+from consensus.model.added_database import SET_PASSWORD, name_password
 from consensus.model.added_database import name_volume as name_volume
 from consensus.model.app_spec import AppSpec, Port
+from consensus.model.database_logins import LOGINS, Engine, name_reference, refer_to_password
 from consensus.model.health_check import HealthCheck, TcpProbe
+from consensus.model.image import repository
 from consensus.model.mounts import DataMount, VolumeMount
-from consensus.model.secret_references import PREFIX
-from consensus.model.stack_settings import Engine
 
 ENGINE_LABEL = "hivemind.database"
 """The label of the volume; its value is the engine that has written the data."""
 _POSTGRES_DATA = "/var/lib/postgresql/data"
+# The image trusts local logins. The commit must not wait for a standby, which connects only to a ready server. While
+# the server replays its WAL, the statement fails, and the check is repeated.
+_POSTGRES_CHECK = r"""export PGUSER=postgres PGDATABASE=template1 PGPASSWORD="${POSTGRES_PASSWORD:?}"
+export PGOPTIONS='-c synchronous_commit=local -c default_transaction_read_only=off -c log_statement=none
+ -c log_min_duration_statement=-1 -c log_min_error_statement=panic'
+apply() {
+  printf '%s\n' '\set password `printf %s "$PGPASSWORD"`' "ALTER ROLE postgres PASSWORD :'password'" |
+    psql -X -w -q -v ON_ERROR_STOP=1 "$@"
+}
+pg_isready -q -h 127.0.0.1 && { apply || apply -h 127.0.0.1; }"""
+# No login works without the old password, but the server runs `--init-file` with all privileges. The image creates the
+# accounts of a new database itself.
+_MARIADB_START = r"""if [ -d /var/lib/mysql/mysql ] && [ -n "$MYSQL_PASSWORD" ]; then
+  file=/dev/shm/password.sql password=$(printf %s "$MYSQL_PASSWORD" | sed "s/['\\]/&&/g")
+  printf "ALTER USER IF EXISTS %s IDENTIFIED BY '%s';\n" \
+    "app@'%'" "$password" "root@'%'" "$password" root@localhost "$password" >$file
+  set -- --init-file=$file "$@"
+fi
+server=mariadbd
+command -v $server >/dev/null || server=mysqld
+exec docker-entrypoint.sh $server "$@"
+"""
 
 
 class _Kind(Struct, frozen=True, kw_only=True):
-    """The conventions of an official image. `url` and `args` may contain ``{password}``."""
+    """The conventions of an official image. `args` may contain ``{password}``."""
 
-    port: int
     directory: str
-    url: str
     variable: str = "DATABASE_URL"
     env: Mapping[str, str] = {}
     password_variables: tuple[str, ...]
@@ -37,25 +59,19 @@ class _Kind(Struct, frozen=True, kw_only=True):
 
 _KINDS: Mapping[Engine, _Kind] = {
     "postgres": _Kind(
-        port=5432,
         directory=_POSTGRES_DATA,
-        url="postgresql://postgres:{password}@{address}/postgres",
         # From version 18 on, the image's default is outside the volume.
         env={"PGDATA": _POSTGRES_DATA},
         password_variables=("POSTGRES_PASSWORD",),
     ),
     "mariadb": _Kind(
-        port=3306,
         directory="/var/lib/mysql",
-        url="mysql://app:{password}@{address}/app",
         env={"MYSQL_DATABASE": "app", "MYSQL_USER": "app"},
         # Only root can restore a dump with triggers.
         password_variables=("MYSQL_PASSWORD", "MYSQL_ROOT_PASSWORD"),
     ),
     "redis": _Kind(
-        port=6379,
         directory="/data",
-        url="redis://default:{password}@{address}",
         variable="REDIS_URL",
         password_variables=("REDISCLI_AUTH",),
         args=("redis-server", "--appendonly", "yes", "--requirepass", "{password}"),
@@ -65,17 +81,11 @@ _KINDS: Mapping[Engine, _Kind] = {
 
 def mount_password(database: str) -> DataMount:
     """Return the mount that the references to the password need."""
-    return DataMount(name=name_password(database), env=f"{PREFIX}PASSWORD_OF_{database.upper().replace('-', '_')}")
+    return DataMount(name=name_password(database), env=name_reference(database))
 
 
 def get_default_variable(engine: Engine) -> str:
     return _KINDS[engine].variable
-
-
-def make_url(database: str, engine: Engine) -> str:
-    """Return the URL with a reference in place of the password."""
-    kind = _KINDS[engine]
-    return kind.url.format(password=_refer_to_password(database), address=f"{database}:{kind.port}")
 
 
 def make_spec(database: str, engine: Engine, image: str) -> AppSpec:
@@ -83,21 +93,28 @@ def make_spec(database: str, engine: Engine, image: str) -> AppSpec:
 
     It has no later check, because a restart would not help a busy server, and MariaDB logs every probe.
     """
-    kind, password = _KINDS[engine], _refer_to_password(database)
-    return AppSpec(
+    kind, password = _KINDS[engine], refer_to_password(database)
+    spec = AppSpec(
         name=database,
         image=image,
         args=[word.format(password=password) for word in kind.args] or None,
         env={**kind.env, **dict.fromkeys(kind.password_variables, password)},
         secrets=[mount_password(database)],
-        ports=[Port(kind.port)],
+        ports=[Port(LOGINS[engine].port)],
         volumes=[VolumeMount(name_volume(database), kind.directory)],
         startup_check=HealthCheck(tcp=TcpProbe(), interval="2s", retries=1000),
         image_volumes="discard",
         stop_grace_period="1m",
         database="postgres" if engine == "postgres" else None,
     )
+    # Other images may have another entrypoint.
+    is_known = engine != "mariadb" or repository(image).rpartition("/")[2] in ("mariadb", "mysql")
+    return add_password_step(spec, engine) if is_known else spec
 
 
-def _refer_to_password(database: str) -> str:
-    return f"$({mount_password(database).env})"
+def add_password_step(spec: AppSpec, engine: Engine) -> AppSpec:
+    """Return the spec of a server that takes the password in its secret at each start. Redis has it as an argument."""
+    if engine == "postgres":
+        command = ["sh", "-c", _POSTGRES_CHECK, SET_PASSWORD]
+        return replace(spec, startup_check=HealthCheck(command=command, interval="2s", timeout="30s", retries=1000))
+    return replace(spec, entrypoint=["sh", "-c", _MARIADB_START, SET_PASSWORD]) if engine == "mariadb" else spec

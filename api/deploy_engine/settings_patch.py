@@ -15,6 +15,7 @@ from api.deploy_engine.submission import Timeout
 from api.deploy_engine.wanted import OWNER_LABELS
 from consensus.model.app_spec import AppSpec
 from consensus.model.container import env_problems
+from consensus.model.database_variables import MAX_NAMES, list_names
 from consensus.model.http_route import HttpRoute, matches_route
 from consensus.model.namespace import Name
 from consensus.model.resources import Resources
@@ -33,10 +34,16 @@ class VariableChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
 
     Attributes:
         secret: whether to store it as a secret, which no response shows. By default, a secret variable stays secret.
+        expand: whether each deploy fills ``${NAME}`` in the value with a stack variable, or with a variable of an added
+            database. ``$$`` is then a dollar sign.
+        override_database: whether the clients of an added database get this stack variable instead of its URL. By
+            default, that stays as it is.
     """
 
     value: str
     secret: bool | None = None
+    expand: bool = False
+    override_database: bool | None = None
 
 
 VariableChanges = dict[str, str | VariableChange | None]
@@ -50,12 +57,14 @@ class DatabaseChange(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
             means all but database servers, including later ones.
         variable: for the URL; by default ``DATABASE_URL``, or ``REDIS_URL`` for Redis.
         image: by default the cluster setting ``databases.ENGINE_image``.
+        applies_password: makes an older server take the password in its secret at each start. That restarts it.
     """
 
     engine: Engine
     services: tuple[Name, ...] | UnsetType | None = UNSET
     variable: str | None = None
     image: Annotated[str, Meta(min_length=1, max_length=512)] | None = None
+    applies_password: bool = False
 
 
 class SpecEdit(Struct, frozen=True, forbid_unknown_fields=True):
@@ -139,7 +148,7 @@ class StackSettingsChange(Struct, frozen=True, kw_only=True, forbid_unknown_fiel
         """Yield the errors that the types cannot catch, as pairs of field path and message."""
         if self.is_empty:
             yield "variables", "expected at least one change here or in `services`"
-        yield from env_problems("variables", _map_values(self.variables))
+        yield from _list_variable_problems(self.variables)
         for name, given in self.variables.items():
             is_secret = isinstance(given, VariableChange) and given.secret
             if given is not None and not (_SECRET_VARIABLE if is_secret else _STACK_VARIABLE).fullmatch(name):
@@ -149,7 +158,11 @@ class StackSettingsChange(Struct, frozen=True, kw_only=True, forbid_unknown_fiel
 
 
 def _list_problems(name: str, change: ServiceChange) -> Iterator[tuple[str, str]]:
-    yield from env_problems("variables", _map_values(change.variables))
+    yield from _list_variable_problems(change.variables)
+    if any(
+        isinstance(each, VariableChange) and each.override_database is not None for each in change.variables.values()
+    ):
+        yield "variables", "expected no `override_database`: a service's variable always replaces a database's URL"
     for i, route in enumerate(change.routes):
         yield from ((f"routes[{i}].{field}", text) for field, text in route.problems())
     if unknown := sorted(change.resources.keys() - set(Resources.__struct_fields__)):
@@ -191,6 +204,14 @@ def _list_field_problems(name: str, change: ServiceChange) -> Iterator[tuple[str
     for each in entries:
         if each.path[0] == "labels" and each.path[-1] in OWNER_LABELS:
             yield f"patch.{name_path(each.path)}", "expected another label: this one belongs to the cluster"
+
+
+def _list_variable_problems(changes: VariableChanges) -> Iterator[tuple[str, str]]:
+    yield from env_problems("variables", _map_values(changes))
+    for name, given in changes.items():
+        names = list(list_names(given.value)) if isinstance(given, VariableChange) and given.expand else []
+        if "" in names or len(names) > MAX_NAMES:
+            yield f"variables.{name[:80]}", f"expected at most {MAX_NAMES} of ${{NAME}}, and $$ for a dollar sign"
 
 
 def _map_values(changes: VariableChanges) -> dict[str, str]:
@@ -260,7 +281,14 @@ def _patch_variables(
             continue
         change = VariableChange(value=given) if isinstance(given, str) else given
         was_secret = variables[name].is_secret if name in variables else name in shared
-        result[name] = Variable(change.value, was_secret if change.secret is None else change.secret)
+        # Otherwise a new value would move the clients back to the added database.
+        has_overridden = name in variables and variables[name].overrides_database
+        result[name] = Variable(
+            change.value,
+            was_secret if change.secret is None else change.secret,
+            expands=change.expand,
+            overrides_database=has_overridden if change.override_database is None else change.override_database,
+        )
     return result
 
 

@@ -212,6 +212,11 @@ def apply_git_variables(settings: StackSettings, old: GitVariables, new: GitVari
     variables = {name: each for name, each in settings.variables.items() if name not in removed}
     variables |= {name: Variable(text) for name, text in new.variables.items()}
     variables |= {name: Variable("", is_secret=True, secret=secret) for name, secret in new.secret_variables.items()}
+    for name in variables.keys() & settings.variables.keys():
+        # The pipeline's fields do not show these.
+        before, after = settings.variables[name], variables[name]
+        expands = before.expands and before.value == after.value and not after.is_secret
+        variables[name] = replace(after, expands=expands, overrides_database=before.overrides_database)
     is_changed = new.variables_secret != old.variables_secret
     shared = new.variables_secret if is_changed else settings.variables_secret
     return replace(settings, variables=variables, variables_secret=shared)

@@ -84,7 +84,7 @@ def replace_values(wanted: Wanted, values: Mapping[str, str]) -> tuple[Wanted, d
             hidden = replace(hidden, env=hidden.env | {_DATA_DIRECTORY: directory})
         return hidden
 
-    return _map_containers(wanted, convert), found
+    return map_containers(wanted, convert), found
 
 
 def move_configs(wanted: Wanted, values: Collection[str]) -> Wanted:
@@ -103,7 +103,7 @@ def move_configs(wanted: Wanted, values: Collection[str]) -> Wanted:
 
     secrets = {**wanted.secrets, **{secret: replace(wanted.configs[name], name=None) for name, secret in moved.items()}}
     configs = {name: content for name, content in wanted.configs.items() if name not in moved}
-    return replace(_map_containers(wanted, convert), secrets=secrets, configs=configs) if moved else wanted
+    return replace(map_containers(wanted, convert), secrets=secrets, configs=configs) if moved else wanted
 
 
 @limit_document(GROWTH)
@@ -130,7 +130,7 @@ def bind_references(
         content = decode_text(content)
         return replace(content, content=expand(content.content or "", values)) if has_reference(content) else content
 
-    wanted = _map_containers(wanted, convert)
+    wanted = map_containers(wanted, convert)
     secrets = {name: fill(content) for name, content in wanted.secrets.items()}
     for name in sorted(used.intersection(values).difference(frozen)):
         secrets[mount_variable(name).name] = ComposeContent(content=values[name])
@@ -163,7 +163,7 @@ def list_references_of(container: ContainerSettings) -> list[str]:
     return found
 
 
-def _map_containers(wanted: Wanted, convert: Callable[[Any], Any]) -> Wanted:
+def map_containers(wanted: Wanted, convert: Callable[[Any], Any]) -> Wanted:
     apps = {name: convert(spec).with_sides(convert) for name, spec in wanted.apps.items()}
     return replace(
         wanted, apps=apps, jobs={name: convert(spec).with_sides(convert) for name, spec in wanted.jobs.items()}

@@ -12,6 +12,8 @@ from api.deploy_engine.changes import Planned
 from api.dispatch.batch import RecordWrite
 from api.restores.contents import Keys, read_value
 from consensus.log.features import STACK_STATES
+from consensus.model.added_database import applies_password, name_password
+from consensus.model.app_spec import AppSpec
 from consensus.model.mounts import DataMount
 from consensus.model.ownership import AuthorRights, find_least
 from consensus.model.secret import SecretUnavailable
@@ -36,6 +38,12 @@ class ValuePlan:
         self._keys, self._state, self._stack, self._rights = keys, state, contents.namespace, rights
         self._numbers: dict[tuple[str, str, int], int] = {}
         self._newest: dict[tuple[str, str], int] = {}
+        # A point from the middle of a password change has clients with a password that the server no longer accepts.
+        self._passwords = {
+            name_password(spec.name)
+            for spec in contents.workloads
+            if isinstance(spec, AppSpec) and applies_password(spec)
+        }
         self._mounted = {
             name
             for spec in contents.workloads
@@ -58,7 +66,8 @@ class ValuePlan:
         def change(table: str, mount: DataMount) -> DataMount:
             number = self._numbers.get((table, mount.name, mount.used_version))
             newest = self._newest.get((table, mount.name), 0)
-            if number is None or (number == newest and not mount.is_fixed):
+            follows = number == newest or (table == "secrets" and mount.name in self._passwords)
+            if number is None or (follows and not mount.is_fixed):
                 return replace(mount, pinned=0, version=None, skipped=0)
             skips = number < newest and not mount.is_fixed and self._state.feature_level >= STACK_STATES
             return replace(mount, pinned=0, version=number, skipped=newest if skips else 0)

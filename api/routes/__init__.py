@@ -29,6 +29,7 @@ volumes.py           volumes; volume_data.py: their data; backup_schedules.py: t
 backups.py           the backups of stacks, and their recovery points; backup_policy.py: the policy
 volume_copies.py     volume replication; volume_moves.py: live moves
 volume_files.py      single files of a volume
+database_logins.py   how to connect to a stack's added database, and its URL
 databases.py         databases: replication, point-in-time recovery and major upgrades
 survival.py          what stops if a node fails
 volume_undo.py       what replacing a volume's data would lose, and its undo

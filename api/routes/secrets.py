@@ -1,7 +1,8 @@
 """Secrets: list, create, get, update, delete, and their versions. No operation returns a value.
 
 Whoever may deploy containers in a namespace can read its secrets in one of them. An operation for it would only add
-places that leak: answers in caches, proxies and logs of clients.
+places that leak: answers in caches, proxies and logs of clients. The one exception is the generated password of an
+added database, which its user has never seen: see `database_logins`.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ import trio
 from msgspec import Meta, Struct, field
 from msgspec.structs import replace
 
+from api.admission.database_passwords import admit_password
 from api.admission.secret_references import admit_content
 from api.dispatch.call import Call
 from api.dispatch.noun_routes import make_detail_route, make_list_route
@@ -197,6 +199,7 @@ async def update(call: Call) -> Response:
             version, message = row.version, "The secret already has this value"
         else:
             admit_content(call.state, "secrets", row.name, "value", value)
+            call.warnings += admit_password(call.state, row, value)
             version = row.version + 1
             sealed = await _sealed(call, value, row.namespace, short(row.name), version)
             command = replace(command, version=version, value=sealed)

@@ -29,6 +29,8 @@ class StackVariablesAnswer(Struct, frozen=True):
     """The values with which a client fills in a stack's files. Secret ones are references, which nodes expand.
 
     Attributes:
+        database_variables: those of added databases, below `variables`. They are not part of ``.env``. A name that
+            starts with ``HIVEMIND_DB__`` fills the references to its rest that have no value and no default.
         base_images: the settings `builds.*`, for generated Dockerfiles.
         has_own_files: whether the stack has services from files that were not generated.
         unset_database_urls: the usual variables for a database's URL that no setting provides. Empty after the first
@@ -38,6 +40,7 @@ class StackVariablesAnswer(Struct, frozen=True):
     variables: dict[str, str]
     base_images: BuildSettings = BuildSettings()
     has_own_files: bool = False
+    database_variables: dict[str, str] = {}
     unset_database_urls: list[str] = []
 
 
@@ -78,7 +81,10 @@ async def get_stack_variables(call: Call) -> Response:
     unset = [] if has_own_files else [key for key in URL_ENGINES if key not in given]
     if has_own_files and (files := await load_files(call, name)) is not None:
         has_own_files = not files.file.startswith(MARKER)
-    return Response(StackVariablesAnswer(settings.file_variables, images, has_own_files, unset))
+    # Older clients would pass a database's password on to every service that reads `.env`.
+    variables, of_databases = settings.file_variables, settings.database_variables
+    own = {key: text for key, text in variables.items() if key not in of_databases or key in settings.all_variables}
+    return Response(StackVariablesAnswer(own, images, has_own_files, of_databases, unset))
 
 
 ROUTES = (

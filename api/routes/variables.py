@@ -18,25 +18,33 @@ from consensus.rights.access import Access
 
 
 class EnvFileBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """Variables in the syntax of Docker Compose's ``.env``."""
+    """Variables in the syntax of Docker Compose's ``.env``. References to the names in `keep` stay as they are."""
 
     text: Annotated[str, Meta(max_length=MAX_BYTES)]
+    keep: Annotated[list[Annotated[str, Meta(max_length=512)]], Meta(max_length=1000)] = []
 
 
 class ParsedVariablesAnswer(Struct, frozen=True):
-    """The variables in their order. `warnings` name the lines that lose a part of their text."""
+    """The variables in their order.
+
+    Attributes:
+        warnings: name the lines that lose a part of their text.
+        expand: the variables whose values name one of `keep`. Set them with `expand`.
+    """
 
     variables: dict[str, str]
     warnings: list[str]
+    expand: list[str] = []
 
 
 async def parse_variables(call: Call) -> Response:
     """Parse the text of a ``.env`` file. Nothing is stored."""
     body = await call.decode_body(EnvFileBody)
     try:
-        return Response(ParsedVariablesAnswer(*await trio.to_thread.run_sync(parse_pasted_variables, body.text)))
+        parsed = await trio.to_thread.run_sync(parse_pasted_variables, body.text, body.keep)
     except ComposeError as error:
         raise InvalidRequest(f"text: {error}") from None
+    return Response(ParsedVariablesAnswer(*parsed))
 
 
 ROUTES = (

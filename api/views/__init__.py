@@ -7,6 +7,7 @@ stack_backup.py    the backup policy, the backups of stacks, and recovery points
 cloud_instance.py  machines at cloud providers; node_pool.py: node pools
 container.py       containers, which are the state's tasks
 database.py        databases, with their protection and their archives
+database_commands.py  the commands that connect to an added database, and import a dump
 deployment.py      deployments
 job.py             jobs and their runs
 namespace.py       namespaces

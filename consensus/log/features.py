@@ -462,6 +462,10 @@ STORED_SOURCES = 8
 """Each deploy stores the stack's source and its rendered specs, and the settings no longer record hidden values."""
 PREMISES = 8
 """An entry names the rows from which its command was derived, and is refused if one has changed."""
+DATABASE_VARIABLES = 8
+"""A variable in a stack's settings can name others, and can replace the URL of an added database."""
+DATABASE_PASSWORDS = 8
+"""The clients of an added database get a new password after its server, and no rollback returns to an older one."""
 ONE_VARIABLE_STORE = 8
 """The settings of a git stack have all its variables, and the fields of its pipeline only show them."""
 FIELD_SETTINGS = 8

@@ -60,6 +60,8 @@ path_patterns.py     patterns of paths, as in .dockerignore
 image_scan.py        vulnerabilities of images; security_policy.py: which images may run
 certificate.py       certificates of domains; domain_settings.py: settings of domains
 added_database.py    how the server and the data of a stack's added database are recognized
+database_logins.py   the address, account and URL with which clients log in to such a database
+database_variables.py  the variables that added databases define, and the values of settings that name them
 database_settings.py the images of the databases that are added to stacks
 secret.py            secrets; config_file.py: config files; versions.py: their versions
 tls_settings.py      the CAs that the cluster trusts for outgoing connections

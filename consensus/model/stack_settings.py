@@ -6,13 +6,15 @@ author's permissions. A deploy names the version that it used in `ReplacedObject
 
 from __future__ import annotations
 
-from typing import Literal, TypeVar
+from typing import TypeVar
 
 import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
 from consensus.model.app_spec import AppSpec
+from consensus.model.database_logins import Engine as Engine
+from consensus.model.database_variables import expand_names, map_database_variables
 from consensus.model.http_route import HttpRoute
 from consensus.model.mounts import DataMount
 from consensus.model.secret_references import PREFIX, list_references
@@ -22,15 +24,21 @@ from consensus.model.spec_patch import FieldValue
 T = TypeVar("T")
 SETTINGS_SECRET = "hivemind.settings"
 Amount = int | float | str
-Engine = Literal["postgres", "mariadb", "redis"]
 
 
 class Variable(Struct, frozen=True, omit_defaults=True):
-    """A value, a secret value, or the name of a `secret` of the stack. That secret's `value` is not stored here."""
+    """A value, a secret value, or the name of a `secret` of the stack. That secret's `value` is not stored here.
+
+    Attributes:
+        expands: whether each render fills the ``${NAME}`` in `value`.
+        overrides_database: whether the clients of an added database get this stack variable instead of its URL.
+    """
 
     value: str
     is_secret: bool = False
     secret: str = ""
+    expands: bool = False
+    overrides_database: bool = False
 
 
 class GitVariables(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -181,8 +189,18 @@ class StackSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
         return [*own, *shared]
 
     @property
+    def database_variables(self) -> dict[str, str]:
+        return map_database_variables({name: (each.engine, each.variable) for name, each in self.databases.items()})
+
+    @property
     def file_variables(self) -> dict[str, str]:
         """The variables as the files get them: secret ones as references, unless they are too short to be hidden."""
+        known = self.unexpanded_variables
+        return known | {name: expand_names(each.value, known) for name, each in self.variables.items() if each.expands}
+
+    @property
+    def unexpanded_variables(self) -> dict[str, str]:
+        """Those of `file_variables` that an expanded stack variable can name."""
         references = {(name, value): key for key, name, value in list_references(self.secret_variables)}
 
         def write(name: str, each: Variable) -> str:
@@ -194,7 +212,8 @@ class StackSettings(Struct, frozen=True, kw_only=True, omit_defaults=True):
             return each.value if key is None else f"$({key})"
 
         # The key for encrypted files is never a variable of these files.
-        return {name: write(name, each) for name, each in self.all_variables.items() if name != "SOPS_AGE_KEY"}
+        own = ((name, each) for name, each in self.all_variables.items() if name != "SOPS_AGE_KEY")
+        return self.database_variables | {name: write(name, each) for name, each in own if not each.expands}
 
     @property
     def git_secret_values(self) -> dict[str, str]:

@@ -65,6 +65,7 @@ stack_rendering.py  the stored source of a stack, and what its services lack of 
 stack_deploys.py    the deploys of a stack; deploy_progress.py: what the services of an open one are doing
 stranded.py         tasks whose data is on a node that cannot run them, and the remedies
 recovery.py         the best way to recover a volume from its backups or its WAL archive, and what that loses
+database_passwords.py  the server of an added database's password, and the apps that still use an older one
 data_holds.py      the hold on a database that writes outside its volumes, and the advice for it
 unresolved_references.py  the secret references that a container would get as literal text, and their fix
 deploy_points.py    which containers wait for a deploy's recovery point, and which point a rollback restores

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
 from consensus.model.build_settings import BuildSettings
 from hivemind.client.address import path_part
@@ -21,7 +22,7 @@ class StackInputs(Struct, frozen=True):
 
 
 def fetch_stack_variables(connection: Connection, stack: str) -> StackInputs:
-    """Secret variables are references. Raises ClientError."""
+    """`variables` include those of added databases. Secret ones are references. Raises ClientError."""
     try:
         answer = connection.ask(lambda client: client.get(f"/stacks/{path_part(stack)}/variables"))
     except ApiError as error:
@@ -29,4 +30,5 @@ def fetch_stack_variables(connection: Connection, stack: str) -> StackInputs:
         if error.status in (400, 403, 404):
             return StackInputs()
         raise
-    return msgspec.convert(answer, StackInputs)
+    inputs = msgspec.convert(answer, StackInputs)
+    return replace(inputs, variables=answer.get("database_variables", {}) | inputs.variables)

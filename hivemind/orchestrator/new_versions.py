@@ -15,7 +15,7 @@ from consensus.model.app_spec import STACK_LABEL
 from consensus.model.deployment import Change
 from consensus.queries.data_uses import FIELDS
 from consensus.queries.migrations import list_running_migrations
-from consensus.queries.new_versions import NewVersions, find_new_versions
+from consensus.queries.new_versions import NewVersions, find_new_versions, waits_for_server
 from consensus.store import lookups
 from consensus.store.persistent_map import EMPTY, Map
 from consensus.store.state import State
@@ -39,7 +39,7 @@ class DataWatch:
         self._waiting: set[str] = set()
         """The apps that had news when they were looked at last."""
         self._held: set[str] = set()
-        """Those of them that wait for a migration."""
+        """Those of them that wait for a migration, or for the server of an added database."""
 
     def plan(self, state: State, changed: Iterable[str], wall_s: float) -> list[CreateDeployment]:
         """`changed` are the apps that were written since the last call."""
@@ -56,6 +56,7 @@ class DataWatch:
         stacks = {name: state.apps[name].spec.labels.get(STACK_LABEL) for name in waiting}
         migrating = {stack for stack in set(stacks.values()) if stack and list_running_migrations(state, stack)}
         self._held = {name for name, stack in stacks.items() if stack in migrating}
+        self._held.update(name for name in waiting if waits_for_server(state, state.apps[name]))
         later = [news.since_s + SETTLE_S for news in waiting.values() if news.since_s + SETTLE_S > wall_s]
         self.due_at_s = min(self.due_at_s, *later, _INF)
         return [

@@ -6,6 +6,7 @@ app_progress.py         waits for the replicas of an app
 backup_progress.py      waits for the backups of stacks
 changes.py              shows what a deploy has changed, and waits for it
 connection.py           what a wait needs of its caller
+database_passwords.py   waits until an added database and its clients have its new password
 deployment_progress.py  waits for a deployment and for the replicas that it started, or undoes it
 diagnosis.py            why the containers of an app do not serve
 events.py               prints the progress that the deploy library reports

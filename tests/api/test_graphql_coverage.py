@@ -152,6 +152,8 @@ WITHOUT = {
     "GET /volumes/{volume_name}/usage": ON_DEMAND,
     "GET /volumes/{volume_name}/replacement": ON_DEMAND,
     "GET /databases/{app_name}/restore-ranges": ON_DEMAND,
+    "GET /databases/{app_name}/login": "it has commands for people",
+    "GET /databases/{app_name}/url": "a secret needs a request of its own",
     "GET /images/pulls": ON_DEMAND,
     "GET /observability": ON_DEMAND,
     "GET /cloud/instances": "each call asks the providers; Node.cloud_instance names those of nodes",

@@ -238,6 +238,8 @@ _NEW_KEY = ("POST", "/cluster/keys")
 _NEW_VOLUME = ("POST", "/volumes/create", {"name": "new"})
 _REBOOT = {"nodes": ["node-3"], "accept_gap": True}
 _POSTGRES = {"image": "postgres:17"}
+_ADD_REDIS = ("PATCH", "/stacks/cache/settings", {"services": {"redis": {"database": {"engine": "redis"}}}})
+_ADDED_DATABASE = Case(name="redis", before=[_ADD_REDIS])
 _TOTP = Case({"password": "admin-password", "code": "$code"}, before=[_enable_totp])
 _BACKUPS = [PopulatedWorld.add_backups]
 _UNGUARDED = ("PATCH", "/nodes/node-1/labels", {"labels": {"hivemind.unguarded": "*"}})
@@ -343,6 +345,8 @@ _CASES = {
     "POST /kept-copies/{copy_id}/recover": Case({"paths": ["/late"]}, before=[_leave_file_behind]),
     "POST /kept-copies/{copy_id}/restore": Case({"volume": "new"}),
     "POST /databases/{app_name}/restore": Case({"to": "2025-06-15T15:00:00Z", "new_name": "new"}),
+    "GET /databases/{app_name}/login": _ADDED_DATABASE,
+    "GET /databases/{app_name}/url": _ADDED_DATABASE,
     "POST /databases/{app_name}/upgrade": Case(_POSTGRES),
     "DELETE /databases/{app_name}/upgrade": Case(before=[("POST", "/databases/db/upgrade", _POSTGRES)]),
     "POST /security/secrets/keygen": Case({"name": "new"}),

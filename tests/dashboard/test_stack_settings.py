@@ -230,6 +230,13 @@ def test_a_connected_database_takes_three_clicks(open_page: Any, cluster: Any) -
         page.get_by_role("button", name="Add a database").click()
         dialog.get_by_role("button", name="Add", exact=True).click()
         expect(databases).to_contain_text("DATABASE_URL in web")
+        databases.get_by_role("button", name="Connect").click()
+        expect(dialog).to_contain_text("hivemind port-forward postgres -n notes 15432:5432")
+        expect(dialog).to_contain_text("postgresql://postgres:***@postgres:5432/postgres")
+        dialog.get_by_role("button", name="Reveal the URL").click()
+        expect(dialog).to_contain_text(client.get("/api/databases/postgres/url?namespace=notes").json()["data"]["url"])
+        assert not faults(page)
+        page.keyboard.press("Escape")
 
         page.get_by_role("button", name="Add a database").click()
         dialog.get_by_role("button", name="Add", exact=True).click()

@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 import json
+import re
+import shlex
+import subprocess
 
 import pytest
 
 from tests.e2e.copied_databases import WAIT_S, open_site
+from tests.support.cluster import clean_environment
 from tests.support.images import image_archive, image_config
 from tests.support.postgres import find_postgres
 from tests.support.postgres_images import make_archive, name_image
@@ -23,6 +27,7 @@ from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.lab, pytest.mark.soak]
 ENGINES = ("postgres", "mariadb", "redis")
+_QUERIES = {"postgres": "-c 'TABLE notes'", "mariadb": "-e 'SELECT n FROM notes'", "redis": "GET notes"}
 _CLIENT = """#!/bin/sh
 set -e
 export PGCONNECT_TIMEOUT=5
@@ -110,6 +115,10 @@ def test_the_data_survives_a_failover_a_clone_a_restore_and_the_removal_of_its_d
         run("backup", "restore", "shop", "--yes")
         expect_rows(1)
 
+        for engine in ENGINES:
+            run("database", "password", engine, "-n", "shop")
+        expect_rows(1)
+
         remaining = set(ENGINES) if hosts > 1 else set()
         while remaining:
             homes = {
@@ -121,3 +130,66 @@ def test_the_data_survives_a_failover_a_clone_a_restore_and_the_removal_of_its_d
             expect_rows(1)
             site.power_on(victim)
             remaining -= {each for each, number in homes.items() if number == victim}
+
+
+@pytest.mark.timeout(900)
+def test_the_shown_commands_work_and_a_new_password_reaches_the_real_server(tmp_path):
+    if missing := missing_programs() or (not MARIADB.exists() and "mariadb-server"):
+        pytest.skip(f"not installed: {missing}")
+    major = int(find_postgres().name)
+    archives = [make_archive(major), mariadb_archive(), redis_archive(), make_client_archive()]
+    with open_site(tmp_path, archives=archives, hosts=1) as site:
+        environment = clean_environment() | site.cluster.login_variables(site.door) | {"PGCONNECT_TIMEOUT": "5"}
+        prelude = f'hivemind() {{ exec {shlex.join(site.cluster.program)} "$@"; }}; '
+
+        def start(line, **options):
+            return subprocess.Popen(["sh", "-c", prelude + line], env=environment, cwd=tmp_path, text=True, **options)
+
+        def run(line, stdin=""):
+            # Without a terminal of their own, the clients read the password from standard input.
+            pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+            with start(line, start_new_session=True, **pipes) as process:
+                output = process.communicate(stdin, timeout=2 * WAIT_S)[0]
+            assert process.returncode == 0, f"{line}: {output}"
+            return output
+
+        def describe(engine):
+            return json.loads(run(f"hivemind database info {engine} -n shop --show-url -o json"))
+
+        def check_login(engine, commands, old):
+            client, query = commands["then connect a local client"], _QUERIES[engine]
+            with start(commands["forward a local port"], stdout=subprocess.PIPE) as forwarder:
+                try:
+                    assert forwarder.stdout.readline()
+                    assert "42" in run(f"{client} {query}", describe(engine)["password"] + "\n")
+                    refusal = run(f"{client} {query} || true", f"{old}\n")
+                    assert re.search("authentication failed|Access denied|WRONGPASS", refusal), refusal
+                finally:
+                    forwarder.terminate()
+
+        web = {"image": "notes:local", "command": ["notes", "serve"], "restart": "always"}
+        (tmp_path / "compose.yaml").write_text(json.dumps({"services": {"web": web}}))
+        (tmp_path / "dump.sql").write_text("CREATE TABLE notes (n int);\nINSERT INTO notes VALUES (42);\n")
+        (tmp_path / "dump.redis").write_text("SET notes 42\r\n")
+        run("hivemind stack deploy shop -f compose.yaml")
+        for engine, image in zip(ENGINES, (name_image(major), MARIADB_IMAGE, REDIS_IMAGE), strict=True):
+            run(
+                f"hivemind database add {engine} -n shop --image {image}"
+                + " --variable MYSQL_URL" * (engine == "mariadb")
+            )
+            before = describe(engine)
+            commands = {each["purpose"]: each["command"] for each in before["commands"]}
+            run(commands.get("import an SQL dump") or commands["import a file of commands"])
+            if engine == "postgres":
+                run("hivemind exec postgres -n shop -- pg_dump -U postgres -Fc > dump.pgdump")
+                run(commands["open a console"].replace("-it", "-i"), "DROP TABLE notes;\n")
+                run(commands["import a pg_dump -Fc archive"])
+            run(commands["change the password"])
+            check_login(engine, commands, before["password"])
+
+        # The data then has an older password than the secret, as after its restore.
+        for engine in ENGINES:
+            run(f"hivemind database rm {engine} -n shop")
+            run(f"hivemind secret update {engine}.password - -n shop", "new.$&;pass")
+            run(f"hivemind database add {engine} -n shop" + " --variable MYSQL_URL" * (engine == "mariadb"))
+        assert run("hivemind exec -n shop web -- notes read").split() == ["1", "1", "42"]

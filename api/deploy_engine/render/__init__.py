@@ -8,5 +8,6 @@ stack.py       `render`, and its inputs and result
 variables.py   applies changed stack variables to objects that a client has already interpolated
 settings.py    applies the settings of services: added services, patches, routes, variables, limits and database URLs
 extensions.py  derives a worker or cron job from the service that it extends
+passwords.py  gives containers the passwords of the added databases that they refer to
 manual.py      reapplies the manual changes of a running service to its new render
 """

@@ -4,25 +4,30 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
+from functools import cached_property
 from typing import Any
 
 from msgspec.structs import replace
 
-from api.deploy_engine.database_specs import make_url, mount_password
+from api.deploy_engine.database_specs import mount_password
 from api.deploy_engine.notes import Note
 from api.deploy_engine.render.extensions import extend_service
+from api.deploy_engine.render.passwords import may_wait_for
 from api.deploy_engine.route_guards import find_serving, inherit_guards, list_missing_guards, name_route
 from api.deploy_engine.substitutions import mount_variable, name_references, name_secret
 from api.deploy_engine.wanted import OWNER_LABELS, ComposeContent, Wanted
 from api.specs.image_pins import Pins
 from consensus.model.app_spec import STACK_LABEL, AppSpec, Port
 from consensus.model.database import POSTGRES_IMAGES
+from consensus.model.database_logins import make_url
+from consensus.model.database_variables import expand_names
 from consensus.model.dependency import Dependency
 from consensus.model.http_route import HttpRoute
 from consensus.model.image import repository
 from consensus.model.image_pin import map_tags
 from consensus.model.job import JobSpec
 from consensus.model.mounts import DataMount
+from consensus.model.secret_references import REFERENCE
 from consensus.model.spec_merge import name_variable_mount
 from consensus.model.spec_patch import FieldValue, apply_patch, name_path
 from consensus.model.stack_rendering import Unapplied
@@ -44,6 +49,8 @@ class ServiceSpecs:
         self.hidden = dict(settings.hidden) if keeps_hidden else {}
         self.notes: list[Note] = []
         self.unused: list[Note] = []
+        self.references: set[str] = set()
+        """The secret references that `add_values` has taken from stack variables."""
         self._stack, self._wanted, self._settings = stack, wanted, settings
         self._secrets, self._volumes, self._unsized = dict(wanted.secrets), dict(wanted.volumes), set(wanted.unsized)
         self._removed_routes: list[HttpRoute] = []
@@ -61,6 +68,10 @@ class ServiceSpecs:
     def settings(self) -> StackSettings:
         """The settings with the record of what they have replaced so far."""
         return replace(self._settings, hidden=self.hidden).compact()
+
+    @cached_property
+    def _stack_variables(self) -> dict[str, str]:
+        return self._settings.file_variables
 
     def has_service(self, name: str) -> bool:
         return name in self.specs or name in self._owners
@@ -220,6 +231,10 @@ class ServiceSpecs:
 
     def _add_variables(self, name: str) -> None:
         variables, container = self._settings.get_inherited(name).variables, self._get(name)
+        variables = {
+            key: replace(each, value=self._expand(each.value)) if each.expands else each
+            for key, each in variables.items()
+        }
         mounts = []
         for key, each in sorted(variables.items()):
             if each.is_secret and each.value:
@@ -239,12 +254,20 @@ class ServiceSpecs:
             plain = {key: each.value for key, each in variables.items() if not (each.is_secret and each.value)}
             self._set(name, without_variables(container, variables), env=plain, secrets=mounts)
 
+    def _expand(self, template: str) -> str:
+        text = expand_names(template, self._stack_variables)
+        self.references.update(REFERENCE.findall(text))
+        return text
+
     def _add_connections(self, absent: Collection[str]) -> None:
         for database, added in self._settings.databases.items():
             for name in () if database in absent else sorted(self._find_clients(added)):
                 connections = self.hidden.get(name, FileValues()).connections
                 if added.variable in self._settings.get_inherited(name).variables:
                     self.notes.append(Note(name, f"the setting of {added.variable} overrides the URL of {database}"))
+                elif (own := self._settings.variables.get(added.variable)) is not None and own.overrides_database:
+                    env = {added.variable: self._expand(f"${added.variable}")}
+                    self._set(name, without_variables(self.specs[name], env), env=env, secrets=())
                 elif other := next((key for key, each in connections.items() if each.variable == added.variable), ""):
                     message = f"{added.variable} cannot be the URL of both {other} and {database}"
                     advice = "choose another variable or other services with `hivemind database add`"
@@ -268,15 +291,17 @@ class ServiceSpecs:
     def _connect(self, name: str, database: str, added: AddedDatabase) -> Connection:
         spec, variable, password = self.specs[name], added.variable, mount_password(database)
         url = make_url(database, added.engine)
-        may_wait = isinstance(spec, AppSpec) or spec.schedule is not None
         connection = Connection(
             variable=variable,
-            adds_dependency=may_wait and all(each.app != database for each in spec.depends_on),
+            adds_dependency=may_wait_for(spec, database),
             text=None if spec.env.get(variable) == url else spec.env.get(variable),
             secrets=tuple(each for each in spec.secrets if each.env == variable),
             configs=tuple(each for each in spec.configs if each.env == variable),
         )
-        if connection.text or connection.secrets or connection.configs:
+        if connection.text and connection.text == self._stack_variables.get(variable):
+            # `warn_of_kept_urls` has the advice.
+            self.notes.append(Note(name, f"gets the URL of database {database}, not the stack variable {variable}"))
+        elif connection.text or connection.secrets or connection.configs:
             self.notes.append(Note(name, f"the URL of database {database} overrides {variable} in the files"))
         if connection.adds_dependency:
             spec = replace(spec, depends_on=[*spec.depends_on, Dependency(app=database)])

@@ -8,11 +8,13 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from api.deploy_engine.notes import Note
+from api.deploy_engine.render.passwords import mount_passwords, refuse_copied_passwords, wait_for_databases
 from api.deploy_engine.render.settings import ServiceSpecs
 from api.deploy_engine.render.variables import Readings, apply_variables
 from api.deploy_engine.substitutions import bind_references, has_reference, list_used_references
 from api.deploy_engine.wanted import OWNER, Wanted
 from consensus.model.app_spec import STACK_LABEL
+from consensus.model.database_variables import DATABASE_PREFIX
 from consensus.model.stack_rendering import StoredSource, Unapplied
 from consensus.model.stack_settings import StackSettings
 
@@ -101,10 +103,13 @@ def render(
     specs.add_fields(is_whole=source.labels is not None)
     specs.add_routes()
     unused = tuple(specs.unused)
-    bound = bind_references(specs.finish(), secret_values, existing=source.bound, frozen=source.frozen)
+    objects = mount_passwords(refuse_copied_passwords(specs.finish(), settings), settings)
+    bound = bind_references(objects, secret_values, existing=source.bound, frozen=source.frozen)
     specs = ServiceSpecs(stack, bound, specs.settings, keeps_hidden=True)
     specs.add_values(absent_databases)
-    objects = specs.finish()
+    named = {name: value for name, value in secret_values.items() if name in specs.references}
+    objects = bind_references(mount_passwords(specs.finish(), settings), named, frozen=source.frozen)
+    objects = wait_for_databases(objects, specs.settings, absent_databases)
     generated = objects.secrets.keys() - base.secrets.keys()
     unapplied = [*specs.list_unserved_domains(), *specs.list_orphans()]
     unapplied += (Unapplied(kind="variable", name=name) for name in deferred)
@@ -125,6 +130,8 @@ def _interpolate(
     """Return the fields `base`, `derived` and `deferred` of `Rendered`."""
     old, new = source.variables, settings.file_variables
     changed = sorted(name for name in {*old, *new} if old.get(name) != new.get(name))
+    # Most files never name a database's variables, so these do not count as pending.
+    changed = [name for name in changed if not name.startswith(DATABASE_PREFIX)]
     if readings is None:
         return source.objects, set(), dict.fromkeys(changed if source.objects.workloads else (), NO_FILES)
     # A stored source has no contents of its own, and its volumes exist.

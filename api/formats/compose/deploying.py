@@ -48,6 +48,7 @@ from api.resources.names import get_read_need
 from api.views.stack import (
     LABEL,
 )
+from consensus.model.database_variables import omit_database_variables
 from consensus.model.namespace import short
 from consensus.model.stack_deploy import DeploySource
 from consensus.model.stack_rendering import StoredSource
@@ -270,7 +271,8 @@ async def _translate_request(
             if original is not None:
                 raise
     if reading is None:
-        names = ", ".join(sorted(name for name, text in present.items() if body.variables.get(name) != text))
+        own = omit_database_variables(present)
+        names = ", ".join(sorted(name for name, text in own.items() if body.variables.get(name) != text))
         advice = "deploy with version 0.8.0 or later of the command line, or send `variables` or `source`"
         warning = Note("variables", f"the files may have been read without the stack variables {names}; {advice}")
         objects = replace(objects, notes=(*objects.notes, warning)) if names else objects

@@ -30,6 +30,7 @@ from api.views.stack import find_files_secret
 from consensus.apply.manual_changes import follow_newest, list_changed_fields, normalize
 from consensus.apply.stack_objects import capture
 from consensus.model.app_spec import AppSpec, Port
+from consensus.model.database_variables import omit_database_variables
 from consensus.model.image_pin import map_tags
 from consensus.model.job import JobSpec
 from consensus.model.secret_references import EXPANDED_FIELDS, PREFIX, REFERENCE
@@ -193,7 +194,7 @@ async def import_source(
     row = find_files_secret(call.state, stack)
     has_files = row is not None and objects.files_version in (0, *row.versions)
     files = await load_files(call, stack, objects.files_version) if has_files else None
-    variables, secret = settings.file_variables, dict(settings.secret_variables)
+    variables, secret = omit_database_variables(settings.file_variables), dict(settings.secret_variables)
     if files is not None and origin.commit:
         # A run has stored the variables that it used with the files.
         known = load_settings(call, stack).file_variables | variables

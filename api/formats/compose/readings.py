@@ -21,6 +21,7 @@ from api.formats.compose.loader.built_images import MARKER, PUBLIC_PREFIXES, nam
 from api.formats.compose.reading import read_project
 from api.formats.compose.secret_fields import map_shown_values
 from api.formats.compose.translation import list_present, translate_stack
+from consensus.model.database_variables import FALLBACK_PREFIX
 from consensus.model.secret_references import describe_build_argument, describe_shown, list_variables
 
 BuildArguments = dict[str, dict[str, Any]]
@@ -98,6 +99,7 @@ def compare_readings(original: Reading, present: Reading) -> Readings:
     """Return the input of a render, with the variables that need a build or a deploy of the files."""
     old, new = original.variables, present.variables
     changed = sorted(name for name in {*old, *new} if old.get(name) != new.get(name))
+    changed = [name.removeprefix(FALLBACK_PREFIX) for name in changed]
     before, after = (each.document["services"].keys() for each in (original, present))
     deferred: dict[str, str] = {}
     if before != after or original.objects.volumes != present.objects.volumes:

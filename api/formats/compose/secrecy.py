@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection
 from contextlib import suppress
 
@@ -13,10 +14,14 @@ from api.dispatch.call import Call
 from api.formats.compose.files import ComposeFiles
 from api.formats.compose.loader.env_file import parse_env_variables
 from api.formats.compose.loader.errors import ComposeError
+from api.formats.compose.loader.sources import find_names
 from api.formats.compose.stored_files import load_files
+from consensus.model.database_variables import DATABASE_PREFIX, FALLBACK_PREFIX
 from consensus.model.expansion import TooLarge
 from consensus.model.secret_references import REFERENCE
 from consensus.model.stack_settings import StackSettings
+
+_WITHOUT_DEFAULT = re.compile(r"\$(?:(\w+)|\{(\w+)(?:\}|:?\?))")
 
 
 def parse_dot_env(files: ComposeFiles) -> dict[str, str]:
@@ -25,6 +30,14 @@ def parse_dot_env(files: ComposeFiles) -> dict[str, str]:
     with suppress(ComposeError, TooLarge):
         return parse_env_variables(files.variables, files.environment)
     return {}
+
+
+def select_named(files: ComposeFiles, variables: Collection[str]) -> list[str]:
+    """Return those of the added databases' `variables` that the files may refer to."""
+    texts = [files.file, files.variables, *(each.content for each in files.files.values())]
+    used = {name for text in texts if DATABASE_PREFIX in text for name in find_names(text)}
+    used |= {FALLBACK_PREFIX + (found[1] or found[2]) for text in texts for found in _WITHOUT_DEFAULT.finditer(text)}
+    return [name for name in variables if name in used]
 
 
 async def keep_secret(
@@ -51,6 +64,6 @@ def _mark(changes: VariableChanges, secret: Collection[str]) -> VariableChanges:
     marked = dict(changes)
     for name, given in changes.items():
         change = VariableChange(value=given) if isinstance(given, str) else given
-        if name in secret and change is not None and change.secret is None:
+        if name in secret and change is not None and change.secret is None and not change.expand:
             marked[name] = replace(change, secret=True)
     return marked

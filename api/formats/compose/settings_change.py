@@ -11,6 +11,7 @@ from msgspec.structs import asdict, replace
 from api.deploy_engine.added_databases import complete_databases, keep_database_images
 from api.deploy_engine.deploying import check_request, commit, prepare
 from api.deploy_engine.execution import Deployed, execute, rehearse_plan
+from api.deploy_engine.expansions import check_expansions, needs_database_variables
 from api.deploy_engine.field_changes import resolve_fields
 from api.deploy_engine.field_checks import check_fields
 from api.deploy_engine.settings_patch import (
@@ -33,7 +34,7 @@ from api.formats.compose.secrecy import keep_secret
 from api.formats.compose.settings_render import render_change
 from api.http.errors import Conflict, InvalidRequest, NotFound, translate_refusal
 from api.views.stack import LABEL
-from consensus.log.features import FIELD_SETTINGS, STACK_SETTINGS
+from consensus.log.features import DATABASE_VARIABLES, FIELD_SETTINGS, STACK_SETTINGS
 from consensus.model.app_spec import AppSpec
 from consensus.model.http_route import matches_route
 from consensus.model.operation import Step
@@ -75,6 +76,8 @@ async def _change_once(call: Call, stack: str, body: StackSettingsChange) -> Dep
     body = resolve_fields(body, present, previous.source)
     if any(each.has_field_settings for each in body.services.values()) and state.feature_level < FIELD_SETTINGS:
         raise translate_refusal(refuse_level(state.feature_level, FIELD_SETTINGS))
+    if needs_database_variables(body) and state.feature_level < DATABASE_VARIABLES:
+        raise translate_refusal(refuse_level(state.feature_level, DATABASE_VARIABLES))
     if body.is_empty:
         return Deployed([], ["the edit changes no field"])
     refuse_problems(body.problems())
@@ -83,6 +86,7 @@ async def _change_once(call: Call, stack: str, body: StackSettingsChange) -> Dep
     body = await keep_secret(call, stack, body, present, running)
     settings = _retain_images(present, patch_settings(present, body), running)
     check_fields(body, settings, running)
+    check_expansions(body, present, settings)
     warnings = list(_warn_of_short_secrets(settings, body.variables))
     if not (running.workloads or any(isinstance(each.spec, AppSpec) for each in body.services.values())):
         await (rehearse_plan if body.dry_run else execute)(call, [], plan_settings(call, stack, settings))

@@ -9,17 +9,20 @@ import msgspec
 import yaml
 from msgspec.structs import replace
 
-from api.deploy_engine.database_specs import make_url, mount_password
+from api.deploy_engine.database_specs import mount_password
 from api.deploy_engine.wanted import Wanted
 from api.formats.compose.files import ComposeFiles, LocalFile
+from api.formats.compose.secrecy import parse_dot_env, select_named
 from api.formats.compose.spec_export import PROJECT_NAME, write_extension, write_spec
-from api.formats.compose.stored_variables import write_variables
+from api.formats.compose.stored_variables import quote_variable, write_variables
 from api.formats.text_files import decode_file
 from consensus.model.app_spec import AppSpec
+from consensus.model.database_logins import make_url, name_reference, refer_to_password
+from consensus.model.database_variables import FALLBACK_PREFIX, expand_names
 from consensus.model.quantity import memory_bytes
 from consensus.model.secret_references import PREFIX
 from consensus.model.spec_patch import apply_patch, name_path
-from consensus.model.stack_settings import ServiceSettings, StackSettings
+from consensus.model.stack_settings import ServiceSettings, StackSettings, Variable
 
 _LIMITS = {
     "cpu": ("reservations", "cpus"),
@@ -52,15 +55,20 @@ def add_settings(files: ComposeFiles, settings: StackSettings, running: Wanted) 
 
     Secret values are left out, and so are the settings of services that are not `running`.
     """
-    if variables := settings.file_variables:
+    if variables := _select_variables(files, settings):
         text = files.variables + "\n" * (files.variables[-1:] not in ("", "\n"))
         environment = {name: value for name, value in files.environment.items() if name not in variables}
-        files = replace(files, variables=text + write_variables(variables), environment=environment)
+        files = replace(files, variables=_write_dot_env(text, variables, settings), environment=environment)
     containers = {each.name: each for spec in running.workloads for _, each in spec.containers}
     known = containers.keys()
     services = {name: each for name, each in settings.services.items() if name in known}
     clients = {name: settings.get_service(name) for name in sorted(known) if settings.list_connections(name)}
-    services = clients | services
+    overriding = _map_overriding(settings, running)
+    services = {name: settings.get_service(name) for name in overriding} | clients | services
+    known_variables = settings.file_variables
+    services = {
+        name: _expand_variables(each, overriding.get(name, {}), known_variables) for name, each in services.items()
+    }
     if not services:
         return files
     last = files.overrides[-1] if files.overrides else None
@@ -87,6 +95,45 @@ def add_settings(files: ComposeFiles, settings: StackSettings, running: Wanted) 
     if last is None:
         return replace(files, file=text)
     return replace(files, files={**files.files, last: LocalFile(content=text)})
+
+
+def _select_variables(files: ComposeFiles, settings: StackSettings) -> dict[str, str]:
+    """Return the stack variables, and the variables of added databases that the files name and do not set."""
+    variables, of_databases = settings.file_variables, settings.database_variables
+    own = {name: text for name, text in variables.items() if name not in of_databases or name in settings.all_variables}
+    given = {*parse_dot_env(files), *files.environment}
+    named = {name.removeprefix(FALLBACK_PREFIX): of_databases[name] for name in select_named(files, of_databases)}
+    return {name: text for name, text in named.items() if name not in given} | own
+
+
+def _write_dot_env(text: str, variables: dict[str, str], settings: StackSettings) -> str:
+    """Return ``.env`` with `variables`. Those of databases come first, because its own lines may name them."""
+
+    def write(name: str, value: str) -> str:
+        if not any(refer_to_password(database) in value for database in settings.databases):
+            return write_variables({name: value})
+        quoted = quote_variable(value)
+        for reference in map(name_reference, settings.databases):
+            quoted = quoted.replace(f"\\$({reference})", f"${{{reference.removeprefix(PREFIX)}:-}}")
+        return f"{name}={quoted}\n"
+
+    first = [write(name, value) for name, value in variables.items() if name not in settings.all_variables]
+    last = [write(name, value) for name, value in variables.items() if name in settings.all_variables]
+    return "".join([*first, text, *last])
+
+
+def _map_overriding(settings: StackSettings, running: Wanted) -> dict[str, dict[str, Variable]]:
+    """Return the stack variables that replace a database's URL, by the services that have them."""
+    known, found = settings.file_variables, dict[str, dict[str, Variable]]()
+    for name in (name for name, each in settings.variables.items() if each.overrides_database):
+        for spec in (spec for spec in running.workloads if spec.env.get(name) == known[name]):
+            found.setdefault(spec.name, {})[name] = Variable(known[name])
+    return found
+
+
+def _expand_variables(own: ServiceSettings, more: dict[str, Variable], known: dict[str, str]) -> ServiceSettings:
+    expanded = {name: Variable(expand_names(each.value, known)) for name, each in own.variables.items() if each.expands}
+    return replace(own, variables=more | own.variables | expanded)
 
 
 def _add_connections(service: dict[str, Any], name: str, settings: StackSettings, running: Wanted) -> None:

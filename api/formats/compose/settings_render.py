@@ -15,6 +15,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from api.deploy_engine.database_specs import name_volume
+from api.deploy_engine.expansions import warn_of_kept_urls
 from api.deploy_engine.render.manual import keep_manual_changes, keep_versions
 from api.deploy_engine.render.stack import Rendered
 from api.deploy_engine.rendering import choose_hidden, complete_render, describe_render
@@ -88,7 +89,7 @@ async def render_change(
         outdated = _list_rotated(call, stack, rendered, new.derived)
     if is_pending or outdated or (follows_secrets and previous.source.revealed):
         stored.rely_on_inputs(call, present)
-    elif body.variables:
+    elif body.variables or stored.names_new_databases(changed):
         rely_on(call, find_files_secret(call.state, stack), stack)
     merge = _Merge(call.state, stack, body, previous, running, outdated)
     wanted = await trio.to_thread.run_sync(merge.select_changes, rendered, new, others)
@@ -102,6 +103,7 @@ async def render_change(
     warnings = [
         f"{name} takes effect at the next deploy: {deferred[name]}" for name in body.variables if name in deferred
     ]
+    warnings += warn_of_kept_urls(body, new.settings)
     if body.variables and not warnings and present.variables != changed.variables and _is_same(old, new):
         warnings.append("no service changes; for a variable that the files do not use, name the service with --service")
     warnings += [

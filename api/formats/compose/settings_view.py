@@ -20,6 +20,7 @@ from api.formats.compose.stored_files import load_files
 from api.formats.compose.stored_variables import list_secret_variables
 from consensus.model.app_spec import AppSpec
 from consensus.model.catalog_source import TEMPLATE_SECRET
+from consensus.model.database_variables import FALLBACK_PREFIX, list_names
 from consensus.model.http_route import HttpRoute
 from consensus.model.secret_references import PREFIX, REFERENCE, SHORTEST
 from consensus.model.side_container import SideContainer
@@ -38,10 +39,12 @@ class StackVariable(Struct, frozen=True, kw_only=True):
         service: null for a stack variable, which fills ``${NAME}`` in the files.
         value: null if it is secret.
         source: `secret` is a secret that the git settings name. The next deploy of the files reverts a `manual` one.
-            `database` is the URL of an added database, or a variable of its server. `extends` comes from the service
+            `database` is the URL of an added database, one of its parts, or a variable of its server. `extends` comes
+            from the service
             that this one extends.
         overrides: whether the setting hides a value in the files.
         unused: whether its service is gone, or the files do not use it.
+        expand, override_database: as it was set.
     """
 
     name: str
@@ -51,6 +54,8 @@ class StackVariable(Struct, frozen=True, kw_only=True):
     source: Source
     overrides: bool = False
     unused: bool = False
+    expand: bool = False
+    override_database: bool = False
 
 
 class StackRoute(Struct, frozen=True, kw_only=True):
@@ -176,13 +181,18 @@ def _describe_stack_variables(
         if not any("env_file" in text and ".env" in text for text in texts):
             used = {name for text in texts for name in find_names(text)} | {"COMPOSE_PROFILES", "COMPOSE_FILE"}
     found = {}
+    for key, text in settings.database_variables.items():
+        name, is_secret = key.removeprefix(FALLBACK_PREFIX), bool(REFERENCE.search(text))
+        found[name] = StackVariable(name=name, value=None if is_secret else text, secret=is_secret, source="database")
     for name, text in (given | (files.environment if files else {})).items():
         is_secret = bool(REFERENCE.search(text)) or any(value in text for value in hidden)
         found[name] = StackVariable(name=name, value=None if is_secret else text, secret=is_secret, source=origin)
     for name in settings.shared_variables:
         found[name] = StackVariable(name=name, value=None, secret=True, source="secret")
+    scopes = (settings.variables, *(each.variables for each in settings.services.values()))
+    named = {name for scope in scopes for each in scope.values() if each.expands for name in list_names(each.value)}
     for name, each in settings.variables.items():
-        is_unused = used is not None and name not in used
+        is_unused = used is not None and name not in used and name not in named and not each.overrides_database
         found[name] = _describe_setting(name, None, each, overrides=name in given, unused=is_unused)
     return found
 
@@ -198,6 +208,8 @@ def _describe_setting(
         source="secret" if each.secret else "setting",
         overrides=overrides,
         unused=unused,
+        expand=each.expands,
+        override_database=each.overrides_database,
     )
 
 

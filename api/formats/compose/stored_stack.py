@@ -18,6 +18,7 @@ from api.dispatch.call import Call
 from api.formats.compose.decrypted_files import separate_decrypted
 from api.formats.compose.files import ComposeFiles
 from api.formats.compose.readings import Reading, compare_readings, read_files
+from api.formats.compose.secrecy import select_named
 from api.formats.compose.stored_files import load_files
 from api.formats.compose.stored_variables import list_other_secret_variables
 from api.http.errors import InvalidRequest
@@ -78,6 +79,11 @@ class StoredStack:
         secret = dict(reversed(settings.secret_variables))
         is_rotated = any(secret.get(name, value) != value for name, value in self.source.revealed.items())
         return is_rotated or self.source.variables != settings.file_variables
+
+    def names_new_databases(self, settings: StackSettings) -> bool:
+        """Return whether a render has filled database variables into the files that their deploy did not have."""
+        new = {name for name, text in settings.database_variables.items() if self.source.variables.get(name) != text}
+        return self._files is not None and bool(select_named(self._files, new))
 
     async def read_twice(self, settings: StackSettings) -> Readings | None:
         """Read the files with the source's variables and with those of `settings`; None if the node cannot."""

@@ -74,9 +74,14 @@ def write_variables(variables: Mapping[str, str]) -> str:
     def quote(value: str) -> str:
         if re.fullmatch(r"[\w@%+=:,./-]*", value, re.ASCII):
             return value
-        return f'"{value.translate(_ESCAPES)}"' if re.search(r"['\\\n\r]", value) else f"'{value}'"
+        return quote_variable(value) if re.search(r"['\\\n\r]", value) else f"'{value}'"
 
     return "".join(f"{name}={quote(value)}\n" for name, value in variables.items())
+
+
+def quote_variable(value: str) -> str:
+    """Return a value of ``.env`` in double quotes."""
+    return f'"{value.translate(_ESCAPES)}"'
 
 
 def open_secret(call: Call, stack: str, name: str) -> bytes | None:

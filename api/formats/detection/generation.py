@@ -18,6 +18,7 @@ from api.formats.detection.procfile import RELEASE, WEB, read_procfile
 from api.formats.detection.python import describe_python
 from api.formats.detection.recipe import Inputs, Recipe, make_command, parse_port
 from consensus.model.build_settings import BuildSettings
+from consensus.model.database_variables import omit_database_variables
 from consensus.model.secret_references import REFERENCE
 
 _PYTHON_PROJECTS = (*python_install.MANIFESTS, "manage.py")
@@ -74,6 +75,7 @@ def generate_project(
         other_variables: those of ``.env`` and of a git stack's secrets. Builds get only the public ones.
         passed_on: the variables of the loader's environment that the services get.
     """
+    stack_variables = omit_database_variables(stack_variables)
     variables = {**other_variables, **stack_variables}
     secret = {name for name, text in stack_variables.items() if REFERENCE.search(text)}
     public = {name for name in variables if name.startswith(PUBLIC_PREFIXES)}

@@ -17,6 +17,7 @@ from hivemind.client._async.cluster import AsyncClusterMethods
 from hivemind.client._async.cluster_images import AsyncClusterImageMethods
 from hivemind.client._async.config_files import AsyncConfigFileMethods
 from hivemind.client._async.containers import AsyncContainerMethods
+from hivemind.client._async.database_logins import AsyncDatabaseLoginMethods
 from hivemind.client._async.databases import AsyncDatabaseMethods
 from hivemind.client._async.deployments import AsyncDeploymentMethods
 from hivemind.client._async.domains import AsyncDomainMethods
@@ -81,6 +82,7 @@ class AsyncNounMethods(
     AsyncSurvivalMethods,
     AsyncBackupPolicyMethods,
     AsyncBackupMethods,
+    AsyncDatabaseLoginMethods,
     AsyncDatabaseMethods,
     AsyncSecretMethods,
     AsyncConfigFileMethods,

@@ -3,14 +3,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from hivemind.client import models
-from hivemind.client._async.operations import AsyncOperations
+from hivemind.client._async.operations import AsyncOperations, given
 from hivemind.client.answers import typed
 
 
 class AsyncVariableMethods(AsyncOperations):
     """The operations of variables."""
 
-    async def parse_variables(self, text: str) -> models.ParsedVariables:
+    async def parse_variables(self, text: str, *, keep: Sequence[str] | None = None) -> models.ParsedVariables:
         """Parse the text of a ``.env`` file. Nothing is stored."""
-        return typed(await self.post("/variables/parse", {"text": text}), models.ParsedVariables)
+        return typed(await self.post("/variables/parse", given({"text": text, "keep": keep})), models.ParsedVariables)

@@ -17,6 +17,7 @@ from hivemind.client._sync.cluster import SyncClusterMethods
 from hivemind.client._sync.cluster_images import SyncClusterImageMethods
 from hivemind.client._sync.config_files import SyncConfigFileMethods
 from hivemind.client._sync.containers import SyncContainerMethods
+from hivemind.client._sync.database_logins import SyncDatabaseLoginMethods
 from hivemind.client._sync.databases import SyncDatabaseMethods
 from hivemind.client._sync.deployments import SyncDeploymentMethods
 from hivemind.client._sync.domains import SyncDomainMethods
@@ -81,6 +82,7 @@ class SyncNounMethods(
     SyncSurvivalMethods,
     SyncBackupPolicyMethods,
     SyncBackupMethods,
+    SyncDatabaseLoginMethods,
     SyncDatabaseMethods,
     SyncSecretMethods,
     SyncConfigFileMethods,

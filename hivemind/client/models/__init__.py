@@ -19,6 +19,7 @@ cloud          cloud providers, and machines there
 cluster        cluster
 cluster_images cluster images
 config_files   config files
+database_loginsdatabase logins
 databases      databases
 domains        domains
 helm           helm
@@ -189,6 +190,11 @@ from hivemind.client.models.config_files import (
     ConfigFile,
     ConfigFileDetail,
     Content,
+)
+from hivemind.client.models.database_logins import (
+    DatabaseCommand,
+    DatabaseLogin,
+    DatabaseUrl,
 )
 from hivemind.client.models.databases import (
     Database,
@@ -472,8 +478,11 @@ __all__ = [
     "Content",
     "CreatedJoinToken",
     "Database",
+    "DatabaseCommand",
+    "DatabaseLogin",
     "DatabaseRestore",
     "DatabaseUpgrade",
+    "DatabaseUrl",
     "DeployKey",
     "Deployed",
     "DeployedObject",

@@ -71,10 +71,12 @@ class StackVariable(Struct, frozen=True, kw_only=True):
         service: null for a stack variable, which fills ``${NAME}`` in the files.
         value: null if it is secret.
         source: `secret` is a secret that the git settings name. The next deploy of the files reverts a `manual` one.
-            `database` is the URL of an added database, or a variable of its server. `extends` comes from the service
-            that this one extends.
+            `database` is the URL of an added database, one of its parts, or a variable of its server. `extends` comes
+            from the service that this one extends.
         overrides: whether the setting hides a value in the files.
         unused: whether its service is gone, or the files do not use it.
+        expand: as it was set.
+        override_database: as it was set.
     """
 
     name: str
@@ -84,6 +86,8 @@ class StackVariable(Struct, frozen=True, kw_only=True):
     source: str
     overrides: bool = False
     unused: bool = False
+    expand: bool = False
+    override_database: bool = False
 
 
 class StackSettings(Struct, frozen=True, kw_only=True):
@@ -108,6 +112,8 @@ class StackVariables(Struct, frozen=True, kw_only=True):
     """The values with which a client fills in a stack's files. Secret ones are references, which nodes expand.
 
     Attributes:
+        database_variables: those of added databases, below `variables`. They are not part of ``.env``. A name that
+            starts with ``HIVEMIND_DB__`` fills the references to its rest that have no value and no default.
         base_images: the settings `builds.*`, for generated Dockerfiles.
         has_own_files: whether the stack has services from files that were not generated.
         unset_database_urls: the usual variables for a database's URL that no setting provides. Empty after the first
@@ -117,4 +123,5 @@ class StackVariables(Struct, frozen=True, kw_only=True):
     variables: dict[str, str]
     base_images: BuildSettings | None = None
     has_own_files: bool = False
+    database_variables: dict[str, str] = field(default_factory=dict)
     unset_database_urls: list[str] = field(default_factory=list)

@@ -3,11 +3,17 @@
 
 from __future__ import annotations
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 
 class ParsedVariables(Struct, frozen=True, kw_only=True):
-    """The variables in their order. `warnings` name the lines that lose a part of their text."""
+    """The variables in their order.
+
+    Attributes:
+        warnings: name the lines that lose a part of their text.
+        expand: the variables whose values name one of `keep`. Set them with `expand`.
+    """
 
     variables: dict[str, str]
     warnings: list[str]
+    expand: list[str] = field(default_factory=list)

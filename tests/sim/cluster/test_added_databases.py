@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
@@ -15,8 +16,12 @@ from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.simulated.pipelines import OPTIONS, serve_runs
 
 pytestmark = pytest.mark.slow
-SERVERS: dict[tuple[str, str], str] = {}
-"""The password that each running server accepts, by stack and name."""
+SERVERS: dict[tuple[str, str], Path] = {}
+"""The file with the password that each running server accepts, by stack and name."""
+
+
+def read_server_password(stack, name):
+    return SERVERS[stack, name].read_text() if (stack, name) in SERVERS else None
 
 
 def locate(process):
@@ -24,13 +29,13 @@ def locate(process):
 
 
 async def run_database(process):
-    """As in the official images, the password of the first start stays in the data."""
+    """As in the official images, the password of the first start stays in the data. Redis stores none."""
     environment = read_environment(process)
     (folder,) = process.volumes.values()
-    if not (file := folder / "password").exists():
+    if not (file := folder / "password").exists() or "REDISCLI_AUTH" in environment:
         file.write_text(next(text for name, text in environment.items() if name.endswith(("PASSWORD", "AUTH"))))
     await trio.sleep(3)
-    SERVERS[locate(process)] = file.read_text()
+    SERVERS[locate(process)] = file
     try:
         return await process.serve()
     finally:
@@ -39,7 +44,7 @@ async def run_database(process):
 
 def can_connect(process):
     urls = [urlsplit(text) for name, text in read_environment(process).items() if name.endswith("_URL")]
-    is_valid = all(SERVERS.get((locate(process)[0], url.hostname)) == url.password for url in urls)
+    is_valid = all(read_server_password(locate(process)[0], url.hostname) == url.password for url in urls)
     return is_valid and bool(urls or not process.env.get("NEEDS"))
 
 
@@ -108,7 +113,7 @@ def test_a_database_survives_deploys_rollbacks_and_its_removal(shop, git, pushes
     shop.deploy(1)
     assert "DATABASE_URL in migrate, web" in shop.database("add", "mariadb", "--service", "web")
     url, server = shop.read_url(), shop.app("mariadb")
-    password = SERVERS[shop.name, "mariadb"]
+    password = read_server_password(shop.name, "mariadb")
     assert url == shop.read_url("migrate") == f"mysql://app:{password}@mariadb:3306/app"
     assert server["networks"] == [f"{shop.name}_default"]
     row = shop.list_variables()["web", "DATABASE_URL"]
@@ -174,7 +179,9 @@ def test_a_stack_that_needs_a_database_gets_it_before_its_first_good_deploy(shop
         shop.deploy(1, environment={"NEEDS": "1"}, fails=True)
     shop.database("add", "redis")
     shop.deploy(2, environment={"NEEDS": "1"}, networks=["default"])
-    assert shop.read_url(variable="REDIS_URL") == f"redis://default:{SERVERS[shop.name, 'redis']}@redis:6379"
+    assert (
+        shop.read_url(variable="REDIS_URL") == f"redis://default:{read_server_password(shop.name, 'redis')}@redis:6379"
+    )
     shop.database("rm", "redis", fails=True)
     assert (shop.app("redis")["running_replicas"], list(shop.list_databases())) == (1, ["redis"])
 

@@ -14,6 +14,7 @@ from pathlib import Path
 
 import trio
 
+from consensus.model.added_database import SET_PASSWORD
 from consensus.model.engine_support import WHOAMI_IMAGE
 from consensus.model.secret_references import expand
 from runtime.container_access import LogLine, LogStreamName
@@ -54,8 +55,8 @@ class Process:
         self._freezes = 0
         self.spec = spec
         self.programs = programs
-        default = spec.image if spec.image in programs else spec.image.split(":")[0]
-        self.argv: Sequence[str] = (*(spec.command or ()), *(spec.args or ())) or (default,)
+        self.image_program = spec.image if spec.image in programs else spec.image.split(":")[0]
+        self.argv: Sequence[str] = (*(spec.command or ()), *(spec.args or ())) or (self.image_program,)
         self.env = spec.env
         self.address = address
         self.port_map = port_map
@@ -138,6 +139,8 @@ class Process:
 
 async def _sh(process: Process) -> int:
     """Run `sh -c SCRIPT`. Scripts may have quotes, variables, `;`, `&&`, `||`, `exec` and `exit`."""
+    if SET_PASSWORD in process.argv[3:4]:
+        return await _set_password(process)
     script = re.sub(r"\$(\w+)", lambda found: process.env.get(found[1], ""), process.argv[2])
     words = shlex.shlex(f"{script} ;", posix=True, punctuation_chars=True)
     words.whitespace_split = True
@@ -156,6 +159,23 @@ async def _sh(process: Process) -> int:
                 exit_code = await process.execute(command)
         command, is_skipped = [], word == ("&&" if exit_code else "||")
     return exit_code
+
+
+async def _set_password(process: Process) -> int:
+    """Stand in for the script that is the entrypoint of an added MariaDB, and the startup check of a PostgreSQL.
+
+    A simulated database keeps its password in the file `password` of its volume.
+    """
+    environment, (folder,) = process.read_environment(), process.volumes.values()
+    if "MYSQL_PASSWORD" in environment:
+        (folder / "password").write_text(environment["MYSQL_PASSWORD"])
+        return await process.execute([process.image_program])
+    try:
+        await (await trio.open_tcp_stream(process.address, process.port_map[5432])).aclose()
+    except OSError:
+        return 1
+    (folder / "password").write_text(environment["POSTGRES_PASSWORD"])
+    return 0
 
 
 async def _test(process: Process) -> int:

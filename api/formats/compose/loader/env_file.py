@@ -11,13 +11,14 @@ from __future__ import annotations
 
 import re
 from collections import ChainMap
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import cast
 
 from msgspec import Struct
 
 from api.formats.compose.loader.errors import ComposeError, MalformedVariable
 from api.formats.compose.loader.interpolation import interpolate
+from consensus.model.database_variables import FALLBACK_PREFIX
 from consensus.model.expansion import Allowance, TooLarge, get_allowance
 
 _NAME = re.compile(r"[^\S\n]*(?:export[^\S\n]+)?(?P<name>[\w.\[\]-]+)[^\S\n]*(?P<sign>[=:]|(?=#|\n|\Z))")
@@ -93,10 +94,19 @@ def parse_env_variables(
     return found
 
 
-def parse_pasted_variables(text: str) -> tuple[dict[str, str], list[str]]:
-    """Return the variables of a ``.env`` that is not part of a project, and warnings."""
+def parse_pasted_variables(text: str, kept: Collection[str] = ()) -> tuple[dict[str, str], list[str], list[str]]:
+    """Return the variables of a ``.env`` that is not part of a project, warnings, and the names of those to expand.
+
+    `kept` are the variables of added databases. A value that names one keeps that reference, for the cluster to expand.
+    """
     warnings: list[str] = []
-    return parse_env_variables(text, allowance=Allowance("variables"), warnings=warnings), warnings
+    # No valid value contains a NUL.
+    marks = {FALLBACK_PREFIX + name: f"\0{{{name}}}" for name in kept if "\0" not in text}
+    found = parse_env_variables(text, marks, allowance=Allowance("variables"), warnings=warnings)
+    templates = {
+        name: value.replace("$", "$$").replace("\0{", "${") for name, value in found.items() if marks and "\0{" in value
+    }
+    return found | templates, warnings, list(templates)
 
 
 def parse_imported_variables(text: str, *, expand: bool | None = None) -> dict[str, str]:

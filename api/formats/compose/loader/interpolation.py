@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from msgspec import Struct
 
 from api.formats.compose.loader.errors import ComposeError, MalformedVariable
+from consensus.model.database_variables import FALLBACK_PREFIX
 from consensus.model.expansion import (
     Allowance,
     TooLarge,
@@ -26,17 +27,29 @@ class _Variables(Struct, frozen=True):
 
     values: Mapping[str, str]
     allowance: Allowance
+    has_fallbacks: bool
 
     def use(self, name: str) -> str:
         return self.allowance.spend_text(self.values.get(name, ""))
 
+    def choose(self, name: str) -> str:
+        """Return the name whose value fills a reference without a default."""
+        is_filled = self.has_fallbacks and name not in self.values and FALLBACK_PREFIX + name in self.values
+        return FALLBACK_PREFIX + name if is_filled else name
+
 
 def interpolate(
-    text: str, variables: Mapping[str, str], *, unset: set[str] | None = None, allowance: Allowance | None = None
+    text: str,
+    variables: Mapping[str, str],
+    *,
+    unset: set[str] | None = None,
+    allowance: Allowance | None = None,
+    has_fallbacks: bool = True,
 ) -> str:
     """Return `text` with the values of its variables. ``$$`` is a dollar sign, and so is ``$`` before anything else.
 
-    Names of variables that have no value are added to `unset`; their value is "".
+    Names of variables that have no value are added to `unset`; their value is "". With `has_fallbacks`, the URL of an
+    added database fills the references to its variable that have no value and no default.
 
     Raises:
         ComposeError: a form is malformed, a required variable (``${NAME:?message}``) has no value, or the values
@@ -46,7 +59,8 @@ def interpolate(
         return text
     missing: set[str] = set() if unset is None else unset
     try:
-        return _expand(text, _Variables(variables, allowance or get_allowance("variables")), missing, depth=0)
+        known = _Variables(variables, allowance or get_allowance("variables"), has_fallbacks)
+        return _expand(text, known, missing, depth=0)
     except TooLarge as error:
         raise ComposeError(str(error)) from None
 
@@ -76,10 +90,12 @@ def _expand_braced(text: str, at: int, variables: _Variables, unset: set[str], d
     operator = _OPERATOR.match(text, name.end())
     if operator is None or (end := _find_closing(text, operator.end())) < 0:
         raise _make_syntax_error(text)
-    given, sign = variables.values.get(name[0]), operator[0][-1]
+    sign = operator[0][-1]
+    key = variables.choose(name[0]) if sign == "?" else name[0]
+    given = variables.values.get(key)
     has_value = bool(given) if operator[0].startswith(":") else given is not None
     if has_value is not (sign == "+"):
-        return variables.use(name[0]), end + 1
+        return variables.use(key), end + 1
     word = _expand(text[operator.end() : end], variables, unset, depth=depth + 1)
     if sign == "?":
         raise ComposeError(f"the variable {name[0]} is required{f': {word}' if word else ''}")
@@ -102,7 +118,7 @@ def _find_closing(text: str, at: int) -> int:
 
 
 def _look_up(name: str, variables: _Variables, unset: set[str]) -> str:
-    if name not in variables.values:
+    if (name := variables.choose(name)) not in variables.values:
         unset.add(name)
     return variables.use(name)
 

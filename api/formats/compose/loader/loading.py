@@ -21,6 +21,7 @@ from api.formats.compose.loader.references import fill_local_fields, has_referen
 from api.formats.compose.loader.volumes import resolve_path
 from api.formats.compose.unselected import list_written_paths
 from api.formats.text_files import decode_file
+from consensus.model.database_variables import omit_database_variables
 from consensus.model.expansion import Allowance, TooLarge
 from consensus.model.secret_references import describe_shown, fill, list_variables
 
@@ -40,6 +41,9 @@ _VALUES_PER_FILE = 500
 _VALUES_PER_PORT = 5
 _LONGEST_PLACE = 200
 """Bounds the memory of the recorded places, each of which repeats all keys above it."""
+
+_TAKES_URL = re.compile(r"x-(?!hivemind)|services\.[^.]+\.(environment|command|entrypoint|healthcheck)\b")
+"""The places that can hide a database's password, and extensions, which only serve as anchors."""
 
 Read = Callable[[Path], bytes]
 """Reads a file. Raises OSError."""
@@ -428,7 +432,10 @@ class _Loader:
                 if "$" in value:
                     self.interpolated.add((place[:_LONGEST_PLACE], value))
                 try:
-                    return interpolate(value, variables, unset=self.unset, allowance=self.allowance)
+                    takes_url = _TAKES_URL.match(place) is not None
+                    return interpolate(
+                        value, variables, unset=self.unset, allowance=self.allowance, has_fallbacks=takes_url
+                    )
                 except ComposeError as error:
                     raise ComposeError(f"{place}: {error}") from None
             case dict():
@@ -502,7 +509,7 @@ class _Loader:
         environment: dict[str, str | None] = {}
         for file in service.get("env_file", ()):
             path = Path(file["path"])
-            settings = self.stack_variables if os.path.normpath(path) == self._dot_env else {}
+            settings = omit_database_variables(self.stack_variables) if os.path.normpath(path) == self._dot_env else {}
             self.allowance.spend(values=len(settings))
             try:
                 data = self.read(path)

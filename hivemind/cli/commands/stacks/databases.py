@@ -1,8 +1,10 @@
-"""``hivemind database add`` and ``rm``."""
+"""``hivemind database add``, ``password`` and ``rm``, and the login of an added database."""
 
 from __future__ import annotations
 
+import secrets
 from collections.abc import Sequence
+from pathlib import Path
 from typing import Any
 
 import click
@@ -11,7 +13,12 @@ from hivemind.cli.commands.stacks.deploys import make_timeout_option
 from hivemind.cli.commands.stacks.settings import STACK_OPTION, change_settings, choose_stack, fetch_settings
 from hivemind.cli.connection.session import Session, pass_session
 from hivemind.cli.inputs.option_groups import combine_options
+from hivemind.client.address import path_part
+from hivemind.client.errors import ApiError
+from hivemind.terminal.printing import show
 from hivemind.terminal.remarks import print_remark
+
+_PASSWORD_BYTES = 24
 
 _add_deploy_options = combine_options(
     (
@@ -79,3 +86,60 @@ def rm(session: Session, name: str, stack: str | None, **options: Any) -> None:
     if name not in names:
         raise click.ClickException(f"stack {stack} has no added database {name!r}; it has {', '.join(names) or 'none'}")
     change_settings(session, stack, {"services": {name: {"spec": None}}}, **options)
+
+
+def fetch_login(session: Session, name: str, *, show_url: bool) -> dict[str, Any] | None:
+    """Return how to connect to an added database; None for other databases, unless the URL is wanted."""
+    path = f"/databases/{path_part(name)}"
+    try:
+        login = dict(session.ask(lambda client: client.get(f"{path}/login")))
+    except ApiError as error:
+        # Older nodes lack the route, and the other details of a database need another permission.
+        if error.status in (403, 404) and not show_url:
+            return None
+        raise
+    return login | session.ask(lambda client: client.get(f"{path}/url")) if show_url else login
+
+
+def show_login(session: Session, row: dict[str, Any]) -> None:
+    """Print the details of a database. People get its commands on lines of their own, to copy them."""
+    commands = row.pop("commands", ()) if session.output == "table" else ()
+    show(session.output, row)
+    for each in commands:
+        click.echo(f"\n# {each['purpose']}\n{each['command']}")
+
+
+@click.command()
+@click.argument("name")
+@click.option(
+    "--file",
+    type=click.Path(path_type=Path, allow_dash=True),
+    help="Read the password from this file, or from standard input with - (default: generate one).",
+)
+@_add_deploy_options
+@pass_session
+def password(session: Session, name: str, file: Path | None, stack: str | None, detach: bool, timeout: float) -> None:
+    """Change the password of an added database.
+
+    The server restarts with it, and then its clients. The cluster completes that even if you interrupt the command.
+    """
+    from hivemind.cli.inputs.data_source import encode_field, read_secret
+    from hivemind.watching.database_passwords import wait_for_password
+
+    name, stack = name.lower(), choose_stack(session, stack)
+    session = session.in_namespace(stack)
+    value = secrets.token_hex(_PASSWORD_BYTES).encode() if file is None else read_secret(file, keep_newline=False)
+    login = session.ask(lambda client: client.get(f"/databases/{path_part(name)}/login"))
+    if not login["applies_password"]:
+        print_remark(f"{name} first restarts once, so that it follows its secret from now on.")
+        change = {"database": {"engine": login["engine"], "applies_password": True}}
+        change_settings(session, stack, {"services": {name: change}}, detach=False, timeout=timeout)
+    path, body = f"/security/secrets/{path_part(login['password_secret'])}", encode_field("value", value)
+    version = session.ask(lambda client: client.put(path, body))["version"]
+    if not detach:
+        print_remark(f"Restarting {name} with the new password, and then its clients.")
+        wait_for_password(session, name, timeout)
+    message = (
+        f"Password {'saved' if detach else 'changed'}; `hivemind database info {name} -n {stack} --show-url` shows it"
+    )
+    show(session.output, {"name": name, "version": version, "message": message})

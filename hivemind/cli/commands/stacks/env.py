@@ -43,6 +43,7 @@ def env() -> None:
 
 def _make_readable(row: Row) -> Row:
     note = "unused" if row["unused"] else "overrides the files" if row["overrides"] else None
+    note = note or ("replaces the database's URL" if row.get("override_database") else None)
     return {**row, "value": "(secret)" if row["secret"] else row["value"].replace("\n", "\\n"), "note": note}
 
 
@@ -63,20 +64,35 @@ def _change(
     change_settings(session, choose_stack(session, stack), body, **options)
 
 
-def _set(session: Session, values: Mapping[str, str], secret: bool | None, options: Mapping[str, Any]) -> None:
-    _change(session, {name: {"value": text, "secret": secret} for name, text in values.items()}, **options)
-
-
 @env.command("set")
 @click.argument("assignments", nargs=-1, required=True, metavar="NAME=VALUE...")
 @_add_secret_option
+@click.option("--expand", is_flag=True, help="Fill ${NAME} at each deploy, as with an added database's URL or parts.")
+@click.option(
+    "--override-database/--no-override-database",
+    default=None,
+    help="Give an added database's clients this value instead of its URL (default: as before).",
+)
 @_add_change_options
 @pass_session
-def set_variables(session: Session, assignments: Sequence[str], secret: bool | None, **options: Any) -> None:
+def set_variables(
+    session: Session,
+    assignments: Sequence[str],
+    secret: bool | None,
+    expand: bool,
+    override_database: bool | None,
+    **options: Any,
+) -> None:
     """Set variables, and deploy them.
 
     With --secret and a single NAME without a value, the value is prompted for or read from standard input.
+
+    \b
+    hivemind env set -n shop --expand 'BROKER=${REDIS_URL}/1'
     """
+    # Older nodes refuse these fields.
+    flags = {"expand": True} if expand else {}
+    flags |= {} if override_database is None else {"override_database": override_database}
     values = {}
     for number, text in enumerate(assignments, 1):
         name, has_value, value = text.partition("=")
@@ -84,7 +100,7 @@ def set_variables(session: Session, assignments: Sequence[str], secret: bool | N
             # The word may be the second half of a password.
             raise click.UsageError(f"argument {number}: expected NAME=VALUE; quote a value that contains spaces")
         values[name] = value if has_value else _read_secret_value()
-    _set(session, values, secret, options)
+    _change(session, {name: {"value": text, "secret": secret, **flags} for name, text in values.items()}, **options)
 
 
 def _read_secret_value() -> str:
@@ -114,19 +130,39 @@ def unset(session: Session, names: Sequence[str], **options: Any) -> None:
 @_add_change_options
 @pass_session
 def import_variables(session: Session, file: Path, secret: bool | None, **options: Any) -> None:
-    """Set the variables in FILE (default: .env), or in standard input with -. Other variables stay."""
+    """Set the variables in FILE (default: .env), or in standard input with -. Other variables stay.
+
+    Values may name the variables of added databases, as with `env set --expand`.
+    """
     from api.formats.compose.loader.env_file import parse_pasted_variables
     from api.formats.compose.loader.errors import ComposeError
     from api.formats.text_files import decode_file
+    from consensus.model.database_variables import DATABASE_PREFIX, FALLBACK_PREFIX, expand_names
     from consensus.model.expansion import TooLarge
+    from consensus.model.secret_references import SHORTEST
     from hivemind.cli.inputs.data_source import read_file
+    from hivemind.deploying.stack_inputs import fetch_stack_variables
 
     try:
-        values, warnings = parse_pasted_variables(decode_file(read_file(file)))
+        content = decode_file(read_file(file))
+        known = (
+            fetch_stack_variables(session, choose_stack(session, options["stack"])).variables if "$" in content else {}
+        )
+        kept = [name.removeprefix(FALLBACK_PREFIX) for name in known if name.startswith(DATABASE_PREFIX)]
+        values, warnings, templates = parse_pasted_variables(content, kept)
     except (ComposeError, TooLarge, ValueError) as error:
         raise click.UsageError(f"{file}: {error}") from None
     if not values:
         raise click.UsageError(f"{file}: expected lines such as NAME=value, found none")
     for text in warnings:
         warn(f"{file}: {text}")
-    _set(session, values, secret, options)
+    changes: dict[str, object] = {name: {"value": text, "secret": secret} for name, text in values.items()}
+    for name in templates:
+        rest = expand_names(values[name], {})
+        if secret and len(rest) >= SHORTEST:
+            warn(f"{file}: {name} is secret, so the database variables in it are empty; set it with `env set --expand`")
+            changes[name] = {"value": rest, "secret": True}
+        else:
+            # Specs never show the password itself.
+            changes[name] = {"value": values[name], "secret": False if secret else secret, "expand": True}
+    _change(session, changes, **options)

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 import click
 from msgspec.structs import replace
 
-from hivemind.cli.commands.stacks.databases import add, rm
+from hivemind.cli.commands.stacks.databases import add, fetch_login, password, rm, show_login
 from hivemind.cli.commands.volumes.losses import add_yes_option, announce_loss, confirm, may_ask
 from hivemind.cli.commands.volumes.requests import copy_data
 from hivemind.cli.connection.own_namespace import change_own
@@ -52,6 +52,7 @@ def database() -> None:
 
 
 database.add_command(add)
+database.add_command(password)
 database.add_command(rm)
 
 
@@ -65,9 +66,14 @@ add_list(database, "/databases", "databases", _COLUMNS, "List databases.", row=_
 
 @database.command()
 @click.argument("name")
+@click.option("--show-url", is_flag=True, help="Reveal an added database's URL and password. This is audited.")
 @details_options
-def info(session: Session, name: str) -> None:
-    """Show a database's replication, archives and recovery window."""
+def info(session: Session, name: str, show_url: bool) -> None:
+    """Show how to connect to a database, and its replication, archives and recovery window."""
+    login = fetch_login(session, name, show_url=show_url)
+    if login is not None and login["engine"] != "postgres":
+        show_login(session, login)
+        return
 
     async def read(client: AsyncRequests) -> Row:
         row: Row = await client.get(f"/databases/{path_part(name)}")
@@ -84,7 +90,7 @@ def info(session: Session, name: str) -> None:
 
     row = session.ask(read)
     if session.output != "table":
-        show(session.output, row)
+        show(session.output, row | (login or {}))
         return
     problems = row.pop("problems")
     row["ranges"] = [
@@ -101,8 +107,8 @@ def info(session: Session, name: str) -> None:
         for each in row["ranges"]
     ]
     if row["volume"] is not None and not row["archives"]:
-        row["archives"] = f"none: volume {row['volume']} needs the storage pool, and `hivemind backup init`"
-    show(session.output, row)
+        row["archives"] = f"none: they need `hivemind backup init`, and volume {row['volume']} in the storage pool"
+    show_login(session, row | (login or {}))
     for problem in problems:
         warn(f"the recovery window may be incomplete: {escape_controls(problem)}")
 

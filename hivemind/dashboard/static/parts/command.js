@@ -42,11 +42,15 @@ export function CopyButton({ text }) {
 
 /** @param {{words: unknown[]}} props the words after "hivemind" */
 export function Command({ words }) {
-  const line = ["hivemind", ...words].map(quoted).join(" ");
+  return html`<${CopyableLine} line=${["hivemind", ...words].map(quoted).join(" ")} what="command" />`;
+}
+
+/** @param {{line: string, what: string}} props `what`: the noun for the line */
+export function CopyableLine({ line, what }) {
   const [copied, take] = useCopy(line);
   return html`<div class="command">
     <code tabindex="0">${line}</code>
-    <button type="button" class="icon" onClick=${take} aria-label=${copied ? "Copied" : "Copy the command"} title="Copy">
+    <button type="button" class="icon" onClick=${take} aria-label=${copied ? "Copied" : `Copy the ${what}`} title="Copy">
       <${Icon} name=${copied ? "check" : "copy"} />
     </button>
   </div>`;

@@ -10,7 +10,7 @@ const PUBLIC = /^(VITE|NEXT_PUBLIC|REACT_APP|PUBLIC|NUXT_PUBLIC|GATSBY|VUE_APP)_
 export const looksSecret = (name, value) => !PUBLIC.test(name) && isCredential({ field: `env.${name}`, after: value });
 
 /** @param {string} text @returns {Promise<{variables: Record<string, string>, warnings: string[]}>} */
-export const parseVariables = (text) => post("/variables/parse", { text });
+export const parseVariables = (text, /** @type {string[]} */ keep = []) => post("/variables/parse", keep.length ? { text, keep } : { text });
 
 /** @type {Record<string, string>} */
 const ESCAPES = { "\n": "\\n", "\r": "\\r" };

@@ -10,7 +10,7 @@ from typing import Any
 import trio
 
 from tests.sim.cluster.histories.migrations import check_backup
-from tests.sim.cluster.histories.project import STACK, Project
+from tests.sim.cluster.histories.project import DATABASES, STACK, Project
 from tests.sim.cluster.histories.record import Effect, Operation
 from tests.sim.cluster.histories.settings import CHOICES, COMMON_VALUES, make_change, make_request
 from tests.sim.cluster.histories.user import User
@@ -318,6 +318,13 @@ _SECRET = "/security/secrets/{secret_name}"
 @_command("secret-update", f"PUT {_SECRET}", effect=Effect.CHANGES_SECRET)
 async def _update_secret(call: Call) -> None:
     await call.send({"value": f"manual-{len(call.user.record.operations)}"}, secret_name="password")
+
+
+@_command(
+    "database-password", f"PUT {_SECRET}", effect=Effect.CHANGES_SECRET | Effect.RESTARTS, choices=tuple(DATABASES)
+)
+async def _change_password(call: Call) -> None:
+    await call.send({"value": f"new-{len(call.user.record.operations)}"}, secret_name=f"{call.arguments[0]}.password")
 
 
 _add_request("secret-rm", f"DELETE {_SECRET}", secret_name="password")

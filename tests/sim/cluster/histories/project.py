@@ -100,7 +100,7 @@ class Project:
         needs = {self.db: {"condition": "service_healthy"}}
         web = _make_server("web", self.version, "broken" if self.is_broken else "needy" if self.is_needy else "good")
         web |= {"depends_on": dict(needs), "deploy": {"replicas": self.replicas}}
-        web["environment"] = {"FLAVOR": "${FLAVOR:-}", "KEY": "${KEY:-}"}
+        web["environment"] = {"FLAVOR": "${FLAVOR:-}", "KEY": "${KEY:-}", "BROKER": "${HIVEMIND_DB_REDIS_URL:-}"}
         web["environment"] |= {"MISSING": "${MISSING:?}"} if self.is_invalid else {}
         services = {self.db: db, self.web: web}
         if self.migration_s:

@@ -138,6 +138,9 @@ def _list_found(record: Record, web: Container, saved: dict[Key, Values]) -> Ite
             yield key, web.process.spec.hostname if "." in (web.process.spec.hostname or "") else None
         elif key.kind == "database":
             database, url = DATABASES[key.name], environment.get(DATABASES[key.name].variable)
+            if key.name == "redis" and (broker := environment["BROKER"] or None) != url:
+                # The files name the database's variable.
+                url = f"{url}, and BROKER={broker}"
             yield key, "" if url == database.url.format(record.database_passwords.get((STACK, key.name))) else url
 
 

@@ -77,7 +77,7 @@ class Site:
         return 0
 
     async def _run_added(self, process: Process) -> int:
-        """An added database. As PostgreSQL does, it keeps the password of its first start in its data."""
+        """An added database. It takes the password in its secret at each start."""
         record, environment = self._record, process.read_environment()
         ((mount, volume),) = process.volumes.items()
         namespace, _, service = process.spec.labels[labels.APP].partition("/")
@@ -89,9 +89,8 @@ class Site:
         )
         db.data_path = volume / path.relative_to(mount)
         db.folder.mkdir(parents=True, exist_ok=True)
-        if not (file := db.folder / "password").exists():
-            file.write_text(environment.get("POSTGRES_PASSWORD") or environment["REDISCLI_AUTH"])
-        record.database_passwords[namespace, service] = file.read_text()
+        password = environment.get("POSTGRES_PASSWORD") or environment["REDISCLI_AUTH"]
+        record.database_passwords[namespace, service] = password
         record.added.append(db)
         record.note(f"{namespace}: {db} starts")
         self._check_writers()

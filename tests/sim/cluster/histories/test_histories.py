@@ -37,6 +37,8 @@ REGRESSIONS = [
     "1 plain; deploy secret broken; own-source",
 ]
 SLOW_REGRESSIONS = [
+    "1 plain; set database; settle; backup; settle; database-password redis; wait 3; deploy broken; settle; restore",
+    "3 copies; set postgres; settle; deploy; settle; database-password pg; wait 3; power-off leader; wait 30; rollback",
     "1 plain git; deploy; deploy bad-migration",
     "3 copies+; deploy; until migrating; drain data",
     "1 plain+; restart; settle; deploy secret bad-migration",

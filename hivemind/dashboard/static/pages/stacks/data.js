@@ -14,6 +14,7 @@ import { FOLLOW_LAGS } from "../volumes/copies.js";
 import { FOLLOW_DATABASES, Protection as DatabaseProtection } from "../volumes/databases.js";
 import { Schedules } from "../volumes/schedules.js";
 import { AddDatabase, ENGINES, RemoveDatabase } from "./add-database.js";
+import { ConnectDatabase } from "./connect-database.js";
 import { StackTable, locateRows } from "./contents.js";
 import { StackDurability } from "./durability.js";
 import { Protection, Survival } from "./protection.js";
@@ -64,6 +65,7 @@ function Database({ stack, name, added, state }) {
       <p class="states"><${Status} of=${service?.status ?? "not deployed"} />${state && html`<${DatabaseProtection} database=${state} />`}</p>
       <p class="faint">${!added ? "from the files" : added.services.length ? html`<code>${added.variable}</code> in ${added.services.join(", ")}` : "not connected to a service"}</p>
     </div>
-    ${added && html`<${RemoveDatabase} stack=${stack} database=${added} />`}
+    ${added &&
+    html`<div class="actions">${service && html`<${ConnectDatabase} stack=${stack.name} name=${name} />`}<${RemoveDatabase} stack=${stack} database=${added} /></div>`}
   </li>`;
 }

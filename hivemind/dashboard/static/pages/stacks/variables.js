@@ -50,11 +50,11 @@ function Variable({ stack, row, reveals, isInherited }) {
   return html`<li>
     <div>
       <p><code><b>${row.name}</b>=${isHidden ? HIDDEN : row.value}</code></p>
-      <p class="faint">${[row.secret && "secret", isInherited ? "from the stack variable" : describeSource(row)].filter(Boolean).join(", ")}</p>
+      <p class="faint">${[row.secret && "secret", row.expand && "expanded", row.override_database && "replaces the database's URL", isInherited ? "from the stack variable" : describeSource(row)].filter(Boolean).join(", ")}</p>
       ${row.unused && html`<p><${Status} of="unused" tone="busy" why=${whyUnused} /></p>`}
     </div>
     <div class="row-actions">
-      <${EditVariable} stack=${stack} row=${row} />
+      ${(row.service || row.source !== "database") && html`<${EditVariable} stack=${stack} row=${row} />`}
       ${row.source === "setting" &&
       html`<${RemoveSetting} stack=${stack.name} what=${row.name} change=${forService(row.service, { variables: { [row.name]: null } })}
         about=${row.overrides ? "The value in the stack's files applies again." : "Services that use it restart without it."} command=${["env", "unset", row.name, ...scopeFlags(stack.name, row.service)]} />`}
@@ -69,14 +69,14 @@ function Scope({ stack, value, ...field }) {
     hint=${value ? "Its containers get them directly." : "Services get them wherever the stack's files use them, or read .env."} />`;
 }
 
-/** What the server reads in `text`, shortly after the last keystroke. @param {string} text */
-function useParsed(text) {
-  const [parsed, setParsed] = useState(/** @type {{variables?: Record<string, string>, warnings?: string[], error?: Error}} */ ({}));
+/** What the server reads in `text`, shortly after the last keystroke. @param {string} text @param {string[]} keep */
+function useParsed(text, keep) {
+  const [parsed, setParsed] = useState(/** @type {{variables?: Record<string, string>, warnings?: string[], expand?: string[], error?: Error}} */ ({}));
   useEffect(() => {
     if (!text.trim()) return setParsed({});
     let isCurrent = true;
     const show = (/** @type {any} */ result) => isCurrent && setParsed(result);
-    const timer = setTimeout(() => parseVariables(text).then(show, (error) => show({ error })), TYPING_MS);
+    const timer = setTimeout(() => parseVariables(text, keep).then(show, (error) => show({ error })), TYPING_MS);
     return () => {
       isCurrent = false;
       clearTimeout(timer);
@@ -89,14 +89,18 @@ function useParsed(text) {
 function AddVariables({ stack, known }) {
   const { values, field, reset } = useFields({ text: "", service: "" });
   const [switches, setSwitches] = useState(/** @type {Map<string, boolean>} */ (new Map()));
-  const { variables = {}, warnings = [], error } = useParsed(values.text);
+  // References to the variables of added databases are left to the cluster.
+  const keep = known.filter((row) => row.source === "database" && !row.service).map((row) => row.name);
+  const { variables = {}, warnings = [], expand = [], error } = useParsed(values.text, keep);
   const find = (/** @type {string} */ name) => known.find((row) => row.name === name && (row.service ?? "") === values.service);
-  const isSecret = (/** @type {string} */ name, /** @type {string} */ value) => switches.get(name) ?? Boolean(find(name)?.secret || (value && looksSecret(name, value)));
+  const isSecret = (/** @type {string} */ name, /** @type {string} */ value, expanded = expand) =>
+    switches.get(name) ?? (!expanded.includes(name) && Boolean(find(name)?.secret || (value && looksSecret(name, value))));
   const save = async () => {
     // The preview may be older than the text.
-    const entries = Object.entries((await parseVariables(values.text)).variables);
+    const { variables: parsed, expand: expanded = [] } = await parseVariables(values.text, keep);
+    const entries = Object.entries(parsed);
     if (!entries.length) throw new Error("Variables: expected at least one line such as NAME=value");
-    const changes = Object.fromEntries(entries.map(([name, value]) => [name, { value, secret: isSecret(name, value) }]));
+    const changes = Object.fromEntries(entries.map(([name, value]) => [name, { value, secret: isSecret(name, value, expanded), expand: expanded.includes(name) || undefined }]));
     return patch(settingsPath(stack.name), forService(values.service, { variables: changes }));
   };
   const open = () => {
@@ -127,14 +131,14 @@ function EditVariable({ stack, row }) {
   const { values, field, reset } = useFields({ value: "", secret: false, service: "" });
   const first = { value: row.value ?? "", secret: row.secret, service: from };
   const save = () => {
-    const set = forService(values.service, { variables: { [name]: { value: values.value, secret: values.secret } } });
+    const set = forService(values.service, { variables: { [name]: { value: values.value, secret: values.secret, expand: row.expand || undefined } } });
     const unset = values.service === from ? {} : forService(from, { variables: { [name]: null } });
     return patch(settingsPath(stack.name), { ...unset, ...set, services: { ...unset.services, ...set.services } });
   };
   const isSetting = row.source === "setting";
   return html`<${Action} needs=${EDIT_SETTINGS} namespace=${stack.name} label=${isSetting ? "Edit" : "Override"} confirm="Save" title=${`${isSetting ? "Edit" : "Override"} ${name}`} opened=${() => reset(first)} run=${save} done=${`${name} saved`}
-    command=${["env", "set", ...(values.secret ? [name, "--secret"] : [`${name}=${values.value}`]), ...scopeFlags(stack.name, values.service)]}>
-    ${field("value", "Value", { type: "area", required: row.secret, hint: row.secret ? "The current value cannot be shown. Enter the new one." : "Used as written, without quotes.", more: { rows: 2, autofocus: true } })}
+    command=${["env", "set", ...(values.secret ? [name, "--secret"] : [`${name}=${values.value}`]), ...(row.expand ? ["--expand"] : []), ...scopeFlags(stack.name, values.service)]}>
+    ${field("value", "Value", { type: "area", required: row.secret, hint: row.secret ? "The current value cannot be shown. Enter the new one." : row.expand ? "Each deploy fills in the variables that it names." : "Used as written, without quotes.", more: { rows: 2, autofocus: true } })}
     ${field("secret", "Secret", { hint: SECRET_HINT })} ${isSetting && field("service", "For", { as: Scope, stack })}
   <//>`;
 }

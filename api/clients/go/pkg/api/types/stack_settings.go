@@ -20,13 +20,17 @@ type StackVariable struct {
 	Value  string `json:"value"`
 	Secret bool   `json:"secret"`
 	// Source: Secret is a secret that the git settings name. The next deploy of the files reverts a manual one.
-	// database is the URL of an added database, or a variable of its server. extends comes from the service that this
-	// one extends.
+	// database is the URL of an added database, one of its parts, or a variable of its server. extends comes from the
+	// service that this one extends.
 	Source string `json:"source"`
 	// Overrides: whether the setting hides a value in the files.
 	Overrides bool `json:"overrides"`
 	// Unused: whether its service is gone, or the files do not use it.
 	Unused bool `json:"unused"`
+	// Expand: as it was set.
+	Expand bool `json:"expand"`
+	// OverrideDatabase: as it was set.
+	OverrideDatabase bool `json:"override_database"`
 }
 
 // StackRoute is a route of a service. Source and Unused are as for a variable.
@@ -90,6 +94,12 @@ type VariableChange struct {
 	Value string `json:"value"`
 	// Secret: whether to store it as a secret, which no response shows. By default, a secret variable stays secret.
 	Secret *bool `json:"secret,omitempty"`
+	// Expand: whether each deploy fills ${NAME} in the value with a stack variable, or with a variable of an added
+	// database. $$ is then a dollar sign.
+	Expand bool `json:"expand,omitempty"`
+	// OverrideDatabase: whether the clients of an added database get this stack variable instead of its URL. By
+	// default, that stays as it is.
+	OverrideDatabase *bool `json:"override_database,omitempty"`
 }
 
 // ServiceChange is part of what PATCH /stacks/{stack_name}/settings takes. Changes to the settings of one service. Null
@@ -132,6 +142,8 @@ type DatabaseChange struct {
 	Variable string `json:"variable,omitempty"`
 	// Image: by default the cluster setting databases.ENGINE_image.
 	Image string `json:"image,omitempty"`
+	// AppliesPassword: makes an older server take the password in its secret at each start. That restarts it.
+	AppliesPassword bool `json:"applies_password,omitempty"`
 }
 
 // SpecEdit is the whole spec of an app or job, before and after a user has edited it.
@@ -148,6 +160,9 @@ type StackVariables struct {
 	BaseImages BuildSettings `json:"base_images"`
 	// HasOwnFiles: whether the stack has services from files that were not generated.
 	HasOwnFiles bool `json:"has_own_files"`
+	// DatabaseVariables: those of added databases, below Variables. They are not part of .env. A name that starts with
+	// HIVEMIND_DB__ fills the references to its rest that have no value and no default.
+	DatabaseVariables map[string]string `json:"database_variables"`
 	// UnsetDatabaseUrls: the usual variables for a database's URL that no setting provides. Empty after the first
 	// deploy of the files, because a running app may not need them.
 	UnsetDatabaseUrls []string `json:"unset_database_urls"`

@@ -2,8 +2,11 @@
 
 package types
 
-// ParsedVariables is the variables in their order. Warnings name the lines that lose a part of their text.
+// ParsedVariables is the variables in their order.
 type ParsedVariables struct {
 	Variables map[string]string `json:"variables"`
-	Warnings  []string          `json:"warnings"`
+	// Warnings: name the lines that lose a part of their text.
+	Warnings []string `json:"warnings"`
+	// Expand: the variables whose values name one of keep. Set them with Expand.
+	Expand []string `json:"expand"`
 }

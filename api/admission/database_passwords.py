@@ -1,0 +1,32 @@
+"""Checks a new value of the secret that holds an added database's password. Pure."""
+
+from __future__ import annotations
+
+import re
+
+from api.http.errors import InvalidRequest
+from consensus.model.namespace import in_command, short
+from consensus.model.secret import Secret
+from consensus.queries.database_passwords import find_following_server, find_server
+from consensus.store.state import State
+
+_PASSWORD = re.compile(rb"(?!-)[A-Za-z0-9._~!$&()*+,;=-]{1,256}")
+"""URLs contain the password unescaped, and Redis gets it as an argument."""
+
+
+def admit_password(state: State, secret: Secret, value: bytes) -> list[str]:
+    """Return a warning that says what the new value does; nothing for other secrets. Raises InvalidRequest."""
+    if (server := find_server(state, secret)) is None:
+        return []
+    name = short(server.name)
+    if not _PASSWORD.fullmatch(value):
+        raise InvalidRequest(
+            f"value: the URL of database {name} contains this password, so expected 1 to 256 letters, digits and"
+            " characters of ._~!$&()*+,;=- that do not start with a dash"
+        )
+    if find_following_server(state, secret) is not None:
+        return [f"database {name} restarts with this password, and then its clients, which cannot connect until then"]
+    return [
+        f"database {name} may keep its old password, and then refuses the clients that get this one;"
+        f" `hivemind database password {in_command(name, secret.namespace)}` changes it in the server, too"
+    ]

@@ -1,0 +1,73 @@
+"""Checks the variables that name others, or that have the name under which a database's clients get its URL. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from api.deploy_engine.settings_patch import StackSettingsChange, VariableChange, VariableChanges
+from api.http.errors import Conflict, InvalidRequest
+from consensus.model.database_variables import DATABASE_PREFIX, FALLBACK_PREFIX, list_names, look_up
+from consensus.model.stack_settings import StackSettings
+
+
+def needs_database_variables(body: StackSettingsChange) -> bool:
+    """Return whether the request has a field that older nodes would ignore in the stored settings."""
+    changes = (each for _, variables in _list_changes(body) for each in variables.values())
+    flagged = any(isinstance(each, VariableChange) and (each.expand or each.override_database) for each in changes)
+    return flagged or any(each.database and each.database.applies_password for each in body.services.values())
+
+
+def check_expansions(body: StackSettingsChange, present: StackSettings, changed: StackSettings) -> None:
+    """Raise InvalidRequest for a new value that names an unknown variable, and Conflict if an older one would."""
+    before = set(_list_unknown(present))
+    for service, name, unknown in _list_unknown(changed):
+        place = f"services.{service}.variables.{name}" if service else f"variables.{name}"
+        if name in dict(_list_changes(body)).get(service, ()):
+            known = [key.removeprefix(FALLBACK_PREFIX) for key in changed.database_variables][:30]
+            raise InvalidRequest(
+                f"{place}: expected the name of a stack variable that is not expanded itself, or of an added database's"
+                f" variable ({', '.join(known) or 'the stack has none'}), got {unknown[:80]!r}"
+            )
+        if (service, name, unknown) not in before:
+            raise Conflict(f"{place}: it names {unknown}, which would be gone or expanded; change or unset it first")
+    for service, variables in _list_changes(body):
+        own = changed.get_service(service).variables if service else changed.variables
+        for name in (name for name in variables if name in own and own[name].expands and own[name].is_secret):
+            raise InvalidRequest(f"variables: {name} is secret, and cannot be expanded; set it with --no-secret")
+    urls = {each.variable for each in changed.databases.values()}
+    for name, given in body.variables.items():
+        if isinstance(given, VariableChange) and given.override_database and name not in urls:
+            expected = ", ".join(sorted(urls)) or "the stack has none"
+            raise InvalidRequest(f"variables.{name}.override_database: expected a database's variable ({expected})")
+
+
+def _list_changes(body: StackSettingsChange) -> Iterator[tuple[str, VariableChanges]]:
+    """Yield the changed variables by service; "" is the stack."""
+    yield "", body.variables
+    yield from ((name, each.variables) for name, each in body.services.items())
+
+
+def _list_unknown(settings: StackSettings) -> Iterator[tuple[str, str, str]]:
+    """Yield the service, the expanded variable and the name of each reference without a value."""
+    scopes: list[tuple[str, Mapping[str, str]]] = [("", settings.unexpanded_variables)]
+    known = settings.file_variables
+    for service, variables in (*scopes, *((name, known) for name in settings.services)):
+        for name, each in (settings.get_service(service).variables if service else settings.variables).items():
+            for other in list_names(each.value) if each.expands else ():
+                # The files would see another expanded variable, and not the database's URL of that name.
+                is_hidden = not service and other != name and other in settings.variables and other not in variables
+                if is_hidden or look_up(other, variables) is None:
+                    yield service, name, other
+
+
+def warn_of_kept_urls(body: StackSettingsChange, rendered: StackSettings) -> Iterator[str]:
+    """Yield a warning for each new stack variable that a database's clients do not get. `rendered` has `hidden`."""
+    for database, added in rendered.databases.items():
+        clients = [name for name in sorted(rendered.hidden) if database in rendered.list_connections(name)]
+        if clients and body.variables.get(added.variable) is not None:
+            yield (
+                f"{added.variable} stays the URL of database {database} in {', '.join(clients)}; to replace it, repeat"
+                " `hivemind env set` with --override-database, or with --service for one service"
+            )
+    for name in (name for name, given in body.variables.items() if given and name.startswith(DATABASE_PREFIX)):
+        yield f"{name} only fills references, and changes no database; `hivemind database password` changes a password"

@@ -1,0 +1,71 @@
+"""Gives a container the password of each added database that its fields refer to."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Any
+
+from msgspec.structs import replace
+
+from api.deploy_engine.database_specs import mount_password
+from api.deploy_engine.notes import Note
+from api.deploy_engine.substitutions import decode_text, list_references_of, map_containers
+from api.deploy_engine.wanted import Wanted
+from consensus.model.app_spec import AppSpec
+from consensus.model.database_logins import refer_to_password
+from consensus.model.dependency import Dependency
+from consensus.model.job import JobSpec
+from consensus.model.stack_settings import StackSettings
+from consensus.queries.data_uses import list_data_mounts
+
+
+def mount_passwords(wanted: Wanted, settings: StackSettings) -> Wanted:
+    """Return `wanted` with a mount for each reference to a password.
+
+    A removed database keeps its password, and a source whose files cannot be read again may still refer to it.
+    """
+    mounts = list(map(mount_password, sorted({*settings.databases, *settings.retained_images})))
+
+    def convert(container: Any) -> Any:
+        names = set(list_references_of(container)) - {mount.env for mount in (*container.secrets, *container.configs)}
+        needed = [mount for mount in mounts if mount.env in names]
+        return replace(container, secrets=[*container.secrets, *needed]) if needed else container
+
+    return map_containers(wanted, convert) if mounts else wanted
+
+
+def refuse_copied_passwords(wanted: Wanted, settings: StackSettings) -> Wanted:
+    """Refuse the secrets and config files that contain a password. A copy would not follow its changes."""
+    refusals = [
+        Note(name, f"cannot contain the password of database {database}; pass it in a variable", refused=True)
+        for name, content in {**wanted.secrets, **wanted.configs}.items()
+        for database in settings.databases
+        if refer_to_password(database) in (decode_text(content).content or "")
+    ]
+    return replace(wanted, notes=(*wanted.notes, *refusals))
+
+
+def uses_password(spec: AppSpec | JobSpec, database: str) -> bool:
+    return any(mount.name == mount_password(database).name for mount in list_data_mounts(spec, "secrets"))
+
+
+def may_wait_for(spec: AppSpec | JobSpec, database: str) -> bool:
+    """Return whether the service can get a dependency on the database, and has none yet."""
+    can_wait = isinstance(spec, AppSpec) or spec.schedule is not None
+    return can_wait and all(each.app != database for each in spec.depends_on)
+
+
+def wait_for_databases(wanted: Wanted, settings: StackSettings, absent: Collection[str]) -> Wanted:
+    """Start the other services that have a database's password after it, as its clients do."""
+
+    def convert(spec: Any) -> Any:
+        if spec.name in settings.databases:
+            return spec
+        others = settings.databases.keys() - {*absent, *settings.list_connections(spec.name)}
+        names = sorted(name for name in others if uses_password(spec, name) and may_wait_for(spec, name))
+        return (
+            replace(spec, depends_on=[*spec.depends_on, *(Dependency(app=name) for name in names)]) if names else spec
+        )
+
+    apps, jobs = ({name: convert(spec) for name, spec in specs.items()} for specs in (wanted.apps, wanted.jobs))
+    return replace(wanted, apps=apps, jobs=jobs)

@@ -1,0 +1,49 @@
+"""The commands with which a user connects to an added database, imports a dump and changes the password. Pure."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from consensus.model.database_logins import LOGINS, Engine
+
+_LOCAL_OFFSET = 10_000
+"""The usual port may belong to a server on the user's machine."""
+# Only root may import triggers and views that name another definer.
+_MARIADB = "sh -c 'MYSQL_PWD=$MYSQL_ROOT_PASSWORD exec mariadb -u root app'"
+
+
+class DatabaseCommand(Struct, frozen=True):
+    """A command line, and what it is for."""
+
+    purpose: str
+    command: str
+
+
+def choose_local_port(engine: Engine) -> int:
+    return _LOCAL_OFFSET + LOGINS[engine].port
+
+
+def list_commands(stack: str, name: str, engine: Engine) -> list[DatabaseCommand]:
+    """The local clients ask for the password. Names of stacks and databases need no quotes."""
+    target, port = f"{name} -n {stack}", choose_local_port(engine)
+    if engine == "postgres":
+        client = f"psql -h 127.0.0.1 -p {port} -U postgres postgres"
+        console = "psql -U postgres"
+        imports = {
+            "import an SQL dump": "psql -U postgres -v ON_ERROR_STOP=1 --single-transaction -f - < dump.sql",
+            "import a pg_dump -Fc archive": "pg_restore -U postgres -d postgres --no-owner --no-acl -1 < dump.pgdump",
+        }
+    elif engine == "mariadb":
+        client = f"mariadb -h 127.0.0.1 -P {port} -u app -p app"
+        console, imports = _MARIADB, {"import an SQL dump": f"{_MARIADB} < dump.sql"}
+    else:
+        client = f"redis-cli -h 127.0.0.1 -p {port} --askpass"
+        console, imports = "redis-cli", {"import a file of commands": "redis-cli --pipe < dump.redis"}
+    return [
+        DatabaseCommand("open a console", f"hivemind exec -it {target} -- {console}"),
+        DatabaseCommand("forward a local port", f"hivemind port-forward {target} {port}:{LOGINS[engine].port}"),
+        DatabaseCommand("then connect a local client", client),
+        DatabaseCommand("show the password and URL", f"hivemind database info {target} --show-url"),
+        *(DatabaseCommand(purpose, f"hivemind exec -i {target} -- {text}") for purpose, text in imports.items()),
+        DatabaseCommand("change the password", f"hivemind database password {target}"),
+    ]

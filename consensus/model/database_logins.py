@@ -1,0 +1,46 @@
+"""The address, account and URL with which clients log in to a stack's added database."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Literal
+
+from msgspec import Struct
+
+from consensus.model.secret_references import PREFIX
+
+Engine = Literal["postgres", "mariadb", "redis"]
+
+
+class Login(Struct, frozen=True, kw_only=True):
+    """The login of an engine. `database` is "" if its URL names none."""
+
+    scheme: str
+    port: int
+    user: str
+    database: str = ""
+
+    def make_url(self, host: str, password: str, port: int = 0) -> str:
+        path = f"/{self.database}" if self.database else ""
+        return f"{self.scheme}://{self.user}:{password}@{host}:{port or self.port}{path}"
+
+
+LOGINS: Mapping[Engine, Login] = {
+    "postgres": Login(scheme="postgresql", port=5432, user="postgres", database="postgres"),
+    "mariadb": Login(scheme="mysql", port=3306, user="app", database="app"),
+    "redis": Login(scheme="redis", port=6379, user="default"),
+}
+
+
+def name_reference(database: str) -> str:
+    """Return the name of the secret reference that stands for the password."""
+    return f"{PREFIX}PASSWORD_OF_{database.upper().replace('-', '_')}"
+
+
+def refer_to_password(database: str) -> str:
+    return f"$({name_reference(database)})"
+
+
+def make_url(database: str, engine: Engine) -> str:
+    """Return the URL with a reference in place of the password."""
+    return LOGINS[engine].make_url(database, refer_to_password(database))

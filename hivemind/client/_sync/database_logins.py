@@ -1,0 +1,21 @@
+# Made from _async by scripts/sync_client.py; change it there.
+"""The operations of database logins."""
+
+from __future__ import annotations
+
+from hivemind.client import models
+from hivemind.client._sync.operations import SyncOperations
+from hivemind.client.address import path_part
+from hivemind.client.answers import typed
+
+
+class SyncDatabaseLoginMethods(SyncOperations):
+    """The operations of database logins."""
+
+    def database_login(self, name: str) -> models.DatabaseLogin:
+        """Get the commands that connect a local client to an added database, and import a dump."""
+        return typed(self.get(f"/databases/{path_part(name)}/login"), models.DatabaseLogin)
+
+    def database_url(self, name: str) -> models.DatabaseUrl:
+        """Reveal the URL of an added database, with the password of its server. The audit log records the request."""
+        return typed(self.get(f"/databases/{path_part(name)}/url"), models.DatabaseUrl)

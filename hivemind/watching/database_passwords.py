@@ -1,0 +1,37 @@
+"""Waits until an added database and its clients have its new password."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+
+from hivemind.client import Client
+from hivemind.client.address import path_part
+from hivemind.watching.connection import OutputConnection
+from hivemind.watching.polling import look_until
+
+
+def wait_for_password(connection: OutputConnection, name: str, timeout_s: float) -> None:
+    """Raise click.ClickException if an app cannot get the password, or if none does within `timeout_s`."""
+    login: dict[str, Any] = {}
+
+    async def wait_for_progress(client: Client) -> bool:
+        before = login.get("outdated_apps")
+
+        async def look() -> bool:
+            login.update(await client.get(f"/databases/{path_part(name)}/login"))
+            return login["outdated_apps"] != before or bool(login["stuck_apps"])
+
+        await look_until(look, timeout_s)
+        return bool(login.get("outdated_apps") != before)
+
+    while connection.run(wait_for_progress) and login["outdated_apps"] and not login["stuck_apps"]:
+        pass
+    if stuck := login.get("stuck_apps"):
+        raise click.ClickException(
+            f"the password was saved, but these apps keep an older one: {', '.join(stuck)}."
+            f" `hivemind stack info {login['namespace']}` shows why; repeat this command after the fix"
+        )
+    if outdated := login.get("outdated_apps", [name]):
+        raise click.ClickException(f"timed out; the cluster still gives the new password to {', '.join(outdated)}")
