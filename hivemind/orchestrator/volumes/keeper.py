@@ -131,7 +131,8 @@ class VolumeKeeper:
             plan = make_plan(state, self._wall_s())
         else:
             plan = await trio.to_thread.run_sync(make_plan, state, self._wall_s(), abandon_on_cancel=True)
-        return [*plan.commands, *self._plan_alerts(state, plan)], plan.due_at_s
+        ends_s = [end_s for _, _, end_s in damage.list_recent_damage(state, self._wall_s())]
+        return [*plan.commands, *self._plan_alerts(state, plan)], min([plan.due_at_s, *ends_s])
 
     def _plan_alerts(self, state: State, plan: Plan) -> Iterator[AnyCommand]:
         problems = {
@@ -154,6 +155,7 @@ class VolumeKeeper:
                 )
         problems |= {(AlertKind.RESPONSES_UNCONFIRMED, name): problem for name, problem in list_unconfirmed(state)}
         kinds = AlertKind.COPY_MISSING, AlertKind.FAILOVER_WAITS, AlertKind.POOL_FAILED, AlertKind.RESPONSES_UNCONFIRMED
+        problems.update((key, problem) for key, problem, _ in damage.list_recent_damage(state, self._wall_s()))
         problems.update(damage.list_problems(state))
         return match_alerts(state, (*kinds, *damage.KINDS), problems, self._wall_s())
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import socket
 import subprocess
 from collections.abc import AsyncIterator, Sequence
@@ -18,6 +19,12 @@ _BUFFER_BYTES = 1 << 20
 _MESSAGE_BYTES = 400
 _PASSING = ("No space left on device", "Disk quota exceeded", "Read-only file system", "Cannot allocate memory")
 """Errors that a full copy would meet, too."""
+_OF_ATTRIBUTE = re.compile(
+    r"ERROR: lsetxattr (?P<file>.*?) (?P<name>(?:user|trusted|security|system|btrfs)\.[^=]*)"
+    r"=.* failed: (?P<cause>[^\n]*)",
+    re.DOTALL,
+)
+"""btrfs prints the attribute's value, which is user data."""
 
 
 class ProgramFailed(OSError):
@@ -45,12 +52,25 @@ class Program:
         if status < 0:
             raise ProgramFailed(f"`btrfs {self._verb}` was killed by signal {-status}", blames_stream=False)
         self._errors.seek(0)
-        lines = self._errors.read().decode(errors="replace").splitlines()
-        text = "; ".join(line.removeprefix("ERROR: ") for line in lines if line and not line.startswith("Chroot to"))
-        raise ProgramFailed(
-            f"`btrfs {self._verb}` has failed: {text[-_MESSAGE_BYTES:] or f'status {status}'}",
-            blames_stream=not any(words in text for words in _PASSING),
-        )
+        raise explain_failure(self._verb, status, self._errors.read().decode(errors="replace"))
+
+
+def explain_failure(verb: str, status: int, output: str) -> ProgramFailed:
+    """Return the error for the exit status and the error output of `btrfs`."""
+    if (found := _OF_ATTRIBUTE.search(output)) is not None:
+        cause = found["cause"]
+        text = f"the extended attribute {found['name']!r} of {found['file'][-_MESSAGE_BYTES:]!r} cannot be set: {cause}"
+        if cause == _PASSING[0]:
+            text += (
+                ". Unless the replica's pool is full, the attribute is too large: pools created since version 0.7 take"
+                " about 3,900 bytes. Shorten it, or remove it with `setfattr -x`"
+            )
+    else:
+        lines = (line for line in output.splitlines() if line and not line.startswith("Chroot to"))
+        cause = "; ".join(line.removeprefix("ERROR: ") for line in lines)
+        text = cause[-_MESSAGE_BYTES:] or f"status {status}"
+    blames_stream = not any(words in cause for words in _PASSING)
+    return ProgramFailed(f"`btrfs {verb}` has failed: {text}", blames_stream=blames_stream)
 
 
 def start_send(snapshot: Path, parent: Path | None) -> AbstractAsyncContextManager[Program]:

@@ -1,0 +1,30 @@
+"""The alert about a damaged replica outlasts its repair, so that receivers get it."""
+
+from __future__ import annotations
+
+from unittest.mock import Mock
+
+from consensus.commands import RaiseAlert, ResolveAlert
+from consensus.model.alert import Alert, AlertKind, Severity
+from consensus.queries.damage import LEAST_ALERT_S
+from hivemind.alerting.notifier import Pace
+from hivemind.orchestrator.volumes.keeper import VolumeKeeper
+from tests.consensus.making import Feed
+
+
+async def plan(alert, now_s):
+    keeper = VolumeKeeper(Mock(), Mock(), Mock(), Mock(), lambda: now_s)
+    (feed := Feed()).accepted(RaiseAlert(alert))
+    return await keeper._plan(feed.state, Mock())
+
+
+async def test_a_repaired_replica_is_reported_for_a_minute():
+    kind, message = AlertKind.VOLUME_DAMAGED, "the replica of volume shop/data on node b has unreadable files: photo"
+    fields = {"severity": Severity.WARNING, "resource": "volume/data", "created_at_s": 100.0}
+    alert = Alert(id=kind.id_of("data@b"), kind=kind, subject="data@b", message=message, **fields)
+    (command,), due_at_s = await plan(alert, 101.0)
+    assert isinstance(command, RaiseAlert)
+    assert command.alert.message.endswith("was rebuilt or removed. Check that node's disk")
+    assert due_at_s == 100.0 + LEAST_ALERT_S > 100.0 + Pace().gather_s + Pace().pause_s
+    assert (await plan(command.alert, 102.0))[0] == []
+    assert (await plan(command.alert, due_at_s))[0] == [ResolveAlert(alert.id)]
