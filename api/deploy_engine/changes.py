@@ -368,6 +368,8 @@ def _plan_volumes(state: State, namespace: str, wanted: Wanted) -> Iterator[Plan
             yield updates.pop(name, Planned("volume", name, "none"))
         else:
             body = {key: value for key, value in _make_body(volume).items() if key != "created_at_s"}
+            if "node_id" in body:
+                body["node"] = body.pop("node_id")
             body |= _make_body(wanted.volume_policies.get(name, PolicyRequest()))
             yield Planned("volume", name, "create", _make_operation("POST", "/volumes/create", namespace, body))
     yield from updates.values()  # those of single replicas

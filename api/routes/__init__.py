@@ -13,6 +13,7 @@ stacks.py            compose projects; git_stacks.py: their repositories; manife
 stack_deploys.py     a stack's deploys; stack_history.py: one list of them, its builds and its restores
 stack_undo.py        the rollback of a stack's last change
 variables.py         parses the text of a .env file
+stack_adoption.py    the shared folders and the images of a compose project that a stack would adopt
 stack_settings.py    the variables, domains and other settings that a stack keeps across deploys
 clones.py            rollbacks with data, clones of stacks, and restore tests
 long_operations.py   the long operations in progress, and what they wait for

@@ -230,6 +230,8 @@ def _follow_status(draft: Draft, before: StackDeploy, row: StackDeploy, adoption
         # The stack takes writes from now on, which a rollback to the project would lose.
         if row.stack in draft.state.last_deploys:
             draft.delete(StackCheckpoint, row.stack)
+        if adoption.project is not None:
+            stack_state.update(draft, row.stack, adopted=adoption.project)
         return replace(adoption, stage=AdoptionStage.SWITCHED)
     elif adoption.is_copying and is_abandoned(row) and not is_abandoned(before):
         adopted_volumes.discard_copies(draft, row.stack, adoption)

@@ -226,6 +226,7 @@ from consensus.commands.volume_group import (
     StopForHandover,
 )
 from consensus.log.struct_fields import list_fields, may_contain
+from consensus.model.adoption import Adoption
 from consensus.model.alert import Alert, AlertKind
 from consensus.model.alert_receiver import AlertReceiver, EmailTarget, Silence
 from consensus.model.app_spec import AppSpec, Port
@@ -460,6 +461,8 @@ RECORDED_DATA_IMAGES = 8
 """When an added database's server is deleted, its volume records the image that the data needs."""
 STORED_SOURCES = 8
 """Each deploy stores the stack's source and its rendered specs, and the settings no longer record hidden values."""
+ADOPTED_PROJECTS = 8
+"""A stack records the compose project that it has adopted, whose return raises an alert."""
 PREMISES = 8
 """An entry names the rows from which its command was derived, and is refused if one has changed."""
 DATABASE_VARIABLES = 8
@@ -693,6 +696,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (RevokeToken, "keeps_expired"): CORRECTED_TIMES,
     (Ownership, "chosen_by"): INPUT_AUTHORS,
     (StackDeploy, "adoption"): ADOPTIONS,
+    (Adoption, "project"): ADOPTED_PROJECTS,
     (PolicySettings, "keep_hours"): GUARDED_BACKUPS,
     (PolicySettings, "verify_budget_bytes"): GUARDED_BACKUPS,
     (RepositoryAccess, "append_only"): GUARDED_BACKUPS,
@@ -946,6 +950,7 @@ ALERT_KINDS_SINCE: Mapping[str, int] = {
     AlertKind.REHEARSAL: 6,
     AlertKind.UNRESOLVED_SECRET: 6,
     AlertKind.DATA_OUTSIDE_VOLUME: DATA_HOLDS,
+    AlertKind.PROJECT_RETURNED: ADOPTED_PROJECTS,
     AlertKind.DAEMON_RESTARTING: 6,
     AlertKind.STACK_BACKUP_FAILED: BACKUP_POLICY,
     AlertKind.BACKUP_DAMAGED: RECORDED_CHECKS,

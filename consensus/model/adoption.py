@@ -69,8 +69,22 @@ class AdoptedHostname(Struct, frozen=True, kw_only=True):
     hostname: str
 
 
+class AdoptedProject(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """What a stack remembers of the compose project that it replaces.
+
+    Attributes:
+        namesakes: the directories of unrelated projects with the same name.
+        aliases: by app, the generated names of the project's containers, such as ``shop-web-1``. Deploys keep them.
+    """
+
+    name: str
+    node_id: str
+    namesakes: tuple[str, ...] = ()
+    aliases: dict[str, tuple[str, ...]] = {}
+
+
 class Adoption(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The project has the name of the stack. `copied_bytes` of about `total_bytes` are copied."""
+    """`copied_bytes` of about `total_bytes` are copied. Without `project`, that has the name of the stack."""
 
     node_id: str
     stage: AdoptionStage = AdoptionStage.COPYING
@@ -79,6 +93,7 @@ class Adoption(Struct, frozen=True, kw_only=True, omit_defaults=True):
     hostnames: tuple[AdoptedHostname, ...] = ()
     copied_bytes: int = 0
     total_bytes: int = 0
+    project: AdoptedProject | None = None
 
     @property
     def is_open(self) -> bool:

@@ -87,6 +87,7 @@ class AlertKind(enum.StrEnum):
     TARGET_SHARED = "target-shared"
     OPERATION_WAITS = "operation-waits"
     DOMAIN_UNSERVED = "domain-unserved"
+    PROJECT_RETURNED = "project-returned"
     DATA_OUTSIDE_VOLUME = "data-outside-volume"
 
     def id_of(self, subject: str = "") -> str:

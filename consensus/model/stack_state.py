@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct, field
 
+from consensus.model.adoption import AdoptedProject
 from consensus.model.stack_checkpoint import ReplacedObjects
 from consensus.model.stack_deploy import DeploySource, SavedDeploy
 from consensus.model.stack_rendering import RenderedUpdate, Rendering
@@ -45,6 +46,7 @@ class StackState(Struct, frozen=True, kw_only=True, omit_defaults=True):
             has received. None until the stack is deployed at feature level 8.
         updates: the rendered specs of the running rollouts.
         rendered_settings: the version of the settings when `rendering` was stored.
+        adopted: the compose project that the stack has replaced.
     """
 
     stack: str
@@ -55,3 +57,4 @@ class StackState(Struct, frozen=True, kw_only=True, omit_defaults=True):
     rendering: Rendering | None = None
     updates: dict[str, RenderedUpdate] = field(default_factory=dict)
     rendered_settings: int = 0
+    adopted: AdoptedProject | None = None

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from consensus.model.adoption import Adoption, AdoptionStage
+from consensus.model.adoption import AdoptedProject, Adoption, AdoptionStage
 from consensus.model.app_spec import STACK_LABEL
 from consensus.model.quantity import size_text
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
@@ -25,6 +25,19 @@ def list_adopting_deploys(state: State, node_id: str) -> list[StackDeploy]:
     return [state.stack_deploys[key] for key in state.find(lookups.OPEN_ADOPTIONS_BY_NODE, node_id)]
 
 
+def map_adopted_projects(state: State) -> dict[str, AdoptedProject]:
+    """Return the projects that stacks with services have replaced, by stack, while their nodes exist."""
+    # Below feature level 8, only the deploy recorded an adoption.
+    rows = (state.stack_deploys[key] for key in state.find(lookups.SWITCHED_ADOPTIONS, ""))
+    found = {row.stack: AdoptedProject(name=row.stack, node_id=row.adoption.node_id) for row in rows if row.adoption}
+    found |= {key: it for key in state.find(lookups.ADOPTED_STACKS, "") if (it := state.stack_states[key].adopted)}
+    return {key: it for key, it in found.items() if has_services(state, key) and is_member(state, it.node_id)}
+
+
+def has_services(state: State, stack: str) -> bool:
+    return bool(state.get_members(lookups.APPS_BY_STACK, stack) or state.get_members(lookups.JOBS_BY_STACK, stack))
+
+
 def explain_adopting(state: State, stack: str) -> str:
     """Return why the stack cannot be changed now; "" if no adoption prevents it."""
     if find_open_adoption(state, stack) is None:
@@ -41,7 +54,7 @@ def is_abandoned(row: StackDeploy) -> bool:
 
 def may_restart_project(state: State, stack: str, node_id: str) -> bool:
     """Return whether the stack's containers are gone. They may have the project's ports, and write to its paths."""
-    if state.get_members(lookups.APPS_BY_STACK, stack) or state.get_members(lookups.JOBS_BY_STACK, stack):
+    if has_services(state, stack):
         return False
     tasks = (state.tasks[key] for key in state.task_ids_by_node.get(node_id, ()))
     specs = (state.specs[task.app, task.revision] for task in tasks if not task.is_ended_attempt)

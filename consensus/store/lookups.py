@@ -298,6 +298,12 @@ UNSWITCHED_ADOPTIONS: Lookup[str] = _declare(
     lambda _, row: (row.stack,) if row.adoption is not None and row.adoption.stage != "switched" else (),
 )
 """The deploy whose adoption is in progress or has failed, by its stack. Such a stack exists without apps."""
+SWITCHED_ADOPTIONS: Lookup[str] = _declare(
+    "stack_deploys",
+    "switched adoption",
+    lambda _, row: ("",) if row.adoption is not None and row.adoption.stage == "switched" else (),
+)
+ADOPTED_STACKS: Lookup[str] = _declare("stack_states", "adopted", lambda _, row: () if row.adopted is None else ("",))
 OPEN_ADOPTIONS_BY_NODE: Lookup[str] = _declare(
     "stack_deploys",
     "adopting node",

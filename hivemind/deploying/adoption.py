@@ -1,23 +1,87 @@
-"""The client's part in adopting a compose project: it shows the plan. The project's node does the rest."""
+"""The client's part in adopting a compose project: it prepares the files, and shows the plan."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import os
+from collections.abc import Mapping, Sequence
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
-from hivemind.deploying.events import Notice, Report
+from hivemind.client.address import path_part
+from hivemind.client.errors import ApiError
+from hivemind.deploying.connection import Connection
+from hivemind.deploying.events import DeployWarning, Notice, Report
+from runtime.portable_files import make_relative
 
 if TYPE_CHECKING:
     from api.formats.compose.loader.loading import Project
+
+
+def prepare_adoption(
+    connection: Connection,
+    project: Project,
+    folder: Path,
+    *,
+    report: Report,
+    env_files: Sequence[Path],
+    build: bool | None,
+    allow_disconnect: bool,
+) -> Project:
+    """Return `project` with its shared paths, and with the running images in place of builds. Raises ClientError.
+
+    This is a `check` for `read_project`. The last arguments are the flags of ``stack deploy``.
+    """
+    from api.formats.compose.loader.built_images import name_image
+    from consensus.model.cluster_image import tagged
+
+    services = dict(project.document["services"])
+    path, query = (
+        f"/stacks/{path_part(project.name)}/adoption",
+        {"directory": str(folder), "services": ",".join(services)},
+    )
+    try:
+        inputs = connection.ask(lambda client: client.get(path, **query))
+    except ApiError as error:
+        if error.status != 404:
+            raise
+        report(DeployWarning("before version 0.8.0, a node does not check for shared networks and folders: upgrade it"))
+        return project
+    if inputs["node_id"] is None:
+        return project
+    for name, service in project.document["services"].items():
+        running = inputs["images"].get(name)
+        if build or not (running and service.get("build")) or service.get("pull_policy") == "build":
+            continue
+        if not service.get("image") or tagged(name_image(project.name, name, service)) == tagged(running):
+            services[name] = {key: value for key, value in service.items() if key != "build"} | {"image": running}
+            report(Notice(f"{name} keeps its running image; --build, or the next deploy, builds it"))
+    request = {
+        "allow_disconnect": allow_disconnect,
+        "directory": str(folder),
+        "built_images": [name_image(project.name, name, each) for name, each in services.items() if each.get("build")],
+        "files": sorted(make_relative(Path(os.path.abspath(each)), folder) for each in project.files),
+        "env_files": [make_relative(Path(os.path.abspath(each)), folder) for each in env_files],
+    }
+    shared = frozenset(Path(os.path.normpath(folder / each)) for each in inputs["shared_paths"])
+    return replace(project, document={**project.document, "services": services}, adoption=request, shared_paths=shared)
+
+
+def add_folders(project: Project) -> Project:
+    """Return `project` with its folders in the request, so that the node can match them by their paths."""
+    if project.adoption is None:
+        return project
+    top = Path(project.adoption["directory"])
+    folders = {name: make_relative(each.path, top) for name, each in project.folders.items()}
+    return replace(project, adoption={**project.adoption, "folders": folders})
 
 
 def report_plan(response: Mapping[str, Any], report: Report) -> None:
     """Report the adoption in the response to a dry run, if it has one."""
     if (plan := response.get("adoption")) is None:
         return
-    lines = [f"adopting compose project {response['name']} on node {plan['node_id']}:"]
+    lines = [f"adopting compose project {plan.get('project') or response['name']} on node {plan['node_id']}:"]
     lines += [f"  copy {each['source']} to volume {each['volume']}" for each in plan["copies"]]
     lines += [f"  share host path {path}: it is not copied, and both versions use it" for path in plan["host_paths"]]
     lines.append(f"  stop {', '.join(plan['containers'])}, and disable restarts")
@@ -26,6 +90,7 @@ def report_plan(response: Mapping[str, Any], report: Report) -> None:
 
 
 def omit_adopted_folders(project: Project, response: Mapping[str, Any]) -> Project:
-    """Return `project` without the folders that the node copies, according to the response to a dry run."""
-    copied = {each["volume"] for each in (response.get("adoption") or {}).get("copies", ())}
+    """Return `project` without the folders that the node copies or uses in place, according to a dry run."""
+    plan = response.get("adoption") or {}
+    copied = {*(each["volume"] for each in plan.get("copies", ())), *plan.get("in_place", ())}
     return replace(project, folders={name: each for name, each in project.folders.items() if name not in copied})

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 from msgspec.structs import replace
 
 from hivemind.client.address import path_part
-from hivemind.deploying.adoption import omit_adopted_folders, report_plan
+from hivemind.deploying.adoption import add_folders, omit_adopted_folders, report_plan
 from hivemind.deploying.conflict_choices import ConflictChoices
 from hivemind.deploying.connection import Connection
 from hivemind.deploying.events import DeployWarning, Notice, Report, ignore
@@ -48,9 +48,10 @@ def deploy_project(
 
     def check(project: Project, report: Report) -> dict[str, Any]:
         """Send a dry run, and return its response."""
-        send = partial(_put, connection, project, report, prune=prune, adopt=adopt, dry_run=True)
+        send = partial(_put, connection, project, report, prune=prune, pull=pull and adopt, adopt=adopt, dry_run=True)
         return submit(project.name, send, mode).response
 
+    project = add_folders(project)
     own, services = connection.in_namespace(project.name), project.document["services"]
     with ExitStack() as clones:
         builds = [] if build is False else list_builds(whole or project, clones, report, services, build_args)
@@ -91,7 +92,7 @@ def plan_project(
     """Return the answer that `deploy_project` would give, with the changed fields. Changes nothing."""
     from hivemind.deploying.builds import add_images, find_outdated, list_builds, mark_unbuilt_images
 
-    own = connection.in_namespace(project.name)
+    own, project = connection.in_namespace(project.name), add_folders(project)
     with ExitStack() as clones:
         builds = [] if build is False else list_builds(project, clones, report)
         pending = list(find_outdated(own, builds, again=bool(build)))
@@ -168,6 +169,7 @@ def _put(
     body |= {"decrypted": project.decrypted} if project.decrypted else {}
     body |= ({} if prune is None else {"prune": prune}) | ({"pull": True} if pull else {})
     body |= {"adopt": True} if adopt else {}
+    body |= {} if project.adoption is None else {"adoption": project.adoption}
     body |= {"variables": project.stack_variables} if project.stack_variables else {}
     answer = connection.ask(lambda client: put_stack(client, f"/stacks/{path_part(project.name)}", body, report))
     for warning in answer["warnings"]:

@@ -129,7 +129,10 @@ def read_project(
                 folder = chosen[0].absolute().parent
             volumes = fetch_volumes(connection, project.name)
         are_folders = {each["name"]: FOLDER_LABEL in each["labels"] for each in volumes}
-        embedded = embed_local_files(drop_build_secrets(project), folder, are_folders, open_secret=decrypt)
+        in_place = [each["name"] for each in volumes if each["type"] == "hostpath"]
+        embedded = embed_local_files(
+            drop_build_secrets(project), folder, are_folders, in_place=in_place, open_secret=decrypt
+        )
         project = replace(embedded, build_secrets=make_secret_readers(project, decrypt))
         source = collect_sources(
             project, chosen, contents, environment=environment, env_files=env_files, profiles=profiles

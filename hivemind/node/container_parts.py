@@ -21,6 +21,7 @@ from hivemind.node.target_watch import TargetWatch
 from hivemind.node.volume_watch import VolumeWatch
 from membership import Membership
 from runtime.adoption.node import NodeAdoptions
+from runtime.adoption.returns import ReturnWatch
 from runtime.adoption.survey import ProjectSurveyor
 from runtime.agent import Agent
 from runtime.agent_config import AgentConfig
@@ -182,6 +183,7 @@ class ContainerParts:
             report_ports=network.port_reporter.refresh,
             caught_up=caught_up,
         )
+        self._returns = ReturnWatch(node_id, fsm, core.proposer, core.engine, caught_up)
         dump_commands = DumpCommands(node_id, core.engine, lambda: fsm.state)
         # A machine that is itself a container has a limit, and reports the memory of its host.
         slots = count_slots(Cgroups().read_limit("memory", "") or core.facts.memory_bytes)
@@ -288,6 +290,7 @@ class ContainerParts:
             Part("vitals", self.vitals.run),
             Part("pool-moves", self.pool_moves.run),
             Part("adoptions", self._adoptions.run),
+            Part("adopted-projects", self._returns.run),
             Part("folder-copies", self.folder_copies.run),
             Part("backups", self.backup_runner.run),
             Part("backup-targets", self._target_watch.run, outbound=True),

@@ -127,8 +127,9 @@ def require_success(stack: str, deploy: StackDeploy, kept_edits: Sequence[str] =
         click.echo(f"Deploy {deploy.number} of stack {stack} succeeded.", err=True)
         if deploy.adoption is not None:
             print_remark(
-                f"The compose project is stopped, and no longer starts at boot. Its data is unchanged. After checking"
-                f" the site, remove its containers with `docker compose -p {stack} down`."
+                "The compose project is stopped, and no longer starts at boot. Disable any systemd unit, cron job or"
+                " script that runs `docker compose up`. After checking the site, run `docker compose down` in its"
+                " folder, which keeps its data."
             )
         return
     if deploy.status == "superseded":
@@ -144,6 +145,8 @@ def require_success(stack: str, deploy: StackDeploy, kept_edits: Sequence[str] =
         click.echo("The stack has taken the traffic, so the compose project stays stopped.", err=True)
     elif deploy.adoption is not None and deploy.status == "rolled_back":
         click.echo(f"Compose project {stack} runs as before. The volumes of the stack are kept.", err=True)
+        if deploy.failures:
+            click.echo("Published ports open only when all services are up, so no service may need one.", err=True)
     elif deploy.status == "rolled_back":
         for text in kept_edits:
             warn(text)

@@ -19,7 +19,7 @@ from consensus.commands import (
     RevertAdoption,
     StopAdoptedProject,
 )
-from consensus.model.adoption import AdoptedContainer, Adoption, AdoptionStage
+from consensus.model.adoption import AdoptedContainer, AdoptedProject, Adoption, AdoptionStage
 from consensus.model.copy_record import is_pooled
 from consensus.model.image import pinned
 from consensus.model.stack_deploy import StackDeploy
@@ -197,7 +197,9 @@ class NodeAdoptions:
 
     async def _list_planned(self, row: StackDeploy, adoption: Adoption) -> tuple[AdoptedContainer, ...]:
         """Return the project's containers as they are now. Other ones than those of the plan may have other data."""
-        found = await list_containers(self._engine, row.stack)
+        project = adoption.project or AdoptedProject(name=row.stack, node_id=self._node_id)
+        found = await list_containers(self._engine, project.name)
+        found = [each for each in found if each.directory not in project.namesakes]
         if {each.engine_id for each in found} != {each.engine_id for each in adoption.containers}:
             raise _Failed("the containers of the compose project changed after the plan was made")
         return tuple(each.as_adopted() for each in found)

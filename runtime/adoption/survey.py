@@ -2,20 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import os
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from pathlib import PurePosixPath
 
 import structlog
 import trio
 from msgspec import Struct
+from msgspec.structs import replace
 
 from consensus.model.adoption import AdoptedContainer
+from consensus.model.app_spec import STACK_LABEL
 from consensus.model.architecture import architecture
 from consensus.model.image import ImageFound
 from consensus.model.published_port import PublishedPort
 from runtime import labels
-from runtime.container_access import EngineRefusal, EngineTrouble
-from runtime.engine.base import ContainerState, Engine, Mount
+from runtime.adoption.inspection import list_attachments, list_configured_words, map_networks
+from runtime.container_access import EngineRefusal, EngineTrouble, LayerData
+from runtime.engine.base import ContainerSetup, ContainerState, Engine, Inspection, Mount
 from runtime.engine.errors import ContainerNotFound, EngineError, ImageNotFound
 from runtime.peers.nodes import Nodes, Service
 
@@ -25,11 +30,26 @@ PROJECT_LABEL = "com.docker.compose.project"
 SERVICE_LABEL = "com.docker.compose.service"
 _NUMBER_LABEL = "com.docker.compose.container-number"
 _ONE_OFF_LABEL = "com.docker.compose.oneoff"
+_DIRECTORY_LABEL = "com.docker.compose.project.working_dir"
+_CONTAINER_LABELS = ("com.docker.compose.config-hash", _NUMBER_LABEL, _ONE_OFF_LABEL)
+"""An image that compose has built passes the project's label on to any container, but none of these."""
 _HOLDER_TIMEOUT_S = 2.0
+_SCAN_TIMEOUT_S = 30.0
 
 
 class ProjectContainer(Struct, frozen=True, kw_only=True):
-    """A container of a project. `number` counts those of its service. `docker compose run` creates one-off ones."""
+    """A container of a project, or a neighbour of one.
+
+    Attributes:
+        number: counts the containers of its service.
+        is_one_off: whether `docker compose run` has created it.
+        project, directory: its compose project, and where that was started; "" if it has none.
+        stack: its stack or app, if it belongs to a cluster.
+        networks: its DNS names, by user-defined network.
+        joins: the IDs or names of the containers whose namespaces or links it uses.
+        mentions: in a survey, the DNS names of containers that occur in its variables and arguments.
+        ports: the host ports that it publishes now.
+    """
 
     engine_id: str
     name: str
@@ -40,6 +60,13 @@ class ProjectContainer(Struct, frozen=True, kw_only=True):
     is_running: bool
     restart_policy: str
     mounts: tuple[Mount, ...]
+    project: str = ""
+    directory: str = ""
+    stack: str = ""
+    networks: dict[str, tuple[str, ...]] = {}
+    joins: tuple[str, ...] = ()
+    mentions: tuple[str, ...] = ()
+    ports: tuple[int, ...] = ()
 
     def as_adopted(self) -> AdoptedContainer:
         return AdoptedContainer(
@@ -53,16 +80,31 @@ class ProjectSurvey(Struct, frozen=True, kw_only=True):
     Attributes:
         volumes: the directories of the engine's volumes, by name; "" for one whose files are not on this machine.
         writers: by volume name or host path, a running container outside of the project that writes to it.
-        images: the registry's digests of the containers' images.
+        images: the registry's digests of the containers' images. Only version 0.7 reads this and `writers`.
+        neighbours: all other containers of the node, running or not.
+        inspections: of `containers`, by ID. A node of version 0.7 sends none.
+        places: the paths without symbolic links, by mounted path, volume name and project directory.
+        layer_data: by ID, the data outside the mounts of `containers`. A container whose scan failed is missing.
     """
 
     containers: list[ProjectContainer]
     volumes: dict[str, str]
     writers: dict[str, str]
     images: dict[str, ImageFound]
+    neighbours: list[ProjectContainer] = []
+    inspections: dict[str, Inspection] = {}
+    places: dict[str, str] = {}
+    layer_data: dict[str, list[LayerData]] = {}
+
+    def locate(self, source: str) -> str:
+        """Return where the files of a mounted path or volume are."""
+        return self.places.get(source, source)
 
 
 FIND_PROJECT = Service("compose.find_project", str, list[ProjectContainer])
+"""Takes the name of a project, or the absolute path of its directory."""
+FIND_VOLUMES = Service("compose.find_volumes", str, list[str])
+"""Returns the Docker volumes of a project, which outlast its containers."""
 SURVEY_PROJECT = Service("compose.survey_project", str, ProjectSurvey, timeout_s=60.0)
 
 
@@ -70,29 +112,70 @@ def is_running(container: ContainerState) -> bool:
     return container.status in ("running", "paused", "restarting")
 
 
-async def list_containers(engine: Engine, project: str) -> list[ProjectContainer]:
-    """Return the containers of a project by name, without one-off ones that have ended. Raises EngineError."""
+def overlaps(one: str, other: str) -> bool:
+    """Return whether two paths are equal, or one contains the other."""
+    return PurePosixPath(one).is_relative_to(other) or PurePosixPath(other).is_relative_to(one)
+
+
+def _get_project(state: ContainerState) -> str:
+    is_of_compose = labels.CLUSTER not in state.labels and any(name in state.labels for name in _CONTAINER_LABELS)
+    return state.labels.get(PROJECT_LABEL, "") if is_of_compose else ""
+
+
+def _is_member(container: ProjectContainer, project: str) -> bool:
+    return container.project == project and (container.is_running or not container.is_one_off)
+
+
+def _describe(state: ContainerState, setup: ContainerSetup) -> ProjectContainer:
+    number, project = state.labels.get(_NUMBER_LABEL, ""), _get_project(state)
+    return ProjectContainer(
+        engine_id=state.engine_id,
+        name=state.name,
+        service=state.labels.get(SERVICE_LABEL, ""),
+        number=int(number) if number.isdecimal() else 1,
+        image=state.image,
+        is_one_off=state.labels.get(_ONE_OFF_LABEL) == "True",
+        is_running=is_running(state),
+        restart_policy=setup.restart_policy,
+        mounts=setup.mounts,
+        project=project,
+        directory=state.labels.get(_DIRECTORY_LABEL, "") if project else "",
+        stack=state.labels.get(STACK_LABEL) or state.labels[labels.APP] if labels.APP in state.labels else "",
+        networks=map_networks(setup.document),
+        joins=list_attachments(setup.document),
+        ports=tuple(sorted({port for port, _ in setup.host_ports})),
+    )
+
+
+async def _inspect(engine: Engine, states: Iterable[ContainerState]) -> list[tuple[ProjectContainer, ContainerSetup]]:
     found = []
-    for state in await engine.list({PROJECT_LABEL: project}):
-        is_one_off, number = state.labels.get(_ONE_OFF_LABEL) == "True", state.labels.get(_NUMBER_LABEL, "")
-        # An image that compose has built passes its labels on to our own containers.
-        if labels.CLUSTER in state.labels or (is_one_off and not is_running(state)):
-            continue
+    for state in sorted(states, key=lambda each: each.name):
         with suppress(ContainerNotFound):
             setup = await engine.inspect_setup(state.engine_id)
-            container = ProjectContainer(
-                engine_id=state.engine_id,
-                name=state.name,
-                service=state.labels.get(SERVICE_LABEL, ""),
-                number=int(number) if number.isdecimal() else 1,
-                image=state.image,
-                is_one_off=is_one_off,
-                is_running=is_running(state),
-                restart_policy=setup.restart_policy,
-                mounts=setup.mounts,
-            )
-            found.append(container)
-    return sorted(found, key=lambda container: container.name)
+            found.append((_describe(state, setup), setup))
+    return found
+
+
+async def list_containers(engine: Engine, project: str) -> list[ProjectContainer]:
+    """Return the containers of a project by name, without one-off ones that have ended. Raises EngineError."""
+    found = await _inspect(engine, filter(_get_project, await engine.list({PROJECT_LABEL: project})))
+    return [container for container, _ in found if _is_member(container, project)]
+
+
+async def resolve_sources(
+    engine: Engine, containers: Sequence[ProjectContainer], paths: Iterable[str] = ()
+) -> dict[str, str]:
+    """Return `ProjectSurvey.places` for the containers and for further paths. Raises EngineError."""
+    given = {each.name: each.path for each in await engine.list_volumes({}) if each.path}
+    given |= {mount.source: mount.source for each in containers for mount in each.mounts if mount.kind == "bind"}
+    return await _resolve(given | {path: path for path in (*paths, *(each.directory for each in containers)) if path})
+
+
+async def _resolve(paths: dict[str, str]) -> dict[str, str]:
+    # A dead network file system can block this.
+    return await trio.to_thread.run_sync(
+        lambda: {key: os.path.realpath(path) for key, path in paths.items()}, abandon_on_cancel=True
+    )
 
 
 async def describe_port_holder(engine: Engine, port: PublishedPort) -> str:
@@ -116,19 +199,40 @@ class ProjectSurveyor:
 
     def serve(self, nodes: Nodes) -> None:
         nodes.serve(FIND_PROJECT, self._find)
+        nodes.serve(FIND_VOLUMES, self._find_volumes)
         nodes.serve(SURVEY_PROJECT, self._survey)
 
     async def _find(self, project: str) -> list[ProjectContainer]:
         with _translate_errors():
-            return await list_containers(self._engine, project)
+            if not project.startswith("/"):
+                return await list_containers(self._engine, project)
+            found = await _inspect(self._engine, filter(_get_project, await self._engine.list({})))
+        members = [each for each, _ in found if each.directory and _is_member(each, each.project)]
+        places = await _resolve({path: path for path in (project, *(each.directory for each in members))})
+        return [each for each in members if places[each.directory] == places[project]]
+
+    async def _find_volumes(self, project: str) -> list[str]:
+        with _translate_errors():
+            return sorted(each.name for each in await self._engine.list_volumes({PROJECT_LABEL: project}))
 
     async def _survey(self, project: str) -> ProjectSurvey:
         if not self._is_local:
             raise EngineRefusal("its container engine is on another machine, whose files it cannot copy")
         with _translate_errors():
-            containers = await list_containers(self._engine, project)
-            own = {each.engine_id for each in containers}
-            others = [each for each in await self._engine.list({}) if is_running(each) and each.engine_id not in own]
+            # Without the cluster's temporary helpers.
+            states = [
+                it for it in await self._engine.list({}) if labels.APP in it.labels or labels.CLUSTER not in it.labels
+            ]
+            found = await _inspect(self._engine, states)
+            names = {name for each, _ in found for known in each.networks.values() for name in known}
+            containers, neighbours, inspections = [], [], {}
+            for each, setup in found:
+                each = replace(each, mentions=tuple(sorted(names & list_configured_words(setup.document))))
+                if _is_member(each, project):
+                    containers.append(each)
+                    inspections[each.engine_id] = await self._add_image(setup)
+                else:
+                    neighbours.append(each)
             volumes = {
                 each.name: each.path if each.driver == "local" and not each.on_demand else ""
                 for each in await self._engine.list_volumes({})
@@ -137,11 +241,45 @@ class ProjectSurveyor:
             images = {}
             for image in {each.image for each in containers}:
                 with suppress(ImageNotFound):
-                    found = await self._engine.ensure_image(image, policy="never")
-                    if found.digest is not None:
-                        images[image] = ImageFound(found.digest, [architecture(found.architecture)])
-        writers = {source: each.name for each in others for source in each.writes}
-        return ProjectSurvey(containers=containers, volumes=volumes, writers=writers, images=images)
+                    present = await self._engine.ensure_image(image, policy="never")
+                    if present.digest is not None:
+                        images[image] = ImageFound(present.digest, [architecture(present.architecture)])
+            places = await resolve_sources(self._engine, [*containers, *neighbours])
+        running = (each for each in neighbours if each.is_running)
+        return ProjectSurvey(
+            containers=containers,
+            volumes=volumes,
+            writers={mount.source: each.name for each in running for mount in each.mounts if not mount.read_only},
+            images=images,
+            neighbours=neighbours,
+            inspections=inspections,
+            places=places,
+            layer_data=await self._scan_layers(containers),
+        )
+
+    async def _scan_layers(self, containers: Sequence[ProjectContainer]) -> dict[str, list[LayerData]]:
+        from runtime.volumes.layer_rules import find_layer_data
+
+        found = {}
+        with trio.move_on_after(_SCAN_TIMEOUT_S):
+            for each in containers:
+                try:
+                    changes = await self._engine.list_changes(each.engine_id)
+                except EngineError as error:
+                    log.info("layer_not_scanned", container=each.name, reason=str(error))
+                    continue
+                data = await trio.to_thread.run_sync(find_layer_data, changes) if changes else []
+                # The engine creates mount points in the layer.
+                found[each.engine_id] = [
+                    it for it in data if not any(overlaps(it.path, at.target) for at in each.mounts)
+                ]
+        return found
+
+    async def _add_image(self, setup: ContainerSetup) -> Inspection:
+        try:
+            return Inspection(setup.document, await self._engine.inspect_image(setup.document["Image"]))
+        except ImageNotFound:
+            return Inspection(setup.document, {})
 
 
 @contextmanager

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
-from typing import Literal, Protocol
+from typing import Any, Literal, Protocol
 
 from msgspec import Struct
 
@@ -200,6 +200,7 @@ class ContainerSetup(Struct, frozen=True, kw_only=True):
         host_ports: the ports that it publishes now.
         is_unready: whether it has a health check that does not pass now.
         user: as in ``docker run --user``, or else the image's; "" for root.
+        document: all that Docker's inspection reports, including the values of variables.
     """
 
     restart_policy: str = "no"
@@ -207,6 +208,14 @@ class ContainerSetup(Struct, frozen=True, kw_only=True):
     host_ports: frozenset[tuple[int, str]] = frozenset()
     is_unready: bool = False
     user: str = ""
+    document: Mapping[str, Any] = {}
+
+
+class Inspection(Struct, frozen=True):
+    """Docker's inspection data of a container, and of the image that it runs. `image` is empty if that was deleted."""
+
+    container: Mapping[str, Any]
+    image: Mapping[str, Any]
 
 
 class CpuTime(Struct, frozen=True, array_like=True):
@@ -486,6 +495,9 @@ class Engine(Protocol):
 
     async def inspect_setup(self, engine_id: str) -> ContainerSetup:
         """Return the details of a container that another program has created. ContainerNotFound."""
+
+    async def inspect_image(self, image_id: str) -> Mapping[str, Any]:
+        """Return Docker's inspection data of an image. ImageNotFound."""
 
     async def set_restart_policy(self, engine_id: str, policy: str) -> None:
         """Change `ContainerSetup.restart_policy` durably. ContainerNotFound, InvalidSpec."""

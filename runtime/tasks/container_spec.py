@@ -19,6 +19,7 @@ from consensus.model.quantity import memory_bytes
 from consensus.model.side_container import SideContainer
 from consensus.model.task import Task
 from consensus.model.volume import Volume
+from consensus.model.workload import WorkloadSpec
 from runtime import labels
 from runtime.databases.settings import SWITCH
 from runtime.engine.base import (
@@ -167,7 +168,7 @@ def _find_cdi_devices(replica: Replica, container: AppSpec | SideContainer) -> t
     return replica.holding.names["" if container is replica.spec else container.name]
 
 
-def command_line(container: AppSpec | SideContainer) -> tuple[tuple[str, ...] | None, tuple[str, ...] | None]:
+def command_line(container: WorkloadSpec | SideContainer) -> tuple[tuple[str, ...] | None, tuple[str, ...] | None]:
     """The engine's `command` and `args`, which replace the image's entrypoint and command.
 
     Without `entrypoint`, the container's `command` replaces the image's entrypoint, as in Kubernetes. With it,

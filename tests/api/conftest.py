@@ -52,7 +52,7 @@ from hivemind.node.repository_inspection import inspect_checkout
 from hivemind.orchestrator.dry_run import explain_homeless
 from hivemind.orchestrator.restore_forecast import foresee_restore
 from runtime.addresses.services import ADDRESS_PROBE, ADDRESS_STATUS
-from runtime.adoption.survey import FIND_PROJECT
+from runtime.adoption.survey import FIND_PROJECT, FIND_VOLUMES
 from runtime.backups.checks import CHECK_BACKUPS
 from runtime.container_access import (
     ContainerGone,
@@ -332,6 +332,7 @@ class FakeNodes:
             POLL_ONCE: self._fail,
             FIND_PATHS: self._fail,
             FIND_PROJECT: self._fail,
+            FIND_VOLUMES: self._fail,
             START_UPGRADE: self._fail,
             READ_UPGRADE: self._read_upgrade,
             MIRROR_STATUS: lambda node, keys: world.volumes.mirror_status(node, keys),

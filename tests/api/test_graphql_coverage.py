@@ -130,6 +130,7 @@ WITHOUT = {
     "GET /kept-copies/{copy_id}/backup": BYTES,
     "GET /volumes/{volume_name}/file": BYTES,
     "GET /volumes/{volume_name}/files": "asks the volume's node",
+    "GET /stacks/{stack_name}/adoption": "asks the nodes for their containers",
     "GET /stacks/{stack_name}/survival": "runs the scheduler for each node, which a list would do for each stack",
     "GET /nodes/{node_id}/survival": "likewise",
     "GET /cluster/backup": BYTES,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from api.formats.compose import deploy_steps
 from consensus import commands
@@ -12,7 +13,7 @@ from consensus.queries.hostnames import find_hostname
 from consensus.queries.volume_groups import awaits_pool_move, belongs_in_pool, is_in_pool
 from hivemind.orchestrator.stack_deploys import Step, decide
 from runtime.adoption.survey import FIND_PROJECT, SURVEY_PROJECT, ProjectContainer, ProjectSurvey
-from runtime.engine.base import Mount
+from runtime.engine.base import Inspection, Mount
 from tests.api.conftest import NOW_S, Client, World
 from tests.api.copied_volumes import CopyWorld
 
@@ -49,7 +50,8 @@ async def adopt(world, containers, services, volumes, *, more={}, nodes=("node-1
         return containers if node in nodes else []
 
     async def survey(node, project):
-        return ProjectSurvey(containers=containers, volumes=directories, writers={}, images={})
+        inspections = {each.engine_id: Inspection({}, {"RepoTags": ["app"]}) for each in containers}
+        return ProjectSurvey(containers=containers, volumes=directories, writers={}, images={}, inspections=inspections)
 
     world.deps.nodes.handlers |= {FIND_PROJECT: find, SURVEY_PROJECT: survey}
     body = {"compose": {"services": services, "volumes": volumes}, "adopt": True, "atomic": True, **body}
@@ -61,7 +63,8 @@ def map_sources(response):
 
 
 async def test_volumes_get_what_the_containers_mount_or_else_what_compose_would_use(world):
-    containers = [make_container("web", "renamed:/data", "Shared:/shared", "/srv/old:/files", "dropped:/logs")]
+    containers = [make_container("web", "renamed:/data", "Shared:/shared", "/srv/old:/files")]
+    containers.append(replace(make_container("old", "dropped:/logs"), is_running=False))
     services = {"web": make_service("data:/data", "outside:/shared", "files:/files")}
     volumes = {"data": {}, "files": {}, "idle": {}, "new": {}, "outside": {"external": True, "name": "shared"}}
     status, response = await adopt(world, containers, services, volumes, more={"shop_idle": "/i", "shop_data": "/d"})
@@ -87,6 +90,8 @@ async def test_each_replica_keeps_its_anonymous_volume(world):
     ("containers", "more", "message"),
     [
         ([make_container("web", "one:/data"), make_container("api", "two:/data")], {}, "expected one source"),
+        ([make_container("web", "logs:/logs")], {}, "the stack would not get that data"),
+        ([make_container("renamed", f"{ANONYMOUS}:/x")], {}, "the stack would not get that data"),
         ([make_container("web", "nas:/data")], {"nas": ""}, "has no files on the node"),
         ([make_container(name, f"{ANONYMOUS}:/x") for name in ("web", "api")], {}, "share this anonymous volume"),
     ],

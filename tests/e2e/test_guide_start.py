@@ -194,7 +194,7 @@ def test_a_project_moves_in_beside_an_old_proxy_and_back_out(shared):
 
         reader.follow(FIRST_SITE, end="## Write the compose")
         assert machine.shell("curl -fsS http://blog.test/hello.txt") == "Hello"
-        reader.follow(MOVE_IN, "## Install alongside", "## Migrating back")
+        reader.follow(MOVE_IN, "## Install alongside", "## Projects that share a network")
         assert read_rows(new_psql) == ["1"]
         reader.run(1, f"{new_psql} psql -U postgres -c 'INSERT INTO posts VALUES (2)'")
         reader.run(1, "hivemind exec web -n blog -- sh -c 'echo New >/usr/share/nginx/html/new.txt'")

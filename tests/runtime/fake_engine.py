@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
-from typing import Literal
+from typing import Any, Literal
 
 import trio
 from msgspec.structs import replace
@@ -30,6 +30,8 @@ from runtime.engine.base import (
     StoredImage,
     VolumeState,
 )
+from runtime.engine.docker.setups import make_policy_update
+from runtime.engine.docker.values import container_config
 from runtime.engine.errors import (
     ContainerNotFound,
     ContainerNotRunning,
@@ -79,6 +81,7 @@ class FakeEngine:
     def __init__(self) -> None:
         self.containers: dict[str, ContainerState] = {}
         self.specs: dict[str, ContainerSpec] = {}
+        self.changes: dict[str, dict[str, bool]] = {}
         self.restart_policies: dict[str, str] = {}
         self.volumes: dict[str, VolumeState] = {}
         self.log_lines: list[LogLine] = []
@@ -282,9 +285,21 @@ class FakeEngine:
         await self._call("inspect_setup", engine_id)
         is_running, spec = self._get(engine_id).status == "running", self.specs[engine_id]
         ports = ((port.host_port, port.protocol) for port in spec.ports if is_running and port.host_port)
-        return ContainerSetup(
-            restart_policy=self.restart_policies.get(engine_id, "no"), mounts=spec.mounts, host_ports=frozenset(ports)
-        )
+        policy, document = self.restart_policies.get(engine_id, "no"), container_config(spec)
+        host, networks = document.pop("HostConfig"), {spec.network: {}} if spec.network else {}
+        host |= make_policy_update(policy)
+        host["PortBindings"] = {
+            f"{each.container_port}/{each.protocol}": [{"HostPort": str(each.host_port)}]
+            for each in spec.ports
+            if each.host_port
+        }
+        document = {"Id": engine_id, "Name": f"/{spec.name}", "Image": spec.image, "Config": document}
+        document |= {"HostConfig": host, "NetworkSettings": {"Networks": networks}}
+        return ContainerSetup(restart_policy=policy, mounts=spec.mounts, host_ports=frozenset(ports), document=document)
+
+    async def inspect_image(self, image_id: str) -> Mapping[str, Any]:
+        await self._call("inspect_image", image_id)
+        return {"Id": f"sha256:{image_id}", "RepoTags": [image_id], "Architecture": self.image_architecture}
 
     async def set_restart_policy(self, engine_id: str, policy: str) -> None:
         await self._call("set_restart_policy", engine_id)
@@ -401,7 +416,7 @@ class FakeEngine:
 
     async def list_changes(self, engine_id: str) -> Mapping[str, bool]:
         await self._call("list_changes", engine_id)
-        return {}
+        return self.changes.get(engine_id, {})
 
     async def write_files(self, engine_id: str, path: str, pieces: AsyncIterator[bytes]) -> None:
         await self._call("write_files", engine_id)

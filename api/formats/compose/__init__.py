@@ -3,7 +3,10 @@
 Only a stack's deploys have rows. Its apps carry the label ``hivemind.stack``, so every app feature works for them.
 
 loader/              loads compose projects as ``docker compose config`` does
-adoption.py          finds the compose project that a stack adopts; adoption_plan.py: which data goes where
+adoption.py          plans the adoption of a compose project; adoption_search.py: finds the project
+adoption_fields.py   compares its containers with the services; adoption_images.py: keeps their images
+adoption_plan.py     which of its data goes where; adoption_sharing.py: which data other containers use, too
+adoption_neighbours.py  the connections that an adoption would cut
 aliases.py           the network aliases of a project's services
 backup_settings.py   `backup` in `x-hivemind`
 build_references.py  fills secret variables into a request for a build

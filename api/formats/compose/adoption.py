@@ -1,41 +1,87 @@
-"""Finds the compose project that has a stack's name on a node, and plans its adoption or warns about it."""
+"""Plans the adoption of a compose project: compares it with the stack, and refuses what would do harm."""
 
 from __future__ import annotations
 
+import posixpath
+import re
+import shlex
+from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 import trio
 from msgspec import Struct
 from msgspec.structs import replace
 
-from api.containers.each_node import NodeProblem, call_nodes
 from api.deploy_engine.notes import Note
 from api.deploy_engine.wanted import Wanted
 from api.dispatch.call import Call
+from api.formats.compose.adoption_fields import Pair, list_differences
+from api.formats.compose.adoption_images import keep_images
+from api.formats.compose.adoption_neighbours import list_disconnections, note_stopped_neighbours
 from api.formats.compose.adoption_plan import (
+    Surroundings,
     describe_source,
     list_host_paths,
     list_hostnames,
     map_successors,
     plan_copies,
 )
+from api.formats.compose.adoption_search import survey_project
+from api.formats.compose.adoption_sharing import Use, list_uses, map_shared_paths
+from api.formats.compose.aliases import add_aliases
 from api.http.errors import Conflict, PermissionDenied, translate_refusal
-from api.specs.image_pins import Pins, W, list_followed_images, list_unresolved_images
+from api.specs import image_pins
+from api.views.stack import FOLDER_LABEL
 from consensus.apply.adopted_volumes import explain_unbindable
-from consensus.log.features import ADOPTIONS
-from consensus.model.adoption import Adoption
-from consensus.model.image import ImageFound
-from consensus.model.namespace import short
+from consensus.log.features import ADOPTED_PROJECTS, ADOPTIONS
+from consensus.model.adoption import AdoptedProject, Adoption
+from consensus.model.app_spec import AppSpec
+from consensus.model.data_paths import is_within
+from consensus.model.mounts import normal
+from consensus.model.namespace import NAME_PATTERN, short
 from consensus.model.volume import Volume
 from consensus.outcomes import refuse_level
+from consensus.queries.adoptions import map_adopted_projects
+from consensus.queries.host_path_backups import map_mounted
 from consensus.store import lookups
 from consensus.store.state import State
 from consensus.store.tables import list_keys
-from runtime.adoption.survey import FIND_PROJECT, SURVEY_PROJECT, ProjectContainer
-from runtime.container_access import GatewayError
+from runtime.adoption.inspection import get_field
+from runtime.adoption.survey import ProjectContainer, ProjectSurvey
 
-_WARNING_TIMEOUT_S = 2.0
-_MAX_NAMED = 5
+
+class AdoptionRequest(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The details of `adopt`. All paths but `directory` are relative to that.
+
+    Attributes:
+        allow_disconnect: whether to accept that containers lose connections. A loss of data is never accepted.
+        directory: the client's project directory. It tells apart projects with the same name.
+        files, env_files: the compose files and the files of variables that the client has read.
+        built_images: the images that the client builds for this deploy, which replace the running ones.
+        folders: the project's folders, by the volumes that stand for them.
+    """
+
+    allow_disconnect: bool = False
+    directory: str = ""
+    files: list[str] = []
+    env_files: list[str] = []
+    built_images: list[str] = []
+    folders: dict[str, str] = {}
+
+
+class AdoptionInputs(Struct, frozen=True, kw_only=True):
+    """What a client needs before it reads the mounted files of a project to adopt.
+
+    Attributes:
+        node_id: the project's node; null if the stack has services, so that nothing is adopted.
+        shared_paths: the mounted paths that other containers use, too, relative to the project's directory. Each needs
+            a volume of its own, which the adoption leaves in place.
+        images: the image of each service's container, so that it need not be built.
+    """
+
+    node_id: str | None = None
+    shared_paths: list[str] = []
+    images: dict[str, str] = {}
 
 
 class AdoptionCopy(Struct, frozen=True, kw_only=True):
@@ -49,18 +95,21 @@ class AdoptionPlan(Struct, frozen=True, kw_only=True):
     """How a deploy takes over a compose project.
 
     Attributes:
+        project: the name of the compose project.
         containers: the names of those that are stopped, and no longer start at boot.
         host_paths: the paths of the node that the stack mounts. They are not copied, so both versions share them.
+        in_place: the volumes that stand for such paths, because other containers use these folders, too.
     """
 
     node_id: str
+    project: str = ""
     containers: list[str]
     copies: list[AdoptionCopy]
     host_paths: list[str]
+    in_place: list[str] = []
 
 
-async def plan_adoption(call: Call, stack: str, wanted: Wanted, *, prune: bool) -> tuple[Wanted, Adoption | None]:
-    """Return the objects of the deploy, and its adoption; None if that has happened already. Raises ApiError."""
+def _authorise(call: Call) -> None:
     if not call.author.may_change_nodes:
         raise PermissionDenied(
             f"adopt: it reads files of a node and stops its containers, so it needs permission"
@@ -68,108 +117,197 @@ async def plan_adoption(call: Call, stack: str, wanted: Wanted, *, prune: bool) 
         )
     if call.state.feature_level < ADOPTIONS:
         raise translate_refusal(refuse_level(call.state.feature_level, ADOPTIONS))
-    found, silent = await call_nodes(call.state, call.deps.nodes, None, FIND_PROJECT, stack)
-    running = [node_id for node_id, containers in found.items() if any(each.is_running for each in containers)]
-    if _has_services(call.state, stack):
-        if running:
-            raise Conflict(
-                f"adopt: stack {stack!r} already has services. To replace its data with that of the compose project on"
-                f" node {running[0]}, run `hivemind stack rm {stack}` first"
-            )
+
+
+async def describe_inputs(call: Call, stack: str, directory: str, services: Collection[str]) -> AdoptionInputs:
+    """Raises ApiError."""
+    _authorise(call)
+    if (found := await survey_project(call, stack, directory, services)) is None:
+        return AdoptionInputs()
+    node_id, survey = found
+    shared = await trio.to_thread.run_sync(map_shared_paths, survey, _list_uses(call.state, stack, node_id, survey))
+    mounts = ((each, mount.source) for each in survey.containers for mount in each.mounts if mount.source in shared)
+    paths = {posixpath.relpath(source, each.directory) if each.directory else source for each, source in mounts}
+    images = {each.service: each.image for each in sorted(survey.containers, key=lambda each: each.is_running)}
+    return AdoptionInputs(node_id=node_id, shared_paths=sorted(paths), images=images)
+
+
+async def plan_adoption(
+    call: Call, stack: str, wanted: Wanted, request: AdoptionRequest | None, services: Collection[str], *, prune: bool
+) -> tuple[Wanted, Adoption | None]:
+    """Return the objects of the deploy, and its adoption; None if that has happened already. Raises ApiError.
+
+    The objects have a note for each difference from the project. `services` are those of the file.
+    """
+    _authorise(call)
+    options = request or AdoptionRequest()
+    if (found := await survey_project(call, stack, options.directory, services)) is None:
         note = Note("adopt", "ignored: the stack already has services, and no compose project of its name runs")
         return replace(wanted, notes=(*wanted.notes, note)), None
-    node_id = _choose_node(call, stack, running or [node_id for node_id in found if found[node_id]], silent)
-    try:
-        survey = await call.deps.nodes.call(node_id, SURVEY_PROJECT, stack)
-    except GatewayError as error:
-        raise Conflict(f"adopt: node {node_id}: {error}") from None
-    state = call.state
+    (node_id, survey), state = found, call.state
     existing = {short(key): state.volumes[key] for key in list_keys(state, "volumes", stack)}
-    wanted, copies = await trio.to_thread.run_sync(plan_copies, stack, wanted, survey, existing)
+    around = Surroundings(
+        node_id=node_id,
+        existing=existing,
+        uses=_list_uses(state, stack, node_id, survey),
+        folders=None if request is None else request.folders,
+        services=set(map(str.lower, services)),
+    )
+    wanted, copies = await trio.to_thread.run_sync(plan_copies, stack, wanted, survey, around)
+    project = _describe_project(state, stack, node_id, wanted, survey)
     adoption = Adoption(
         node_id=node_id,
         containers=tuple(each.as_adopted() for each in survey.containers),
         volumes=tuple(copies),
         hostnames=list_hostnames(wanted, survey),
+        project=project,
     )
     present = replace(adoption, volumes=tuple(each for each in copies if each.name in existing))
     if reason := explain_unbindable(state, stack, present):
         raise Conflict(f"adopt: {reason}")
-    notes = [*_note_services(wanted, survey.containers, prune=prune), *_note_present_data(wanted, adoption, existing)]
-    wanted = _keep_images(state, stack, wanted, survey.images)
-    return replace(wanted, notes=(*wanted.notes, *notes)), adoption
+    wanted = wanted if project is None else add_aliases(wanted, project.aliases)
+    notes = [
+        *_note_files(survey, options),
+        *_note_services(wanted, survey.containers, prune=prune),
+        *note_layer_data(wanted, survey),
+        *_note_present_data(wanted, adoption, existing),
+        *await trio.to_thread.run_sync(_note_connections, state, stack, node_id, wanted, survey, options),
+        *await trio.to_thread.run_sync(lambda: [*note_replicas(wanted, survey), *note_differences(wanted, survey)]),
+    ]
+    held = set(image_pins.pin_held_images(state, wanted.workloads, stack).resolved)
+    taken = held | await _list_registry_namesakes(call, stack, node_id, survey)
+    # An older client has built every service that has `build`.
+    wanted = keep_images(wanted, survey, taken, built=held if request is None else request.built_images)
+    return replace(wanted, notes=(*wanted.notes, *dict.fromkeys(notes))), adoption
 
 
-def describe_plan(wanted: Wanted, adoption: Adoption) -> AdoptionPlan:
+def describe_plan(stack: str, wanted: Wanted, adoption: Adoption) -> AdoptionPlan:
     return AdoptionPlan(
         node_id=adoption.node_id,
+        project=stack if adoption.project is None else adoption.project.name,
         containers=[each.name for each in adoption.containers],
         copies=[AdoptionCopy(volume=each.name, source=describe_source(each)) for each in adoption.volumes],
         host_paths=list_host_paths(wanted),
+        in_place=[name for name, it in wanted.volumes.items() if it.type == "hostpath" and FOLDER_LABEL in it.labels],
     )
 
 
-async def warn_of_project(call: Call, stack: str) -> list[str]:
-    """Return warnings about a compose project that a deploy without `adopt` would compete with."""
-    state = call.state
-    if state.find_tenant(stack) is not None and not call.author.may_change_nodes:
-        return []
-    is_first, found = not _has_services(state, stack), dict[str, list[ProjectContainer]]()
-    # Later deploys do not ask a whole cluster: an old project can only return where the stack has its data.
-    homes = {state.volumes[key].node_id for key in list_keys(state, "volumes", stack)} | {call.deps.nodes.node_id}
-
-    async def ask(node_id: str) -> None:
-        found.update((await call_nodes(state, call.deps.nodes, node_id, FIND_PROJECT, stack))[0])
-
-    with trio.move_on_after(_WARNING_TIMEOUT_S):
-        async with trio.open_nursery() as nursery:
-            for node_id in state.nodes if is_first else filter(state.nodes.__contains__, filter(None, homes)):
-                nursery.start_soon(ask, node_id)
-    warnings = (_describe_project(stack, node_id, found[node_id], is_first=is_first) for node_id in sorted(found))
-    return list(filter(None, warnings))
+def _list_uses(state: State, stack: str, node_id: str, survey: ProjectSurvey) -> list[Use]:
+    mounted = ((other, map_mounted(state, other)) for other in state.stack_states if other != stack)
+    paths = {path: other for other, found in mounted for path, nodes in found.items() if node_id in nodes or not nodes}
+    return list_uses(replace(survey, neighbours=[each for each in survey.neighbours if each.stack != stack]), paths)
 
 
-def _describe_project(stack: str, node_id: str, containers: Sequence[ProjectContainer], *, is_first: bool) -> str:
-    running = [each.name for each in containers if each.is_running]
-    returning = [each.name for each in containers if each.restart_policy == "always"]
-    if not (running or returning or (is_first and containers)):
-        return ""
-    status = "runs" if running else "is stopped, but starts at boot" if returning else "is stopped"
-    names = running or returning or [each.name for each in containers]
-    start = f"compose project {stack} {status} on node {node_id} ({_join(names)})"
-    if is_first:
-        return (
-            f"{start}. This deploy neither copies its Docker volumes nor frees its ports; `hivemind stack deploy"
-            " --adopt` takes it over with its data"
-        )
-    return (
-        f"{start}, with other data than the stack. Remove it with `docker compose -p {stack} down`; or, if it has the"
-        f" current data, run `hivemind stack rm {stack}` and `hivemind stack deploy --adopt`"
-    )
+def _describe_project(
+    state: State, stack: str, node_id: str, wanted: Wanted, survey: ProjectSurvey
+) -> AdoptedProject | None:
+    """Return the record of the project; None below its feature level. Raises ApiError if the adoption needs one."""
+    name = survey.containers[0].project or stack
+    own = {each.directory for each in survey.containers}
+    namesakes = {each.directory for each in survey.neighbours if each.project == name and not each.is_one_off} - own
+    if state.feature_level < ADOPTED_PROJECTS:
+        if namesakes or name != stack:
+            raise translate_refusal(refuse_level(state.feature_level, ADOPTED_PROJECTS))
+        return None
+    successors, aliases = map_successors(wanted), dict[str, tuple[str, ...]]()
+    for each in survey.containers:
+        new, alias = successors.get(each.service.lower()), each.name.lower()
+        if new is None or not isinstance(new.workload, AppSpec) or alias in new.workload.aliases:
+            continue
+        if each.networks and re.fullmatch(NAME_PATTERN, alias):
+            aliases[new.workload.name] = (*aliases.get(new.workload.name, ()), alias)
+    return AdoptedProject(name=name, node_id=node_id, namesakes=tuple(sorted(namesakes)), aliases=aliases)
 
 
-def _join(names: Sequence[str]) -> str:
-    return ", ".join(names[:_MAX_NAMED]) + (f" and {len(names) - _MAX_NAMED} more" if names[_MAX_NAMED:] else "")
+async def _list_registry_namesakes(call: Call, stack: str, node_id: str, survey: ProjectSurvey) -> set[str]:
+    """Return the node's built or loaded images whose names another node would resolve in a registry."""
+    if node_id == call.deps.nodes.node_id:
+        return set()
+    local = {it.image for it in survey.containers if not survey.inspections[it.engine_id].image.get("RepoDigests")}
+    return set((await image_pins.resolve(call, sorted(local), stack)).resolved)
 
 
-def _has_services(state: State, stack: str) -> bool:
-    return bool(state.get_members(lookups.APPS_BY_STACK, stack) or state.get_members(lookups.JOBS_BY_STACK, stack))
+def _note_connections(
+    state: State, stack: str, node_id: str, wanted: Wanted, survey: ProjectSurvey, request: AdoptionRequest
+) -> list[Note]:
+    stacks = {
+        network: {state.apps[key].spec.namespace for key in state.get_members(lookups.BY_NETWORK["apps"], network)}
+        - {stack}
+        for each in survey.containers
+        for network in each.networks
+    }
+    cut = list_disconnections(survey, map_successors(wanted), stacks, state.nodes[node_id].facts.address)
+    adopted = {each.name for each in map_adopted_projects(state).values()}
+    notes = (replace(note, refused=not request.allow_disconnect) for note in cut)
+    return [*notes, *note_stopped_neighbours(survey, adopted)]
 
 
-def _choose_node(call: Call, stack: str, node_ids: Sequence[str], silent: Collection[NodeProblem]) -> str:
-    if not node_ids:
-        unknown = "".join(f"; node {each.node_id} was not searched: {each.message}" for each in silent)
-        raise Conflict(
-            f"adopt: no node has containers of a compose project named {stack!r}; `docker compose ls --all` shows the"
-            f" name to give the stack{unknown}"
-        )
-    node_id = node_ids[0] if len(node_ids) == 1 else call.deps.nodes.node_id
-    if node_id not in node_ids:
-        raise Conflict(f"adopt: nodes {_join(node_ids)} each have a project {stack!r}: run this on the one to adopt")
-    node = call.state.nodes[node_id]
-    if not (node.schedulable and node.belongs_to(call.state.find_node_tenant(stack))):
-        raise Conflict(f"adopt: node {node_id} has the project, but cannot run containers of stack {stack!r}")
-    return node_id
+def _note_files(survey: ProjectSurvey, request: AdoptionRequest) -> Iterator[Note]:
+    """Yield the files that the project was started with, and that the client has not read."""
+    kinds = (("config_files", request.files, "-f"), ("environment_file", [*request.env_files, ".env"], "--env-file"))
+    for each in survey.containers if request.files else ():
+        labels = get_field(survey.inspections[each.engine_id].container, "Config.Labels") or {}
+        for label, read, flag in kinds:
+            used = list(filter(None, labels.get(f"com.docker.compose.project.{label}", "").split(",")))
+            names = [
+                posixpath.relpath(path, each.directory) if each.directory and path.startswith("/") else path
+                for path in used
+            ]
+            if missing := [name for name in names if name not in read]:
+                flags = " ".join(f"{flag} {name}" for name in names)
+                yield Note(
+                    "adopt", f"the project was started with {', '.join(missing)}, which this deploy lacks: pass {flags}"
+                )
+
+
+def note_differences(wanted: Wanted, survey: ProjectSurvey) -> Iterator[Note]:
+    """Yield how each service differs from its containers."""
+    successors = map_successors(wanted)
+    for each in survey.containers:
+        if (new := successors.get(each.service.lower())) is None or each.is_one_off:
+            continue
+        names = frozenset([new.workload.name, *(new.workload.aliases if isinstance(new.workload, AppSpec) else ())])
+        if found := list_differences(Pair(survey.inspections[each.engine_id], new, names)):
+            yield Note(f"services.{each.service}", f"differs from its container: {'; '.join(found)}")
+
+
+def note_layer_data(wanted: Wanted, survey: ProjectSurvey) -> Iterator[Note]:
+    """Yield refusals for databases and uploads in the containers' own layers, which are not copied."""
+    successors = map_successors(wanted)
+    for each in survey.containers:
+        if (new := successors.get(each.service.lower())) is None:
+            continue
+        place = f"services.{each.service}"
+        if each.engine_id not in survey.layer_data:
+            yield Note(place, f"files of {each.name} outside its mounts are not copied, and could not be checked")
+        for data in survey.layer_data.get(each.engine_id, ()):
+            if any(is_within(data.path, normal(mount.mount_path)) for mount in new.container.scratch):
+                continue
+            path, noun = data.folder or data.path, "a database" if data.kind == "database" else "uploads"
+            copy = shlex.join(["docker", "cp", "-a", f"{each.name}:{path}", "."])
+            discard = f". If it is not needed, add {path} to the service's `tmpfs`" if data.folder else ""
+            text = (
+                f"{each.name} has {noun} at {data.path}, outside any mount, which would be lost. Stop the container,"
+                f" run `{copy}`, mount the copy at {path} in the file, and run `docker compose up -d`{discard}"
+            )
+            yield Note(place, text, refused=True)
+
+
+def note_replicas(wanted: Wanted, survey: ProjectSurvey) -> Iterator[Note]:
+    """Yield the services of which the stack runs another number of containers than the project does."""
+    running = Counter(each.service.lower() for each in survey.containers if each.is_running)
+    present = {each.service.lower(): each.name for each in survey.containers}
+    for name, app in wanted.apps.items():
+        place, avoid = f"services.{name}", f"`--scale {name}=0` prevents that"
+        if name not in present and app.replicas:
+            yield Note(place, f"has no container in the project, and the stack starts one; {avoid}")
+        elif not running[name] and app.replicas:
+            yield Note(place, f"{present[name]} does not run, and the stack starts the service; {avoid}")
+        elif running[name] != app.replicas:
+            text = (
+                f"goes from {running[name]} containers to {app.replicas}; `--scale {name}={running[name]}` keeps them"
+            )
+            yield Note(place, text)
 
 
 def _note_services(wanted: Wanted, containers: Sequence[ProjectContainer], *, prune: bool) -> Iterator[Note]:
@@ -207,15 +345,3 @@ def _note_present_data(wanted: Wanted, adoption: Adoption, existing: Mapping[str
         else:
             text = "has data that may be newer than that of the stopped project: start the project to replace it"
             yield Note(place, text, refused=True)
-
-
-def _keep_images(state: State, stack: str, wanted: Wanted, images: Mapping[str, ImageFound]) -> Wanted:
-    """Pin the images that the project has. A move is no upgrade, unless it asks for one."""
-    followed = set(list_followed_images(wanted.workloads, is_for_all=wanted.pulls))
-
-    def pin(spec: W) -> W:
-        tags = (tag for tag in list_unresolved_images(spec) if tag in images and tag not in followed)
-        return Pins({tag: images[tag] for tag in tags if not state.find_held_image(tag, stack)}, []).pin_spec(spec)
-
-    apps = {name: pin(spec) for name, spec in wanted.apps.items()}
-    return replace(wanted, apps=apps, jobs={name: pin(spec) for name, spec in wanted.jobs.items()})

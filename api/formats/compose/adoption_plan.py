@@ -1,14 +1,17 @@
 """Decides which data of a compose project goes to which volume of the stack that adopts it. Pure.
 
 A volume gets what the service's container has at the same path. One that no container has there gets the Docker volume
-that docker compose would use for it.
+that docker compose would use for it, or the folder with its source path. Every writable mount is
+copied or used in place, or else the adoption is refused.
 """
 
 from __future__ import annotations
 
 import hashlib
+import posixpath
 import re
-from collections.abc import Iterator, Mapping, Sequence
+import shlex
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import groupby
 from pathlib import PurePosixPath
 
@@ -17,11 +20,12 @@ from msgspec.structs import replace
 
 from api.deploy_engine.notes import Note
 from api.deploy_engine.wanted import Wanted
+from api.formats.compose.adoption_sharing import Use, list_volume_users, map_shared_paths
 from api.views.stack import FOLDER_LABEL, LABEL
 from consensus.model.adoption import AdoptedHostname, AdoptedVolume, AnonymousOwner
 from consensus.model.anonymous_volume import APP_LABEL, PATH_LABEL
 from consensus.model.app_spec import AppSpec
-from consensus.model.mounts import VolumeMount, mount_paths, normal
+from consensus.model.mounts import BindMount, VolumeMount, mount_paths, normal
 from consensus.model.side_container import SideContainer
 from consensus.model.volume import COMPOSE_NAME_LABEL, Volume
 from consensus.model.workload import WorkloadSpec
@@ -49,21 +53,41 @@ def map_successors(wanted: Wanted) -> dict[str, Successor]:
     return found
 
 
-def plan_copies(
-    stack: str, wanted: Wanted, survey: ProjectSurvey, existing: Mapping[str, Volume]
-) -> tuple[Wanted, list[AdoptedVolume]]:
-    """Return `wanted` with the volumes that the project's data needs and with notes, and what to copy.
+class Surroundings(Struct, frozen=True, kw_only=True):
+    """What the plan needs besides the project and the file.
 
-    `existing`: the volumes that the namespace has, by bare name.
+    Attributes:
+        existing: the volumes that the namespace has, by bare name.
+        uses: the mounts of other containers.
+        folders: as in `AdoptionRequest`; None if the client predates that.
+        services: all services of the file in lower case, including a Traefik that routes replace.
     """
-    planner = _Planner(stack, wanted, survey, existing)
+
+    node_id: str
+    existing: Mapping[str, Volume] = {}
+    uses: Sequence[Use] = ()
+    folders: Mapping[str, str] | None = None
+    services: Collection[str] = ()
+
+
+def plan_copies(
+    stack: str, wanted: Wanted, survey: ProjectSurvey, around: Surroundings
+) -> tuple[Wanted, list[AdoptedVolume]]:
+    """Return `wanted` with the volumes that the project's data needs and with notes, and what to copy."""
+    planner = _Planner(stack, wanted, survey, around)
     successors = map_successors(wanted)
     for slot, container in _list_slots(survey):
         planner.add_container(container, successors.get(container.service.lower()), slot)
+    planner.add_folders_by_source()
     planner.add_unmounted_volumes()
-    notes = [*planner.notes, *planner.note_lost_data(), *planner.note_other_writers()]
-    external = wanted.external - planner.copies.keys()
-    wanted = replace(wanted, volumes=planner.volumes, external=external, notes=(*wanted.notes, *dict.fromkeys(notes)))
+    notes = [*planner.notes, *planner.note_lost_data(), *planner.note_shared_volumes()]
+    wanted = replace(
+        wanted,
+        volumes=planner.volumes,
+        external=wanted.external - planner.copies.keys(),
+        volume_policies={name: each for name, each in wanted.volume_policies.items() if name not in planner.in_place},
+        notes=(*wanted.notes, *dict.fromkeys(notes)),
+    )
     return wanted, [copy for _, copy in sorted(planner.copies.items())]
 
 
@@ -83,8 +107,10 @@ def list_hostnames(wanted: Wanted, survey: ProjectSurvey) -> tuple[AdoptedHostna
 
 
 def list_host_paths(wanted: Wanted) -> list[str]:
-    """Return the paths of the node that the stack mounts, directly or as volumes."""
-    of_volumes = (volume.path or "" for volume in wanted.volumes.values() if volume.type == "hostpath")
+    """Return the paths of the node that the stack mounts, directly or through volumes."""
+    tops = {name: volume.path or "" for name, volume in wanted.volumes.items() if volume.type == "hostpath"}
+    mounts = (mount for spec in wanted.workloads for mount in spec.all_volumes if mount.name in tops)
+    of_volumes = (str(PurePosixPath(tops[mount.name], mount.sub_path or "")) for mount in mounts)
     return sorted({*of_volumes, *(path for spec in wanted.workloads for path in spec.host_paths)})
 
 
@@ -101,67 +127,148 @@ def _list_paths(copy: AdoptedVolume) -> list[str]:
 
 
 class _Planner:
-    def __init__(self, stack: str, wanted: Wanted, survey: ProjectSurvey, existing: Mapping[str, Volume]) -> None:
+    def __init__(self, stack: str, wanted: Wanted, survey: ProjectSurvey, around: Surroundings) -> None:
         self._stack = stack
+        self._wanted = wanted
         self._survey = survey
-        self._existing = existing
-        self._external = wanted.external
+        self._around = around
+        self._shared = map_shared_paths(survey, around.uses)
         self._unmatched: list[tuple[ProjectContainer, Mount]] = []
         self.volumes = dict(wanted.volumes)
         self.copies: dict[str, AdoptedVolume] = {}
+        self.in_place: set[str] = set()
         self.notes: list[Note] = []
+        # An earlier attempt may have left a folder's volume in place.
+        self.volumes |= {
+            name: replace(self.volumes[name], type=each.type, path=each.path, node_id=each.node_id)
+            for name, each in around.existing.items()
+            if name in self.volumes and each.type == "hostpath"
+        }
 
     def add_container(self, old: ProjectContainer, new: Successor | None, slot: int) -> None:
         if new is None:
-            self._unmatched += [(old, mount) for mount in old.mounts if mount.kind == "volume"]
+            self._unmatched += [(old, mount) for mount in old.mounts]
             return
         volumes = {normal(mount.mount_path): mount for mount in new.container.volumes}
+        binds = {normal(mount.mount_path): mount for mount in new.container.binds}
+        files = {normal(mount.path("config")) for mount in new.container.configs if mount.env is None}
+        files |= {normal(mount.path("secret")) for mount in new.container.secrets if mount.env is None}
+        directories = {normal(each.mount_path) for each in new.container.data_directories}
         others = {normal(path) for where, path in mount_paths(new.container) if not where.startswith("anonymous")}
-        others |= {normal(mount.path("config")) for mount in new.container.configs if mount.env is None}
         anonymous = set(map(normal, new.container.anonymous_volumes))
         for mount in old.mounts:
             path = normal(mount.target)
             is_anonymous = mount.kind == "volume" and (path in anonymous or _ANONYMOUS.fullmatch(mount.source))
+            if (now := volumes.get(path) or binds.get(path)) is not None and now.read_only != mount.read_only:
+                self._note(old, f"{path} becomes {'read-only' if now.read_only else 'writable'}")
             if path in volumes:
                 self._add_mount(old, mount, volumes[path])
-            elif is_anonymous and path not in others and isinstance(new.workload, AppSpec):
+            elif is_anonymous and path not in others | files and isinstance(new.workload, AppSpec):
                 owner = AnonymousOwner(app=new.workload.name, slot=slot, container=new.name, path=path)
                 self._add_anonymous(mount, owner)
-            elif mount.kind == "volume" or not (mount.read_only or path in others):
+            elif mount.kind == "bind" and path in files | directories:
+                self._check_upload(old, mount, is_directory=path in directories)
+            elif path not in binds or not self._is_at(mount, binds[path].host_path):
                 self._unmatched.append((old, mount))
+        for path in sorted({*volumes, *binds} - {normal(mount.target) for mount in old.mounts}):
+            self._note(old, f"gets a new mount at {path}, which hides the files that {old.name} has there")
+
+    def add_folders_by_source(self) -> None:
+        """Match the folders of services that were renamed, or that now mount them at another path."""
+        mounts = [mount for spec in self._wanted.workloads for mount in spec.all_volumes]
+        for container, old in self._unmatched:
+            for new in mounts if old.kind == "bind" and container.directory else ():
+                if (folder := (self._around.folders or {}).get(new.name)) is None or not self._is_local(new.name):
+                    continue
+                top = posixpath.normpath(posixpath.join(container.directory, folder))
+                if PurePosixPath(old.source).is_relative_to(PurePosixPath(top, new.sub_path or "")):
+                    self._add_folder(new, top, self._shared.get(old.source, ()))
 
     def add_unmounted_volumes(self) -> None:
         names = {name.lower(): name for name in self._survey.volumes}
-        for name in sorted({*self.volumes, *self._external} - self.copies.keys()):
+        for name in sorted({*self.volumes, *self._wanted.external} - self.copies.keys()):
             volume = self.volumes.get(name)
             source = names.get(name) if volume is None else volume.labels.get(COMPOSE_NAME_LABEL)
             if source is not None and source in self._survey.volumes and self._is_local(name):
                 self._add(self._make_volume_copy(name, source))
 
     def note_lost_data(self) -> Iterator[Note]:
-        copied = {copy.docker_volume for copy in self.copies.values()}
+        kept = list_host_paths(replace(self._wanted, volumes=self.volumes))
+        kept += [path for copy in self.copies.values() for path in _list_paths(copy)]
+        successors = map_successors(self._wanted)
         for container, mount in self._unmatched:
-            if mount.kind == "bind":
-                yield Note(f"services.{container.service}", f"{mount.source} is no longer mounted at {mount.target}")
-            elif mount.source not in copied:
-                text = f"Docker volume {mount.source} is not copied, because the stack has no volume at {mount.target}"
-                yield Note(f"services.{container.service}", text)
+            place, path = f"services.{container.service}", self._find_path(mount)
+            source = mount.source if mount.kind == "bind" else f"Docker volume {mount.source}"
+            is_written = not mount.read_only and BindMount(host_path=path or "/", mount_path="/").holds_data
+            # Routes replace a Traefik, which is in the file without a successor.
+            service = container.service.lower()
+            is_needed = service in successors or (container.is_running and service not in self._around.services)
+            if any(PurePosixPath(path).is_relative_to(each) or self._is_at(mount, each) for each in kept):
+                yield Note(place, f"the stack has the files of {source}, but this service not at {mount.target}")
+            elif path and is_written and is_needed:
+                text = (
+                    f"{container.name} writes to {source} at {mount.target}, and the stack would not get that data."
+                    f" Give the service {container.service} this mount in the file. If the data is not needed, apply"
+                    " the file with `docker compose up -d --remove-orphans` first"
+                )
+                yield Note(place, text, refused=True)
+            else:
+                yield Note(place, f"{source} is not copied, and no longer mounted at {mount.target}")
 
-    def note_other_writers(self) -> Iterator[Note]:
-        for copy in self.copies.values():
-            for source, writer in sorted(self._survey.writers.items()):
-                is_inside = any(PurePosixPath(source).is_relative_to(path) for path in _list_paths(copy))
-                if is_inside or source == copy.docker_volume:
-                    text = f"container {writer}, which is not in the project, writes to {source}: stop it first"
-                    yield Note(f"volumes.{copy.name}", text, refused=True)
+    def note_shared_volumes(self) -> Iterator[Note]:
+        for copy in (each for each in self.copies.values() if each.docker_volume):
+            place, name = f"volumes.{copy.name}", copy.docker_volume
+            users = sorted(set(list_volume_users(self._survey, self._around.uses, name)))
+            if direct := [user for user, is_direct in users if is_direct]:
+                text = (
+                    f"Docker volume {name} is also mounted by {', '.join(direct)}, and a copy would split its data."
+                    f" Stop all its containers, run `cp -a {shlex.quote(copy.directory)} /srv/{name}`, mount that path"
+                    " in place of the volume in each, and start them again; or remove a container that is not needed"
+                )
+                yield Note(place, text, refused=True)
+            elif users:
+                names = ", ".join(user for user, _ in users)
+                yield Note(place, f"{names} mounts a directory above Docker volume {name}, which gets no new writes")
+
+    def _find_volume(self, name: str) -> Volume | None:
+        return (
+            self.volumes[name] if name in self.in_place else self._around.existing.get(name) or self.volumes.get(name)
+        )
 
     def _is_local(self, name: str) -> bool:
         """Other types of volumes lead to the same files as before, or get theirs from the client."""
-        volume = self._existing.get(name) or self.volumes.get(name)
+        volume = self._find_volume(name)
         return volume is None or volume.type == "local"
 
+    def _find_path(self, mount: Mount) -> str:
+        """Return the directory or file of a mount; "" if it is not on the node."""
+        return mount.source if mount.kind == "bind" else self._survey.volumes.get(mount.source, "")
+
+    def _is_at(self, mount: Mount, path: str) -> bool:
+        return normal(path) in (normal(self._find_path(mount) or "."), self._survey.locate(mount.source))
+
+    def _check_upload(self, container: ProjectContainer, old: Mount, *, is_directory: bool) -> None:
+        """Check a mount whose files the client has sent as configs or secrets. It read them while the project ran."""
+        users = ", ".join(self._shared.get(old.source, ()))
+        advice = "adopt it with version 0.8.0 or later of the command line, or mount a host path outside of the project"
+        if not old.read_only:
+            self._note(container, f"writes of {container.name} to {old.source} would be lost: {advice}", refused=True)
+        elif users and is_directory:
+            self._note(container, f"{old.source} would no longer be shared with {users}: {advice}", refused=True)
+        elif users:
+            self._note(container, f"changes that {users} makes to {old.source} arrive only with the next deploy")
+
     def _add_mount(self, container: ProjectContainer, old: Mount, new: VolumeMount) -> None:
-        if not self._is_local(new.name):
+        if (volume := self._find_volume(new.name)) is not None and volume.type != "local":
+            if volume.type == "folder" and old.kind == "bind":
+                self._check_upload(container, old, is_directory=True)
+            elif volume.type == "hostpath":
+                path = str(PurePosixPath(volume.path or "", new.sub_path or ""))
+                self._unmatched += (
+                    [] if self._is_at(old, path) or self._is_at(old, volume.path or "") else [(container, old)]
+                )
+            elif self._find_path(old):
+                self._unmatched.append((container, old))
             return
         if old.kind == "volume":
             self._add(self._make_volume_copy(new.name, old.source))
@@ -172,8 +279,33 @@ class _Planner:
             text = f"{container.name} has {source} at {old.target}, and the file has {new.sub_path}"
             self._refuse(new.name, f"{text}: run `docker compose up -d` first")
             return
-        directory = str(PurePosixPath(*source.parts[:depth]))
-        self._add(AdoptedVolume(name=new.name, directory=directory, parts=("/".join(parts),) if parts else ()))
+        self._add_folder(new, str(PurePosixPath(*source.parts[:depth])), self._shared.get(old.source, ()))
+
+    def _add_folder(self, new: VolumeMount, directory: str, users: Sequence[str]) -> None:
+        """Copy a folder, or use it in place if it has other `users`."""
+        name, path = new.name, PurePosixPath(directory, new.sub_path or "")
+        shared = f"{path} is shared with {', '.join(users)}"
+        if not users:
+            parts = (str(PurePosixPath(new.sub_path)),) if new.sub_path else ()
+            self._add(AdoptedVolume(name=name, directory=directory, parts=parts))
+        elif name in self._around.existing:
+            remove = f"hivemind volume rm {name} -n {self._stack}"
+            self._refuse(name, f"{shared}, and this volume has a separate copy: save what you need, and run `{remove}`")
+        elif self._around.folders is None or name in self.copies or name not in self.volumes:
+            self._refuse(name, f"{shared}: mount it by its path, with version 0.8.0 or later of the command line")
+        else:
+            volume, node_id = self.volumes[name], self._around.node_id
+            labels = {**volume.labels, FOLDER_LABEL: "true"}
+            self.volumes[name] = replace(volume, type="hostpath", path=directory, node_id=node_id, labels=labels)
+            self.in_place.add(name)
+            text = (
+                f"{shared}, so the stack uses it in place, on node {node_id}. Deploys do not upload to it, and it is"
+                " neither replicated nor backed up by default"
+            )
+            self.notes.append(Note(f"volumes.{name}", text))
+
+    def _note(self, container: ProjectContainer, text: str, *, refused: bool = False) -> None:
+        self.notes.append(Note(f"services.{container.service}", text, refused))
 
     def _add_anonymous(self, old: Mount, owner: AnonymousOwner) -> None:
         # The name is the same in each attempt, so the plan shows it, and a retry leaves no further volume.

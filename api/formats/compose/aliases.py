@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
+
+from msgspec.structs import replace
 
 from api.deploy_engine.notes import Note
+from api.deploy_engine.wanted import Wanted
 from api.formats.compose.model import ComposeService
 from consensus.model.namespace import NAME_PATTERN
 
@@ -27,6 +30,16 @@ def map_aliases(services: Mapping[str, ComposeService], notes: list[Note]) -> di
         elif name not in found.setdefault(service, []):
             found[service].append(name)
     return found
+
+
+def add_aliases(wanted: Wanted, aliases: Mapping[str, Sequence[str]]) -> Wanted:
+    """Return `wanted` with further aliases, by app. Names that its services have already are skipped."""
+    taken = {*wanted.specs, *(alias for app in wanted.apps.values() for alias in app.aliases)}
+    apps = {
+        name: replace(app, aliases=[*app.aliases, *(each for each in aliases.get(name, ()) if each not in taken)])
+        for name, app in wanted.apps.items()
+    }
+    return replace(wanted, apps=apps)
 
 
 def _list_given(services: Mapping[str, ComposeService]) -> Iterator[tuple[str, str, str]]:

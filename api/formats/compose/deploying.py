@@ -27,7 +27,8 @@ from api.deploy_engine.variable_access import select_secret_values
 from api.deploy_engine.wanted import Owner, Wanted
 from api.dispatch.batch import Operation
 from api.dispatch.call import Call
-from api.formats.compose.adoption import AdoptionPlan, describe_plan, plan_adoption, warn_of_project
+from api.formats.compose.adoption import AdoptionPlan, AdoptionRequest, describe_plan, plan_adoption
+from api.formats.compose.adoption_search import warn_of_project
 from api.formats.compose.backup_settings import plan_backup_settings
 from api.formats.compose.decrypted_files import separate_decrypted
 from api.formats.compose.files import ComposeFiles
@@ -85,6 +86,7 @@ class StackBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
             request with `last`, which you send when the apps are healthy. Prefer `atomic`.
         adopt: whether to take over the Docker Compose project of this name that a node runs, with its data. It needs
             `atomic` and node access.
+        adoption: the details of `adopt`.
     """
 
     compose: dict[str, Any]
@@ -99,6 +101,7 @@ class StackBody(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     timeout: Timeout | None = None
     restart: list[str] = []
     adopt: bool = False
+    adoption: AdoptionRequest | None = None
 
 
 class StackAnswer(Struct, frozen=True, kw_only=True):
@@ -184,7 +187,8 @@ async def _deploy_once(
     )
     prune = body.prune is not False
     if body.adopt:
-        objects, adoption = await plan_adoption(call, name, objects, prune=prune)
+        services = list(body.compose.get("services", ()))
+        objects, adoption = await plan_adoption(call, name, objects, body.adoption, services, prune=prune)
         submission, rivals = replace(submission, adoption=adoption), []
     else:
         rivals = await warn_of_project(call, name)
@@ -228,7 +232,7 @@ async def _deploy_once(
     message = "Stack deploy started" if body.atomic else "Stack deployed successfully"
     message = "Nothing was changed" if body.dry_run else message
     done = replace(done, warnings=[*rivals, *done.warnings, *warnings])
-    plan = None if submission.adoption is None else describe_plan(objects, submission.adoption)
+    plan = None if submission.adoption is None else describe_plan(name, objects, submission.adoption)
     return StackAnswer(name=name, message=message, adoption=plan, **asdict(done))
 
 

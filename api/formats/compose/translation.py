@@ -9,6 +9,7 @@ import msgspec
 from msgspec.structs import replace
 
 from api.deploy_engine.wanted import MountPaths, Wanted
+from api.formats.compose.aliases import add_aliases
 from api.formats.compose.model import ComposeProject
 from api.formats.compose.project import translate_project
 from api.formats.compose.schedules import check_level
@@ -62,6 +63,8 @@ def _translate_filled(state: State, compose: Mapping[str, Any], stack: str, prox
         raise InvalidRequest(f"compose: {error}") from None
     project, notes = apply_volume_names(state, project, stack)
     wanted = translate_project(project, stack, proxy=proxy, has_route_rules=state.feature_level >= ROUTE_RULES)
+    if (row := state.stack_states.get(stack)) is not None and row.adopted is not None:
+        wanted = add_aliases(wanted, row.adopted.aliases)
     notes += check_level(state, wanted.jobs)
     inactive = {(kind, service.lower()) for kind in ("app", "job") for service in project.inactive}
     return replace(

@@ -39,6 +39,7 @@ from hivemind.client._async.restores import AsyncRestoreMethods
 from hivemind.client._async.secrets import AsyncSecretMethods
 from hivemind.client._async.security import AsyncSecurityMethods
 from hivemind.client._async.services import AsyncServiceMethods
+from hivemind.client._async.stack_adoption import AsyncStackAdoptionMethods
 from hivemind.client._async.stack_deploys import AsyncStackDeployMethods
 from hivemind.client._async.stack_history import AsyncStackHistoryMethods
 from hivemind.client._async.stack_runs import AsyncStackRunMethods
@@ -62,6 +63,7 @@ class AsyncNounMethods(
     AsyncStackHistoryMethods,
     AsyncStackSettingMethods,
     AsyncStackUndoMethods,
+    AsyncStackAdoptionMethods,
     AsyncVariableMethods,
     AsyncManifestMethods,
     AsyncHelmMethods,

@@ -39,6 +39,7 @@ from hivemind.client._sync.restores import SyncRestoreMethods
 from hivemind.client._sync.secrets import SyncSecretMethods
 from hivemind.client._sync.security import SyncSecurityMethods
 from hivemind.client._sync.services import SyncServiceMethods
+from hivemind.client._sync.stack_adoption import SyncStackAdoptionMethods
 from hivemind.client._sync.stack_deploys import SyncStackDeployMethods
 from hivemind.client._sync.stack_history import SyncStackHistoryMethods
 from hivemind.client._sync.stack_runs import SyncStackRunMethods
@@ -62,6 +63,7 @@ class SyncNounMethods(
     SyncStackHistoryMethods,
     SyncStackSettingMethods,
     SyncStackUndoMethods,
+    SyncStackAdoptionMethods,
     SyncVariableMethods,
     SyncManifestMethods,
     SyncHelmMethods,

@@ -39,6 +39,7 @@ previews       previews
 restores       restores
 secrets        secrets
 security       scans of images, and security policies
+stack_adoption stack adoption
 stack_history  stack history
 stack_runs     stack runs
 stack_settings stack settings
@@ -362,6 +363,9 @@ from hivemind.client.models.security import (
     SecurityPolicy,
     Vulnerability,
 )
+from hivemind.client.models.stack_adoption import (
+    AdoptionInputs,
+)
 from hivemind.client.models.stack_history import (
     StackHistoryEntry,
     StackHistoryLog,
@@ -435,6 +439,7 @@ __all__ = [
     "AddressCandidate",
     "AddressCreated",
     "AdoptionCopy",
+    "AdoptionInputs",
     "AdoptionPlan",
     "Alert",
     "AlertReceiver",

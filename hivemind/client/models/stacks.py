@@ -23,14 +23,18 @@ class AdoptionPlan(Struct, frozen=True, kw_only=True):
     """How a deploy takes over a compose project.
 
     Attributes:
+        project: the name of the compose project.
         containers: the names of those that are stopped, and no longer start at boot.
         host_paths: the paths of the node that the stack mounts. They are not copied, so both versions share them.
+        in_place: the volumes that stand for such paths, because other containers use these folders, too.
     """
 
     node_id: str
+    project: str = ""
     containers: list[str]
     copies: list[AdoptionCopy]
     host_paths: list[str]
+    in_place: list[str] = field(default_factory=list)
 
 
 class FieldChange(Struct, frozen=True, kw_only=True):

@@ -84,6 +84,7 @@ from runtime.engine.errors import (
     ContainerRunning,
     EngineError,
     EngineUnavailable,
+    ImageNotFound,
     InvalidSpec,
     NameConflict,
     PathNotFound,
@@ -239,6 +240,10 @@ class DockerEngine:
     async def inspect_setup(self, engine_id: str) -> ContainerSetup:
         with translated(CONTAINER_ERRORS):
             return read_setup(await self._docker.containers.container(engine_id).show())
+
+    async def inspect_image(self, image_id: str) -> Mapping[str, Any]:
+        with translated({404: ImageNotFound}):
+            return await self._docker.images.inspect(image_id)
 
     async def set_restart_policy(self, engine_id: str, policy: str) -> None:
         with translated(CONTAINER_ERRORS):

@@ -75,6 +75,7 @@ def read_setup(document: Mapping[str, Any]) -> ContainerSetup:
         host_ports=frozenset(ports),
         is_unready=health.status in ("starting", "unhealthy"),
         user=container.config.user,
+        document=document,
     )
 
 

@@ -297,6 +297,9 @@ class ProcessEngine:
     async def inspect_setup(self, engine_id: str) -> ContainerSetup:
         raise InvalidSpec("the embedded engine has no containers of other programs")
 
+    async def inspect_image(self, image_id: str) -> Mapping[str, object]:
+        raise InvalidSpec("the embedded engine has no images of other programs")
+
     async def set_restart_policy(self, engine_id: str, policy: str) -> None:
         raise InvalidSpec("the embedded engine has no restart policies")
 

@@ -17,7 +17,7 @@ from tests.runtime.fake_engine import FakeEngine
 async def project():
     engine = FakeEngine()
     for service, needs in (("web", "db:service_healthy:false"), ("db", ""), ("idle", "")):
-        labels = {"project": "shop", "service": service, "depends_on": needs}
+        labels = {"project": "shop", "service": service, "depends_on": needs, "config-hash": "1"}
         spec = ContainerSpec(
             name=service, image="app", labels={f"com.docker.compose.{k}": v for k, v in labels.items()}
         )
@@ -58,8 +58,9 @@ async def test_problems_are_named_and_the_rest_is_restored(project, autojump_clo
     assert {each.restart_policy for each in await describe(engine)} == {"always"}
 
 
-async def test_our_own_containers_do_not_count_although_their_image_has_the_label(project, autojump_clock):
+@pytest.mark.parametrize("more", [{}, {"hivemind.cluster": "c", "com.docker.compose.oneoff": "False"}])
+async def test_other_containers_do_not_count_although_their_image_has_the_label(project, autojump_clock, more):
     engine, containers = project
-    labels = {"com.docker.compose.project": "shop", "hivemind.cluster": "c"}
+    labels = {"com.docker.compose.project": "shop", **more}
     await engine.create(ContainerSpec(name="ours", image="app", labels=labels))
     assert len(await describe(engine)) == len(containers)

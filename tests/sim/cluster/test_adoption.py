@@ -14,7 +14,7 @@ import trio
 
 from consensus.model.image import ImageFound
 from runtime.adoption.node import NodeAdoptions
-from runtime.engine.base import ImageRef
+from runtime.engine.base import ContainerSpec, ImageRef, Mount
 from runtime.engine.errors import ImageNotFound
 from tests.support.simulated.cluster import SimulatedCluster
 from tests.support.simulated.compose_projects import ComposeProject
@@ -87,7 +87,7 @@ def test_all_kinds_of_mounts_arrive_and_the_project_stays_untouched(project, tmp
     before = [describe_tree(project.locate_old(*mount)) for mount in mounts]
 
     plan = run(project, "diff", "--adopt")
-    assert call(project, "volume", "ls", "-n", project.name, "-q") == ""
+    assert (call(project, "volume", "ls", "-n", project.name, "-q"), "differs" in plan) == ("", False)
     for line in (
         f"adopting compose project {project.name} on node {project.node.name}:",
         f"copy Docker volume {project.name}_data to volume data",
@@ -212,7 +212,11 @@ def test_the_images_stay_unless_the_deploy_pulls(project, monkeypatch):
     async def ensure_image(image, **_):
         return ImageRef(image_id=image, digest=image.partition("@")[2] or old, architecture="amd64")
 
+    async def inspect_image(image_id):
+        return {"Id": image_id, "RepoDigests": [f"app@{old}"], "Architecture": "amd64"}
+
     monkeypatch.setattr(project.node.engine, "ensure_image", ensure_image)
+    monkeypatch.setattr(project.node.engine, "inspect_image", inspect_image)
     monkeypatch.setitem(project.cluster.node(1).engine.registry, "app", ImageFound(new, ["amd64"]))
     for arguments, digest in ((["--adopt"], old), ([], old), (["--pull", "always"], new)):
         run(project, "deploy", *arguments)
@@ -239,9 +243,19 @@ def test_nothing_else_changes_the_stack_during_an_adoption(project, monkeypatch)
     assert project.list_old() == {"web": (True, "always")}
 
 
-def add_writer(project):
-    other = ComposeProject(project.cluster, f"{project.name}-other", project.folder, node=2)
-    other.add_service("cron", SLEEP, ["./site/cache:/cache"])
+def add_volume_user(project):
+    project.add_service("db", SLEEP, ["data:/data"])
+    mount = Mount(kind="volume", source=f"{project.name}_data", target="/data", read_only=True)
+    spec = ContainerSpec(name=f"{project.name}-backup", image="app", mounts=(mount,))
+    project.cluster.loop.run(lambda: project.node.engine.create(spec))
+
+
+def add_layer_data(project):
+    project.node.engine.changes[project.containers["web"]] = {"/data": True, "/data/app.sqlite3": True}
+
+
+def drop_mount(project):
+    project.services["web"]["volumes"] = []
 
 
 def add_inactive(project):
@@ -255,12 +269,15 @@ def add_one_off(project):
 
 def rename(project):
     project.name += "x"
+    project.folder = project.folder.parent
 
 
 @pytest.mark.parametrize(
     ("change", "message"),
     [
-        (add_writer, "-other-cron-1, which is not in the project, writes to"),
+        (add_volume_user, "-backup, and a copy would split its data"),
+        (add_layer_data, "has a database at /data/app.sqlite3, outside any mount"),
+        (drop_mount, "/site at /site, and the stack would not get that data"),
         (add_inactive, "select its profile with --profile"),
         (add_one_off, "wait until the one-off container"),
         (rename, "no node has containers of a compose project named"),
@@ -273,6 +290,92 @@ def test_a_refusal_changes_nothing(project, change, message):
     assert (bool(done.returncode), message in done.stderr) == (True, True), done.stderr
     assert call(project, "volume", "ls", "-n", project.name, "-q") == ""
     assert set(project.list_old().values()) == {(True, "always")}
+
+
+def make_neighbour(project, name):
+    return ComposeProject(project.cluster, f"{project.name}-{name}", project.folder.parent / name, node=2)
+
+
+def list_sources(project):
+    return {mount.target: mount.source for each in project.list_new() for mount in each.spec.mounts}
+
+
+def test_a_shared_folder_stays_shared_after_later_deploys(project, tmp_path):
+    reader, folder = make_neighbour(project, "reader"), tmp_path / "downloads"
+    project.add_service("web", SLEEP, ["../downloads:/downloads", "../downloads/new:/new:ro"])
+    (file := folder / "index.json").write_text("{}")
+    reader.add_service("web", SLEEP, ["../downloads:/media:ro", "../downloads/index.json:/index.json"])
+    (folder / "new/film").write_text("small enough for a config file")
+    for each, target in ((project, "/downloads"), (reader, "/media")):
+        output = run(each, "deploy", "--adopt")
+        assert (f"{folder} is shared with" in output, "other files there" in output) == (True, False)
+        assert "other files there" not in run(each, "deploy", "--force-recreate")
+        assert list_sources(each)[target] == str(folder)
+    assert (list_sources(project)["/new"], list_sources(reader)["/index.json"]) == (str(folder / "new"), str(file))
+    call(project, "stack", "rm", reader.name, "--volumes")
+    assert (folder / "new/film").exists()
+
+
+def test_a_text_file_and_the_folder_of_a_renamed_service_are_copied_by_the_node(project):
+    (project.folder / "db.json").write_text("{}")
+    project.add_service("app", SLEEP, ["./data:/data"])
+    project.add_service("api", SLEEP, ["./db.json:/db.json"])
+    project.services["web"] = project.services.pop("app")
+    output = run(project, "deploy", "--adopt")
+    assert f"copy {project.folder}/data to volume data" in output
+    assert (f"copy {project.folder}/db.json to volume db.json.file" in output, "copying ./" in output) == (True, False)
+    (project.locate_new("api", "/db.json") / "db.json").write_text("[1]")
+    run(project, "deploy", "--force-recreate")
+    assert (project.locate_new("api", "/db.json") / "db.json").read_text() == "[1]"
+
+
+def test_a_group_moves_with_the_flag_and_keeps_its_container_names(project):
+    proxy, network = make_neighbour(project, "proxy"), f"{project.name}-shared"
+    project.add_service("web", SLEEP, network=network)
+    proxy.add_service("nginx", ["sleep", "86400", f"{project.name}-web-1"], network=network)
+    assert f"in this order: {project.name}, {proxy.name}." in run(project, "deploy", "--adopt", code=2)
+    assert project.list_old() == {"web": (True, "always")}
+    assert "would be disconnected from" in run(project, "deploy", "--adopt", "--allow-disconnect")
+    run(project, "deploy", "--force-recreate")
+    app = json.loads(call(project, "app", "info", f"{project.name}/web", "-o", "json"))
+    assert app["aliases"] == [f"{project.name}-web-1"]
+
+
+def test_a_returning_project_raises_an_alert_and_keeps_running(project, tmp_path):
+    def list_alerts():
+        alerts = json.loads(call(project, "alert", "ls", "-o", "json"))
+        return [each for each in alerts if each["id"] == f"project-returned.{project.name}"]
+
+    project.add_service("db", SLEEP, [f"{tmp_path}/postgres:/data"])
+    run(project, "deploy", "--adopt")
+    project.cluster.loop.run(project.node.engine.start, project.containers["db"])
+    (alert,) = wait_until(list_alerts, 60, "the alert", poll_s=5)
+    assert (alert["severity"], f"both use {tmp_path}/postgres" in alert["message"]) == ("critical", True)
+    assert "First dump or export the data" in run(project, "diff")
+    assert project.list_old()["db"][0]
+    project.cluster.loop.run(project.node.engine.stop, project.containers["db"])
+    wait_until(lambda: not list_alerts(), 60, "the end of the alert", poll_s=5)
+
+
+@pytest.mark.soak
+def test_projects_with_one_name_are_adopted_separately(project, tmp_path):
+    other = ComposeProject(project.cluster, project.name, tmp_path / "other", node=2)
+    project.add_service("web", SLEEP)
+    other.add_service("db", SLEEP, ["data:/data"])
+    run(project, "deploy", "--adopt", "--allow-disconnect")
+    assert other.list_old() == {"db": (True, "always")}
+    assert "compose project" not in run(project, "diff")
+    assert "Give this one its own" in run(other, "deploy", "--adopt", code=7)
+    output = run(other, "deploy", f"{other.name}-b", "--adopt", "--allow-disconnect")
+    assert (f"copy Docker volume {other.name}_data" in output, other.list_old()) == (True, {"db": (False, "no")})
+
+
+def test_the_volumes_of_a_removed_project_are_named(project):
+    project.add_service("db", SLEEP, ["data:/data"])
+    project.cluster.loop.run(lambda: project.node.engine.remove(project.containers["db"], force=True))
+    for arguments, code in ((["diff"], 0), (["deploy", "--adopt"], 7)):
+        output = run(project, *arguments, code=code)
+        assert (f"({project.name}_data)" in output, "docker compose up --no-start" in output) == (True, True)
 
 
 def test_it_needs_node_access(project):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import os
 import subprocess
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -21,6 +22,7 @@ class ComposeProject:
         self.containers: dict[str, str] = {}
         self.services: dict[str, dict[str, Any]] = {}
         self.volumes: dict[str, Any] = {}
+        self.networks: dict[str, Any] = {}
         folder.mkdir(exist_ok=True)
 
     def add_service(
@@ -32,17 +34,22 @@ class ComposeProject:
         restart: str = "always",
         port: int | None = None,
         after: str = "",
+        network: str = "",
         labels: Mapping[str, str] = {},
     ) -> None:
         """Add a service to the file, and start its container. `volumes` are in the short syntax."""
         self.services[service] = {"image": "app", "command": list(command), "restart": restart, "volumes": [*volumes]}
         self.services[service] |= {"ports": [f"{port}:80"]} if port else {}
         self.services[service] |= {"depends_on": [after]} if after else {}
+        self.services[service] |= {"networks": [network]} if network else {}
+        self.networks |= {network: {"external": True}} if network else {}
         own = {"project": self.name, "service": service, "oneoff": "False", "depends_on": after}
+        own |= {"project.working_dir": str(self.folder)}
         spec = ContainerSpec(
             name=f"{self.name}-{service}-1",
             image="app",
             args=tuple(command),
+            network=network or f"{self.name}_default",
             labels={**{f"com.docker.compose.{key}": value for key, value in own.items()}, **labels},
             mounts=tuple(self._make_mount(service, each) for each in volumes),
             ports=(ContainerPort(container_port=80, host_port=port),) if port else (),
@@ -53,14 +60,15 @@ class ComposeProject:
         self.cluster.loop.run(lambda: engine.start(engine_id))
 
     def _make_mount(self, service: str, text: str) -> Mount:
-        source, _, target = text.rpartition(":")
+        source, _, target = text.removesuffix(":ro").rpartition(":")
         if source.startswith((".", "/")):
             if not (path := self.folder / source).exists():
                 path.mkdir(parents=True)
-            return Mount(kind="bind", source=str(path), target=target)
+            return Mount(kind="bind", source=os.path.normpath(path), target=target, read_only=text.endswith(":ro"))
         name = f"{self.name}_{source}" if source else hashlib.sha256(f"{self.name}{service}{text}".encode()).hexdigest()
         self.volumes |= {source: {}} if source else {}
-        self.cluster.loop.run(lambda: self.node.engine.create_volume(name, labels={}))
+        labels = {"com.docker.compose.project": self.name} if source else {}
+        self.cluster.loop.run(lambda: self.node.engine.create_volume(name, labels=labels))
         return Mount(kind="volume", source=name, target=target)
 
     def locate_old(self, service: str, target: str) -> Path:
@@ -90,7 +98,8 @@ class ComposeProject:
     def run(self, *arguments: str, node: int | None = None) -> subprocess.CompletedProcess[str]:
         """Write the file, and run `hivemind stack …` with it."""
         file = self.folder / "compose.yaml"
-        file.write_text(json.dumps({"name": self.name, "services": self.services, "volumes": self.volumes}))
+        parts = {"services": self.services, "volumes": self.volumes, "networks": self.networks}
+        file.write_text(json.dumps({"name": self.name, **parts}))
         return self.cluster.cli(node or self.node.number, "stack", *arguments, "-f", str(file))
 
     def reboot(self) -> None:

@@ -79,6 +79,8 @@ class Project(Struct, frozen=True, kw_only=True):
         decrypted: the field of that name for its deploy.
         build_secrets: by name, a function that reads the value; None for an unset variable. It raises ComposeError.
         stack_variables: those of the stack's settings that it was read with.
+        adoption: the field of that name for its deploy; None unless that adopts a compose project.
+        shared_paths: in an adoption, the mounted paths that other containers use, too.
     """
 
     name: str
@@ -94,6 +96,8 @@ class Project(Struct, frozen=True, kw_only=True):
     decrypted: tuple[Mapping[str, Any], ...] = ()
     build_secrets: Mapping[str, Callable[[], bytes | None]] = {}
     stack_variables: Mapping[str, str] = {}
+    adoption: Mapping[str, Any] | None = None
+    shared_paths: frozenset[Path] = frozenset()
 
     @property
     def deployed_document(self) -> dict[str, Any]:

@@ -9,7 +9,7 @@ Other paths, such as ``/var/run/docker.sock``, are those of the nodes.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from pathlib import Path, PurePosixPath
 from typing import Any
 
@@ -38,13 +38,14 @@ def embed_local_files(
     volumes: Mapping[str, bool] = {},
     *,
     copies: bool = True,
+    in_place: Collection[str] = (),
     get_access: Callable[[Path], FileAccess] = read_access,
     open_secret: Callable[[Path, bytes], bytes] = lambda file, data: data,
 ) -> Project:
     """Return `project` without references to files below `folder`, or to those that it names relative to it.
 
     `volumes` and `copies` are as for MountLayout. `open_secret` gets the file of a secret with its contents, and
-    returns the value.
+    returns the value. `in_place`: the volumes that lead to the project's own paths on a node.
 
     Raises:
         ComposeError: a file cannot be read or is too large, or a variable is missing.
@@ -53,7 +54,7 @@ def embed_local_files(
         project = _inherit_volumes(project)
         allowance = Allowance(GROWTH)
         layout = MountLayout(project, folder, volumes, allowance, copies=copies)
-        embedded = _Embedding(project, folder, layout, allowance, get_access, open_secret).project()
+        embedded = _Embedding(project, folder, layout, allowance, get_access, open_secret, in_place).project()
         Allowance(GROWTH).spend_tree(embedded.document)
     except TooLarge as error:
         raise ComposeError(f"the project has {error}") from None
@@ -78,7 +79,9 @@ class _Embedding:
         allowance: Allowance,
         get_access: Callable[[Path], FileAccess],
         open_secret: Callable[[Path, bytes], bytes],
+        in_place: Collection[str],
     ) -> None:
+        self._in_place = in_place
         self._project = project
         self._folder = folder
         self._layout = layout
@@ -250,6 +253,8 @@ class _Embedding:
             place = self._layout.find_place(path)
             is_written = path in self._layout.written or outer in self._layout.written
             if place is None or not is_written or (around is not None and around.volume == place.volume):
+                continue
+            if outer in self._project.shared_paths or (around and {around.volume, place.volume} <= {*self._in_place}):
                 continue
             if sources.get(f"{target}/{path.relative_to(outer).as_posix()}") != path:
                 self._warnings.append(

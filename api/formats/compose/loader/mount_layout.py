@@ -3,6 +3,8 @@
 A path is in a volume if containers keep data in it, if it is too large for configs, or if it has the same files as
 such data: of nested paths, the outermost has the volume, and the inner ones are parts of it. A volume that the stack
 has already keeps its path. Files that no container writes get a volume that every node can mount.
+
+In an adoption, every writable file is in a volume, and a path that other containers use has a volume of its own.
 """
 
 from __future__ import annotations
@@ -72,6 +74,7 @@ class MountLayout:
         self._volumes = volumes
         self._allowance = allowance
         self._copies = copies
+        self._adopts, self._shared = project.adoption is not None, project.shared_paths
         self._declared = {kind: set(map(str.lower, project.document.get(kind, {}))) for kind in ("configs", "volumes")}
         self._places: dict[Path, Place | None] = {}
         self._listings: dict[Path, list[Path] | None] = {}
@@ -95,7 +98,9 @@ class MountLayout:
     def find_place(self, path: Path) -> Place | None:
         """Return the place of a mounted path; None if it becomes configs."""
         if path not in self._places:
-            self._places[path] = self._find_own(path) or self._choose_place(path)
+            own = self._place_file(path) if path.is_file() else self._place_folder(path)
+            found = self._find_own(path) or (own if path in self._shared else self._choose_place(path))
+            self._places[path] = found or (own if self._adopts and path in self.written else None)
         return self._places[path]
 
     def list_inner(self, outer: Path) -> list[Path]:

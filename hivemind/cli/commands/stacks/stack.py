@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -24,6 +25,7 @@ from hivemind.cli.templates.rows import list_options
 from hivemind.cli.templates.verbs import run_for_each
 from hivemind.cli.waits.waiting_operations import fetch_waits
 from hivemind.client.address import path_part
+from hivemind.deploying.adoption import prepare_adoption
 from hivemind.deploying.compose_files import resolve_stack
 from hivemind.deploying.conflict_choices import ConflictChoices, make_deploy_command
 from hivemind.deploying.connection import fetch_all_rows
@@ -39,6 +41,7 @@ from hivemind.watching.changes import show_changes, wait_for
 from hivemind.watching.events import print_event
 
 if TYPE_CHECKING:
+    from api.formats.compose.loader.loading import Project
     from hivemind.client._async.requests import AsyncRequests
 
 _COLUMNS = {
@@ -138,6 +141,11 @@ _add_project_options = combine_options(_OPTIONS)
     "--keep", multiple=True, type=_FILE, help="Keep the containers' version of this file or directory (repeatable)."
 )
 @click.option("--adopt", is_flag=True, help="Take over the running Docker Compose project of this name, with its data.")
+@click.option(
+    "--allow-disconnect",
+    is_flag=True,
+    help="With --adopt: accept that containers lose their connections, as while a group of projects moves.",
+)
 @click.option("--detach", "-d", is_flag=True, help="Do not wait. Without --atomic, apply all changes at once.")
 @deploys.add_atomic_option
 # The cluster has the logins for all nodes.
@@ -161,6 +169,7 @@ def deploy(
     overwrite: Sequence[Path],
     keep: Sequence[Path],
     adopt: bool,
+    allow_disconnect: bool,
     detach: bool,
     atomic: bool,
     timeout: float,
@@ -177,6 +186,7 @@ def deploy(
     """
     if adopt and (only or git.is_from_repository(source_options)):
         raise click.UsageError("--adopt takes over a whole project from its folder: omit --only and --repository")
+    check = _make_adoption_check(session, env_files, build, adopt=adopt, allow_disconnect=allow_disconnect)
     if git.is_from_repository(source_options):
         git.deploy_from_repository(session, name, files, profiles, source_options, detach=detach)
         return
@@ -186,7 +196,7 @@ def deploy(
         warn("--pull never is ignored: nodes pull the images that they lack, unless a service has `pull_policy: never`")
     application = Application(may_replace=bool(prune))
     project, source = read_project(
-        name, files, profiles, env_files, session, report=print_event, application=application
+        name, files, profiles, env_files, session, report=print_event, check=check, application=application
     )
     project = whole = stack_services.scale_services(project, scale)
     if only:
@@ -211,6 +221,23 @@ def deploy(
             adopt=adopt,
         )
     show_changes(session, deploys.conclude(session, submission, mode))
+
+
+def _make_adoption_check(
+    session: Session, env_files: Sequence[Path], build: bool | None, *, adopt: bool, allow_disconnect: bool
+) -> Callable[[Project, Path], Project]:
+    if allow_disconnect and not adopt:
+        raise click.UsageError("--allow-disconnect needs --adopt")
+    if not adopt:
+        return lambda project, _: project
+    return partial(
+        prepare_adoption,
+        session,
+        report=print_event,
+        env_files=env_files,
+        build=build,
+        allow_disconnect=allow_disconnect,
+    )
 
 
 for command in (
@@ -259,6 +286,7 @@ def config(
 @click.option("--prune/--no-prune", default=None, help="As for `stack deploy`.")
 @click.option("--build/--no-build", "build", default=None, help="As for `stack deploy`.")
 @click.option("--adopt", is_flag=True, help="Show how `stack deploy --adopt` would take over the compose project.")
+@click.option("--allow-disconnect", is_flag=True, help="As for `stack deploy`.")
 @pass_session
 def diff(
     session: Session,
@@ -269,9 +297,11 @@ def diff(
     prune: bool | None,
     build: bool | None,
     adopt: bool,
+    allow_disconnect: bool,
 ) -> None:
     """Show what a deploy would change, with old and new values."""
-    project, _ = read_project(name, files, profiles, env_files, session, report=print_event)
+    check = _make_adoption_check(session, env_files, build, adopt=adopt, allow_disconnect=allow_disconnect)
+    project, _ = read_project(name, files, profiles, env_files, session, report=print_event, check=check)
     choices = ConflictChoices(make_deploy_command(name, files, profiles, env_files, prune=prune))
     show_changes(session, plan_project(session, project, choices, print_event, prune=prune, build=build, adopt=adopt))
 

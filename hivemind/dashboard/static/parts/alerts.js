@@ -62,6 +62,7 @@ export const REMEDIES = {
   "engine-unavailable": ["Start the container engine on the node: systemctl start docker.", "nodes"],
   "disk-full": ["Free space on the node: hivemind image prune removes images that nothing uses.", "nodes"],
   "part-failed": ["Correct or delete the object that the alert names. The node's log has the traceback for a bug report.", ""],
+  "project-returned": ["Remove the old containers as the message describes, and disable the job that started them.", "nodes"],
   "port-closed": ["Another program uses the port. Stop it, or publish another port.", "nodes"],
   "no-isolation": ["Load the kernel module br_netfilter on the node, and install nftables.", "nodes"],
   "address-unheld": ["Install keepalived on the candidates, or connect one of them to the address's network.", "network/addresses"],

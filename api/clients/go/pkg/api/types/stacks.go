@@ -63,8 +63,10 @@ type Stack struct {
 	Restart []string `json:"restart,omitempty"`
 	// Adopt: whether to take over the Docker Compose project of this name that a node runs, with its data. It needs
 	// Atomic and node access.
-	Adopt   bool             `json:"adopt,omitempty"`
-	Objects []DeployedObject `json:"objects,omitempty"`
+	Adopt bool `json:"adopt,omitempty"`
+	// Adoption: how the deploy takes over a compose project; null if it does not.
+	Adoption *AdoptionRequest `json:"adoption,omitempty"`
+	Objects  []DeployedObject `json:"objects,omitempty"`
 	// Warnings: what the stack does otherwise than its author may expect.
 	Warnings []string `json:"warnings,omitempty"`
 	// Deferred: the changes that the first stage has left for the last.
@@ -74,8 +76,6 @@ type Stack struct {
 	// Deploy: the number under which GET /stacks/NAME/deploys/NUMBER has its progress and its result; null for a dry
 	// run, and if nothing had to change.
 	Deploy *int `json:"deploy,omitempty"`
-	// Adoption: how the deploy takes over a compose project; null if it does not.
-	Adoption *AdoptionPlan `json:"adoption,omitempty"`
 
 	rest string // of a newer server
 }
@@ -314,6 +314,22 @@ type DecryptedValue struct {
 	KeepInFile bool `json:"keep_in_file,omitempty"`
 }
 
+// AdoptionRequest is the details of adopt. All paths but Directory are relative to that.
+type AdoptionRequest struct {
+	// AllowDisconnect: whether to accept that containers lose connections. A loss of data is never accepted.
+	AllowDisconnect bool `json:"allow_disconnect,omitempty"`
+	// Directory: the client's project directory. It tells apart projects with the same name.
+	Directory string `json:"directory,omitempty"`
+	// Files: the compose files and the files of variables that the client has read.
+	Files []string `json:"files,omitempty"`
+	// EnvFiles: the compose files and the files of variables that the client has read.
+	EnvFiles []string `json:"env_files,omitempty"`
+	// BuiltImages: the images that the client builds for this deploy, which replace the running ones.
+	BuiltImages []string `json:"built_images,omitempty"`
+	// Folders: the project's folders, by the volumes that stand for them.
+	Folders map[string]string `json:"folders,omitempty"`
+}
+
 // DeployedObject is an object, and what the deploy does with it: create, update, start, restart, run, delete or none.
 type DeployedObject struct {
 	Kind   string `json:"kind"`
@@ -338,11 +354,15 @@ type FieldChange struct {
 // AdoptionPlan is how a deploy takes over a compose project.
 type AdoptionPlan struct {
 	NodeID string `json:"node_id"`
+	// Project: the name of the compose project.
+	Project string `json:"project"`
 	// Containers: the names of those that are stopped, and no longer start at boot.
 	Containers []string       `json:"containers"`
 	Copies     []AdoptionCopy `json:"copies"`
 	// HostPaths: the paths of the node that the stack mounts. They are not copied, so both versions share them.
 	HostPaths []string `json:"host_paths"`
+	// InPlace: the volumes that stand for such paths, because other containers use these folders, too.
+	InPlace []string `json:"in_place"`
 }
 
 // AdoptionCopy is a volume of the stack, and in words the data that it gets.

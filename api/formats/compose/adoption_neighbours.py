@@ -1,0 +1,206 @@
+"""Finds the connections that an adoption would cut, and an order in which connected projects can move. Pure.
+
+A stack's containers are in the cluster's networks, and not in Docker's. So they reach a neighbour by name again only
+once that has become a stack, too. Docker does not record who talks to whom, so every shared network counts.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Mapping, Sequence
+
+from api.deploy_engine.notes import Note
+from api.formats.compose.adoption_plan import Successor
+from api.formats.compose.traefik_service import runs_traefik
+from consensus.model.app_spec import AppSpec
+from runtime.adoption.inspection import get_field, list_words
+from runtime.adoption.survey import ProjectContainer, ProjectSurvey
+
+FLAG = "--allow-disconnect"
+_PROXIES = re.compile(r"nginx|caddy|traefik|haproxy|httpd|swag|cloudflared|envoy")
+_STORES = re.compile(r"postgres|postgis|mysql|mariadb|mongo|redis|valkey|memcached|rabbitmq|minio|influxdb|search")
+_HOST_NAMES = ("host.docker.internal", "host.containers.internal", "172.17.0.1")
+_WEB_URL = re.compile(r"(?:https?|wss?)://\S+")
+
+
+def list_disconnections(
+    survey: ProjectSurvey,
+    successors: Mapping[str, Successor],
+    stacks_by_network: Mapping[str, Collection[str]],
+    node_address: str,
+) -> list[Note]:
+    """Return a refusal for each way in which a container would lose a service.
+
+    `stacks_by_network`: the other stacks in each of the cluster's networks.
+    """
+    # The stack also starts the services that are stopped now.
+    own = [each for each in survey.containers if each.is_running or each.service.lower() in successors]
+    others = [each for each in survey.neighbours if each.is_running and not each.stack]
+    return [
+        *_note_networks(own, others),
+        *_note_attachments(own, others),
+        *_note_traefik(survey, own, others),
+        *_note_unjoined(own, others, successors, stacks_by_network),
+        *_note_own_ports(survey, own, successors, node_address),
+    ]
+
+
+def note_stopped_neighbours(survey: ProjectSurvey, adopted: Collection[str]) -> Iterator[Note]:
+    """Yield warnings about containers that would miss the project at their next start. `adopted` projects have none."""
+    stopped = [each for each in survey.neighbours if not (each.is_running or each.stack or each.project in adopted)]
+    for network in sorted({name for each in survey.containers for name in each.networks}):
+        if names := [each.name for each in stopped if network in each.networks]:
+            yield Note(f"networks.{network}", f"the stopped containers {', '.join(names)} will not reach the stack")
+
+
+def order_group(own: Sequence[ProjectContainer], others: Sequence[ProjectContainer]) -> list[str]:
+    """Return the projects that networks connect to `own`, with it, in the order of their adoption; [] if none.
+
+    Servers come before their clients and proxies last, since many programs exit if a name does not resolve at their
+    start. A client is known by its variables and arguments, which name the server.
+    """
+    group, left = list(own), [each for each in others if each.project]
+    while joined := {_identify(each) for each in left if any(each.networks.keys() & it.networks for it in group)}:
+        group += [each for each in left if _identify(each) in joined]
+        left = [each for each in left if _identify(each) not in joined]
+    members: dict[tuple[str, str], list[ProjectContainer]] = defaultdict(list)
+    for each in group:
+        members[_identify(own[0] if each in own else each)].append(each)
+    needs = {
+        key: {other for other in members if other != key and _is_client(clients, members[other])}
+        for key, clients in members.items()
+    }
+    order: list[tuple[str, str]] = []
+    while waiting := sorted(members.keys() - set(order), key=lambda key: (_rank(members[key]), key)):
+        order.append(next((key for key in waiting if needs[key] <= set(order)), waiting[0]))
+    names = [name for name, _ in order]
+    return [name if names.count(name) == 1 else f"{name} in {folder}" for name, folder in order] if order[1:] else []
+
+
+def _identify(container: ProjectContainer) -> tuple[str, str]:
+    return container.project, container.directory
+
+
+def _is_client(clients: Sequence[ProjectContainer], servers: Sequence[ProjectContainer]) -> bool:
+    local = {name for each in clients for names in each.networks.values() for name in names}
+    return any(
+        name in client.mentions and name not in local
+        for client in clients
+        for server in servers
+        for network in client.networks.keys() & server.networks
+        for name in server.networks[network]
+    )
+
+
+def _rank(containers: Sequence[ProjectContainer]) -> int:
+    """Return 0 for a project of databases, 2 for a proxy, and 1 for any other."""
+    if any({80, 443}.intersection(each.ports) or (each.ports and _PROXIES.search(each.image)) for each in containers):
+        return 2
+    return 0 if all(_STORES.search(each.image) for each in containers) else 1
+
+
+def _describe(containers: Sequence[ProjectContainer]) -> str:
+    return ", ".join(f"{each.name} (project {each.project})" if each.project else each.name for each in containers)
+
+
+def _note_networks(own: Sequence[ProjectContainer], others: Sequence[ProjectContainer]) -> Iterator[Note]:
+    cut, connected = [], []
+    for network in sorted({name for each in own for name in each.networks}):
+        if members := [each for each in others if network in each.networks]:
+            names = ", ".join(each.name for each in own if network in each.networks)
+            cut.append(f"on network {network}, {names} would be disconnected from {_describe(members)}")
+            connected += members
+    if not cut:
+        return
+    ways = []
+    if order := order_group(own, others):
+        ways.append(
+            f"Adopt these projects one right after another, each with {FLAG}, in this order: {', '.join(order)}. They"
+            " reach each other again as stacks (`hivemind help move-in`)"
+        )
+    if proxies := sorted({each.name for each in connected if runs_traefik(each.image)}):
+        ways.append(
+            f"Routes replace Traefik's Docker labels, so stop {', '.join(proxies)} first instead of adopting it"
+        )
+    if single := sorted({each.name for each in connected if not each.project}):
+        ways.append(
+            f"Only compose projects can be adopted, so start {', '.join(single)} from a compose file and adopt that,"
+            f" too; or connect through a published port, and pass {FLAG}"
+        )
+    yield Note("networks", f"{', and '.join(cut)}. {'. '.join(ways)}", refused=True)
+
+
+def _note_attachments(own: Sequence[ProjectContainer], others: Sequence[ProjectContainer]) -> Iterator[Note]:
+    for user, target in (pair for one in own for other in others for pair in ((one, other), (other, one))):
+        if any(text == target.name or (len(text) >= 12 and target.engine_id.startswith(text)) for text in user.joins):
+            text = (
+                f"{user.name} would lose {target.name}, whose namespace or link it uses. Make both services of one"
+                f" project, with `network_mode: service:NAME` or a shared network; or pass {FLAG}"
+            )
+            yield Note(f"services.{(user if user in own else target).service}", text, refused=True)
+
+
+def _note_traefik(
+    survey: ProjectSurvey, own: Sequence[ProjectContainer], others: Sequence[ProjectContainer]
+) -> Iterator[Note]:
+    """In the host's network, Traefik reaches the containers of all networks, and finds them by their labels."""
+    proxies = [each for each in others if runs_traefik(each.image) and not each.networks]
+    for each in own if proxies else ():
+        labels = get_field(survey.inspections[each.engine_id].container, "Config.Labels") or {}
+        if any(name.startswith("traefik.") for name in labels) and labels.get("traefik.enable") != "false":
+            text = (
+                f"{_describe(proxies)} would lose its route to {each.name}. Stop Traefik first, so that the labels"
+                f" become routes of the stack (`hivemind help move-in`); or pass {FLAG}"
+            )
+            yield Note(f"services.{each.service}", text, refused=True)
+
+
+def _note_unjoined(
+    own: Sequence[ProjectContainer],
+    others: Sequence[ProjectContainer],
+    successors: Mapping[str, Successor],
+    stacks_by_network: Mapping[str, Collection[str]],
+) -> Iterator[Note]:
+    """Yield the networks that a container has and its service lacks, as after `docker network connect`."""
+    for each in own:
+        if (new := successors.get(each.service.lower())) is None:
+            continue
+        for network in sorted(each.networks.keys() - set(new.workload.networks)):
+            peers = [other.name for other in others if network in other.networks]
+            peers += [f"stack {stack}" for stack in sorted(stacks_by_network.get(network, ()))]
+            if peers:
+                text = (
+                    f"{each.name} is in network {network}, and the file omits it, so the service would never reach"
+                    f" {', '.join(peers)}. Add it as an external network, or pass {FLAG}"
+                )
+                yield Note(f"services.{each.service}.networks", text, refused=True)
+
+
+def _note_own_ports(
+    survey: ProjectSurvey, own: Sequence[ProjectContainer], successors: Mapping[str, Successor], node_address: str
+) -> Iterator[Note]:
+    """Yield the services that reach another one through the host. Its ports open only when all services are up."""
+    for each in {each.service: each for each in own}.values():
+        if (new := successors.get(each.service.lower())) is None:
+            continue
+        spec, container = new.workload, new.container
+        texts = [*container.env.values(), *(container.command or ()), *(container.args or ())]
+        endpoints = get_field(survey.inspections[each.engine_id].container, "NetworkSettings.Networks") or {}
+        hosts = {*_HOST_NAMES, *(endpoint.get("Gateway") for endpoint in endpoints.values())}
+        hosts |= {name for name, address in spec.extra_hosts.items() if address in ("host-gateway", node_address)}
+        hosts |= {"localhost", "127.0.0.1"} if spec.network_mode == "host" else set()
+        words = list_words(texts)
+        # A web address with the node's address is usually meant for browsers.
+        if hosts.isdisjoint(words) and node_address not in list_words(_WEB_URL.sub("", text) for text in texts):
+            continue
+        servers = {other.workload.name: other.workload for other in successors.values() if other.workload is not spec}
+        for server in servers.values():
+            for port in server.ports if isinstance(server, AppSpec) else ():
+                if port.host_port and str(port.host_port) in words:
+                    text = (
+                        f"seems to reach {server.name} through the host's port {port.host_port}, which stays closed"
+                        f" until all services are up. Use the address {server.name}:{port.container_port} in the file,"
+                        f" or pass {FLAG} if the service starts without that connection"
+                    )
+                    yield Note(f"services.{each.service}", text, refused=True)

@@ -1,0 +1,83 @@
+"""Finds the data that a compose project shares with other containers. Pure.
+
+A copy would split it: one side would keep reading or writing the old files. So a shared folder is used in place, as a
+volume of type hostpath, which later deploys keep. A shared Docker volume is refused, since `docker compose down
+--volumes` and `docker volume prune` would delete the stack's data.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import PurePosixPath
+
+from msgspec import Struct
+
+from runtime.adoption.survey import ProjectSurvey, overlaps
+
+
+class Use(Struct, frozen=True):
+    """A container or a stack, and the resolved path that it mounts. `is_own`: a host path of the project itself."""
+
+    user: str
+    path: str
+    writes: bool
+    is_own: bool = False
+
+
+def list_uses(survey: ProjectSurvey, host_paths: Mapping[str, str]) -> list[Use]:
+    """Return the mounts of others. A stopped container counts, since a timer may start it.
+
+    `host_paths`: other stacks by the paths that they mount, which covers those without containers.
+    """
+    uses = [
+        Use(
+            f"stack {each.stack}" if each.stack else f"container {each.name}",
+            survey.locate(mount.source),
+            not mount.read_only,
+        )
+        for each in survey.neighbours
+        for mount in each.mounts
+    ]
+    uses += [
+        Use(f"container {each.name}", survey.locate(mount.source), not mount.read_only, is_own=True)
+        for each in survey.containers
+        for mount in each.mounts
+        if mount.kind == "bind" and each.directory and not PurePosixPath(mount.source).is_relative_to(each.directory)
+    ]
+    known = {(each.user, each.path) for each in uses}
+    of_stacks = (Use(f"stack {stack}", survey.locate(path), True) for path, stack in host_paths.items())
+    return [*uses, *(each for each in of_stacks if (each.user, each.path) not in known)]
+
+
+def map_shared_paths(survey: ProjectSurvey, uses: Sequence[Use]) -> dict[str, list[str]]:
+    """Return the sources of the project's bind mounts that must stay in place, each with its other users."""
+    binds = [mount for each in survey.containers for mount in each.mounts if mount.kind == "bind"]
+    written = [survey.locate(mount.source) for mount in binds if not mount.read_only]
+    shared: dict[str, set[str]] = {}
+    for mount in binds:
+        path = survey.locate(mount.source)
+        is_written = any(overlaps(path, each) for each in written)
+        # Nothing splits if a monitor or a backup reads a directory far above files that no container writes.
+        near = (each for each in uses if is_written or each.writes or PurePosixPath(each.path).is_relative_to(path))
+        above = set(map(str, PurePosixPath(path).parents))
+        if users := {each.user for each in near if (each.path in above if each.is_own else overlaps(path, each.path))}:
+            shared[mount.source] = users
+    # The project's other mounts of the same files must follow.
+    while more := {
+        mount.source: users
+        for mount in binds
+        for source, users in shared.items()
+        if mount.source not in shared and overlaps(survey.locate(mount.source), survey.locate(source))
+    }:
+        shared |= more
+    return {source: sorted(users) for source, users in sorted(shared.items())}
+
+
+def list_volume_users(survey: ProjectSurvey, uses: Sequence[Use], volume: str) -> Iterator[tuple[str, bool]]:
+    """Yield the other users of a Docker volume, each with whether it mounts exactly that, and not a directory above."""
+    path = PurePosixPath(survey.locate(volume))
+    # The files are in NAME/_data.
+    top = path.parent if path.parent.name == volume else path
+    for each in uses:
+        if overlaps(each.path, str(path)):
+            yield each.user, PurePosixPath(each.path).is_relative_to(top)

@@ -1,0 +1,34 @@
+"""What a client asks about a compose project before it adopts it."""
+
+from __future__ import annotations
+
+from api.dispatch.call import Call
+from api.formats.compose.adoption import AdoptionInputs, describe_inputs
+from api.http.parameter import Kind, Parameter
+from api.http.responses import Response
+from api.resources.route import Route
+from api.routes.stacks import parse_stack_name
+from consensus.rights.access import SEE_ENV, Access
+
+
+async def get_stack_adoption(call: Call) -> Response:
+    """Get the shared folders and the images of the compose project that the stack would adopt. Needs node access."""
+    name = parse_stack_name(call.path["stack_name"])
+    call.identity.authorise_in(SEE_ENV, name)
+    services = call.query.words("services")
+    return Response(await describe_inputs(call, name, call.query.text("directory") or "", services))
+
+
+ROUTES = (
+    Route(
+        method="GET",
+        path="/stacks/{stack_name}/adoption",
+        access=Access.SELF,
+        handler=get_stack_adoption,
+        parameters=(
+            Parameter("directory", Kind.STRING, "the project's directory, which tells apart projects of one name"),
+            Parameter("services", Kind.STRING, "the services of its files, separated by commas"),
+        ),
+        answer=AdoptionInputs,
+    ),
+)

@@ -1,0 +1,49 @@
+"""Reads how a container is connected to others from Docker's inspection data. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+_WORD = re.compile(r"[a-z0-9](?:[a-z0-9._-]*[a-z0-9])?")
+_OF_CONTAINER = "container:"
+WITHOUT_DNS = ("bridge", "host", "none", "podman")
+"""The engine's own networks, on which containers do not find each other by name."""
+
+
+def get_field(document: Mapping[str, Any], path: str) -> Any:
+    """Return the value at a path such as ``Config.Env``; None if it is missing."""
+    value: Any = document
+    for key in path.split("."):
+        value = value.get(key) if isinstance(value, Mapping) else None
+    return value
+
+
+def map_networks(document: Mapping[str, Any]) -> dict[str, tuple[str, ...]]:
+    """Return the container's DNS names in lower case, by user-defined network."""
+    name, short_id = document.get("Name", "").removeprefix("/"), document.get("Id", "")[:12]
+    return {
+        network: tuple(sorted({each.lower() for each in (name, *(endpoint.get("Aliases") or ()))} - {short_id}))
+        for network, endpoint in (get_field(document, "NetworkSettings.Networks") or {}).items()
+        if network not in WITHOUT_DNS
+    }
+
+
+def list_attachments(document: Mapping[str, Any]) -> tuple[str, ...]:
+    """Return the IDs or names of the containers whose namespaces it shares, or to which it has legacy links."""
+    modes = (get_field(document, f"HostConfig.{key}") or "" for key in ("NetworkMode", "PidMode", "IpcMode"))
+    joined = (mode.removeprefix(_OF_CONTAINER) for mode in modes if mode.startswith(_OF_CONTAINER))
+    linked = (link.partition(":")[0].removeprefix("/") for link in get_field(document, "HostConfig.Links") or ())
+    return tuple(sorted({*joined, *linked}))
+
+
+def list_words(texts: Iterable[str]) -> set[str]:
+    """Return the words that can be host names, addresses or ports, in lower case."""
+    return {word for text in texts for word in _WORD.findall(text.lower())}
+
+
+def list_configured_words(document: Mapping[str, Any]) -> set[str]:
+    """Return `list_words` of the container's variable values and arguments."""
+    values = (entry.partition("=")[2] for entry in get_field(document, "Config.Env") or ())
+    return list_words([*values, *(get_field(document, "Config.Cmd") or ())])

@@ -1,0 +1,215 @@
+"""The pure parts of an adoption's plan. `inspected_container.json` is what Docker 28.5 reports of `SERVICE`."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from api.formats.compose.adoption import note_replicas
+from api.formats.compose.adoption_fields import FIELDS, Compared, Pair, list_differences, list_fields
+from api.formats.compose.adoption_images import keep_images
+from api.formats.compose.adoption_neighbours import list_disconnections, order_group
+from api.formats.compose.adoption_plan import map_successors
+from api.formats.compose.adoption_search import drop_namesakes
+from api.formats.compose.adoption_sharing import list_uses, map_shared_paths
+from api.formats.compose.translation import translate_stack
+from api.http.errors import Conflict
+from consensus.store.state import State
+from runtime.adoption.survey import ProjectContainer, ProjectSurvey
+from runtime.engine.base import Inspection, Mount
+
+SERVICE = {
+    "image": "busybox:local",
+    "command": ["sh", "-c", "serve"],
+    "environment": {"PASSWORD": "hunter2"},
+    "restart": "always",
+    "networks": {"proxy": None},
+    "mem_limit": "100m",
+    "cap_add": ["NET_ADMIN"],
+    "healthcheck": {"test": ["CMD-SHELL", "true"]},
+    "tmpfs": ["/t"],
+    "extra_hosts": ["h=host-gateway"],
+    "ulimits": {"nofile": 1000},
+    "ports": [{"host_ip": "127.0.0.1", "published": "8082", "target": 80}],
+}
+OTHER_VALUES = {
+    "Config.Env": ["PASSWORD=secret", "PATH=/bin"],
+    "Config.Labels": {"team": "secret"},
+    "Config.Healthcheck": {"Test": ["CMD", "secret"]},
+    "Config.StopTimeout": 60,
+    "HostConfig.PortBindings": {"80/tcp": [{"HostIp": "", "HostPort": "8082"}]},
+    "HostConfig.RestartPolicy": {"Name": "no"},
+    "HostConfig.LogConfig": {"Type": "syslog"},
+    "HostConfig.Devices": [{"PathOnHost": "/dev/fuse"}],
+    "HostConfig.Ulimits": [{"Name": "nofile", "Soft": 1, "Hard": 1}],
+    "HostConfig.Tmpfs": {"/other": ""},
+    "NetworkSettings.Networks": {"other": {}},
+    "NetworkSettings.Networks.*.IPAMConfig": {"IPv4Address": "172.20.0.5"},
+    **dict.fromkeys((f"HostConfig.{name}Mode" for name in ("Network", "Pid", "Ipc")), "host"),
+    **dict.fromkeys((f"HostConfig.{name}" for name in ("MemorySwap", "PidsLimit")), 7),
+    **dict.fromkeys((f"HostConfig.{name}" for name in ("CapAdd", "CapDrop")), ["CAP_KILL"]),  # noqa: RUF024
+}
+
+
+def read_inspection():
+    return json.loads(Path(__file__).with_name("inspected_container.json").read_text())
+
+
+def translate(**services):
+    return translate_stack(State(), {"services": services, "networks": {"proxy": {"external": True}}}, "wiki")
+
+
+def compare(document, **keys):
+    successor = map_successors(translate(app=SERVICE | keys))["app"]
+    image = {"Config": {"Env": ["PATH=/bin"], "Cmd": ["/bin/sh"]}}
+    return list_differences(Pair(Inspection(document, image), successor, frozenset({"app", "wiki"})))
+
+
+def make_container(name, *mounts, networks=(), **fields):
+    parts = [text.split(":") for text in mounts]
+    container = ProjectContainer(
+        engine_id=name.ljust(64, "0"),
+        name=name,
+        service=name,
+        number=1,
+        image="app",
+        is_one_off=False,
+        is_running=True,
+        restart_policy="always",
+        mounts=tuple(Mount(kind="bind", source=each[0], target="/m", read_only="ro" in each) for each in parts),
+        project=name,
+        directory=f"/srv/{name}",
+        networks=dict.fromkeys(networks, (name,)),
+    )
+    return replace(container, **fields)
+
+
+def make_survey(containers, neighbours=(), *, image={}, labels={}, places={}):  # noqa: B006
+    inspections = {each.engine_id: Inspection({"Config": {"Labels": labels}}, image) for each in containers}
+    more = {"neighbours": list(neighbours), "inspections": inspections, "places": places}
+    return ProjectSurvey(containers=containers, volumes={}, writers={}, images={}, **more)
+
+
+def test_every_field_is_classified_and_an_unchanged_service_has_no_difference():
+    document = read_inspection()
+    assert {path for path, _ in list_fields(document)} - FIELDS.keys() == set()
+    assert compare(document) == []
+    document["HostConfig"] |= {"Future": "secret", "Unset": None}
+    assert compare(document) == ["unknown fields of the container, which were not compared: HostConfig.Future"]
+
+
+def test_each_compared_field_yields_a_difference_without_its_value():
+    for path in (path for path, kind in FIELDS.items() if isinstance(kind, Compared)):
+        *sections, key = path.replace("*", "proxy").split(".")
+        place = document = read_inspection()
+        for section in sections:
+            place = place[section]
+        place[key] = OTHER_VALUES.get(path, "secret")
+        text = " ".join(compare(document))
+        assert (bool(text), "secret" in text, "hunter2" in text) == (True, False, False), path
+
+
+def test_variables_are_listed_by_name():
+    assert compare(read_inspection(), environment={"DEBUG": "1", "PATH": "/usr/bin"}) == [
+        "changed variables: PATH",
+        "removed variables: PASSWORD",
+        "added variables: DEBUG",
+    ]
+
+
+def test_stopped_new_and_scaled_services_are_listed():
+    containers = [make_container("idle", is_running=False), make_container("web"), make_container("same")]
+    wanted = translate(**{name: {"image": "app"} for name in ("idle", "new", "same")}, web={"image": "app", "scale": 2})
+    notes = note_replicas(wanted, make_survey(containers))
+    assert sorted(note.place for note in notes) == ["services.idle", "services.new", "services.web"]
+
+
+@pytest.mark.parametrize(
+    ("keys", "image", "taken", "expected", "is_noted"),
+    [
+        ({}, {"RepoTags": ["app:latest"]}, (), "app", False),
+        ({}, {"RepoDigests": ["other@sha256:2", "app@sha256:1"]}, (), "app@sha256:1", False),
+        ({}, {"RepoTags": ["app:old"]}, (), "sha256:id", True),
+        ({}, {"RepoTags": ["app:latest"]}, ("app",), "sha256:id", True),
+        ({"pull_policy": "never"}, {"RepoDigests": ["app@sha256:1"]}, (), "sha256:id", True),
+        ({"pull_policy": "always"}, {"RepoDigests": ["app@sha256:1"]}, (), "app", False),
+        ({"image": "app:2"}, {"RepoDigests": ["app@sha256:1"]}, (), "app:2", True),
+    ],
+)
+def test_the_running_image_stays_unless_the_file_asks_for_another(keys, image, taken, expected, is_noted):
+    survey = make_survey([make_container("web")], image={"Id": "sha256:id", "Architecture": "amd64", **image})
+    wanted = keep_images(translate(web={"image": "app", **keys}), survey, taken)
+    assert (wanted.apps["web"].pinned_image, bool(wanted.notes)) == (expected, is_noted)
+
+
+def test_a_built_image_replaces_the_running_one():
+    survey = make_survey([make_container("web")], image={"Id": "sha256:id"})
+    wanted = keep_images(translate(web={"image": "app"}), survey, ["app"], built=["app"])
+    assert (wanted.apps["web"].image, "is built" in wanted.notes[0].message) == ("app", True)
+
+
+@pytest.mark.parametrize(
+    ("own", "other", "shared"),
+    [
+        (["/srv/web/data"], "/srv/web/data:ro", 1),
+        (["/srv/web/data:ro"], "/srv/web/data:ro", 1),
+        (["/srv/web/data"], "/srv:ro", 1),
+        (["/srv/web/conf:ro"], "/srv:ro", 0),
+        (["/srv/web/conf:ro"], "/srv", 1),
+        (["/srv/web/data"], "/link", 1),
+        (["/srv/web/data"], "/srv/web/data2", 0),
+        (["/srv/web/data", "/srv/web/data/other:ro"], "/srv/web/data/inner", 2),
+        (["/srv/web/data", "/srv:ro"], "/elsewhere", 2),
+        (["/srv/data"], "/elsewhere", 0),
+    ],
+)
+def test_folders_that_another_container_sees_are_shared(own, other, shared):
+    neighbour = make_container("backup", other, is_running=False)
+    survey = make_survey([make_container("web", *own)], [neighbour], places={"/link": "/srv/web/data"})
+    assert len(map_shared_paths(survey, list_uses(survey, {}))) == shared
+
+
+def test_every_member_of_a_group_gets_the_same_order():
+    group = [
+        make_container("cache", networks=["backend"], image="redis:7"),
+        make_container("api", networks=["proxy", "backend"], mentions=("cache", "sso")),
+        make_container("sso", networks=["proxy"]),
+        make_container("edge", networks=["proxy"], ports=(443,)),
+    ]
+    for each in group:
+        others = [*(other for other in group if other != each), make_container("alone", networks=["own"])]
+        assert order_group([each], others) == ["cache", "sso", "api", "edge"]
+
+
+@pytest.mark.parametrize(
+    ("neighbour", "keys", "stacks", "message"),
+    [
+        ({"networks": ["proxy"]}, {}, {}, "web would be disconnected from other (project other)"),
+        ({"networks": ["proxy"], "project": ""}, {}, {}, "start other from a compose file"),
+        ({"networks": ["proxy"], "is_running": False}, {}, {}, ""),
+        ({"joins": ("web".ljust(64, "0"),)}, {}, {}, "other would lose web"),
+        ({"image": "traefik:v3"}, {}, {}, "would lose its route to web"),
+        ({}, {"networks": {}}, {"proxy": ["edge"]}, "would never reach stack edge"),
+        ({}, {}, {"proxy": ["edge"]}, ""),
+        ({}, {"environment": {"DB": "postgres://host.docker.internal:15432/a"}}, {}, "Use the address db:5432"),
+        ({}, {"environment": {"HOST": "192.0.2.1", "PORT": "15432"}}, {}, "Use the address db:5432"),
+        ({}, {"environment": {"PUBLIC_URL": "http://192.0.2.1:15432"}}, {}, ""),
+    ],
+)
+def test_lost_connections_are_refused(neighbour, keys, stacks, message):
+    own, other = make_container("web", networks=["proxy"]), make_container("other", **neighbour)
+    database = {"image": "app", "ports": [{"published": "15432", "target": 5432}]}
+    wanted = translate(web={"image": "app", "networks": {"proxy": None}, **keys}, db=database)
+    survey = make_survey([own], [other], labels={"traefik.enable": "true"})
+    notes = list_disconnections(survey, map_successors(wanted), stacks, "192.0.2.1")
+    assert [(note.refused, message in note.message) for note in notes] == [(True, True)] * bool(message)
+
+
+def test_a_moved_folder_is_the_same_project_and_a_namesake_is_not():
+    survey = make_survey([make_container(name, project="docker") for name in ("web", "db", "other")])
+    assert [each.name for each in drop_namesakes(survey, "/srv/web", ["renamed", "db"]).containers] == ["web", "db"]
+    with pytest.raises(Conflict, match="has none of the file's services"):
+        drop_namesakes(survey, "/home/docker", ["wiki"])
