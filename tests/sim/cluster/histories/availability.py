@@ -100,6 +100,9 @@ class Availability:
         deploys, versions = record.list_operations(Effect.DEPLOYS), list_possible_versions(record, now_s)
         if not (deploys and versions) or record.list_running("migrate") or record.list_operations(Effect.CORDONS):
             return False
+        if not record.containers and all(each.status == "unknown" for each in deploys):
+            # No deploy may have reached the cluster.
+            return False
         if any(each.name == "cancel" and each.status != "refused" for each in record.operations):
             return False
         return not any(self._may_fail(each, now_s) for each in versions)

@@ -39,6 +39,8 @@ REGRESSIONS = [
 SLOW_REGRESSIONS = [
     "1 plain; set database; settle; backup; settle; database-password redis; wait 3; deploy broken; settle; restore",
     "3 copies; set postgres; settle; deploy; settle; database-password pg; wait 3; power-off leader; wait 30; rollback",
+    "1 plain+; set worker; settle; set cron; settle; set field; settle; deploy; settle; undo-change; own-source",
+    "1 plain git; set worker; settle; deploy rename; settle; undo-change; settle; set no-worker; settle; undo-change",
     "1 plain git; deploy; deploy bad-migration",
     "3 copies+; deploy; until migrating; drain data",
     "1 plain+; restart; settle; deploy secret bad-migration",
