@@ -20,7 +20,8 @@ def choose_settings(
 ) -> tuple[StackSettings, frozenset[str]]:
     """Return the settings for a rollback to `source`, and the added services that stay as they are today.
 
-    `restores_added`: whether services are also added and removed as they were then. Databases never are.
+    `restores_added`: whether services are also added and removed as they were then. Databases never are, but
+    then get their earlier limits and fields.
     """
     added = today.added_services
     if restores_added:
@@ -35,6 +36,10 @@ def choose_settings(
         name: today.services[name] if name in kept else _keep_in_service(earlier.get_service(name), today, name)
         for name in sorted({*earlier.services, *today.services} - gone - (added - kept - earlier.added_services))
     }
+    for name in today.databases.keys() & earlier.databases.keys() if restores_added else ():
+        own = today.services[name]
+        restored = _keep_in_service(earlier.services[name], today, name)
+        services[name] = replace(restored, spec=own.spec, database=own.database)
     return replace(earlier, services=services, retained_images=today.retained_images).compact(), kept
 
 

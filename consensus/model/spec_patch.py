@@ -144,6 +144,15 @@ def read_path(container: ContainerSettings, path: Path) -> Any:
     return msgspec.to_builtins(value)
 
 
+def list_overridden(container: ContainerSettings, entries: Iterable[FieldValue]) -> Iterator[Path]:
+    """Yield the paths at which a patch sets a value in place of another one that is not the default."""
+    known = _map_fields(type(container))
+    for each in (each for each in entries if each.value is not None and each.path[0] in known):
+        is_default = getattr(container, each.path[0]) == _make_default(known[each.path[0]])
+        if not is_default and read_path(container, each.path) not in (None, each.value):
+            yield each.path
+
+
 def apply_patch(container: C, entries: Iterable[FieldValue]) -> tuple[C, list[Path]]:
     """Return the patched container, and the paths that it does not have, as for an app's field in a job."""
     by_field: dict[str, list[FieldValue]] = {}

@@ -45,6 +45,13 @@ CHANGES = [
     },
 ]
 SUBSETS = st.lists(st.sampled_from(range(len(CHANGES))), unique=True)
+"""Of the settings that version 0.7.0 knows."""
+CHANGES += [
+    {"services": {"web": {"patch": {"volumes": [{"name": "uploads", "mount_path": "/uploads"}]}}}},
+    {"services": {"web": {"patch": {"args": ["serve"], "ports": [{"container_port": 53, "protocol": "udp"}]}}}},
+    {"services": {"worker": {"extends": "web", "patch": {"args": ["work"]}}}},
+]
+ALL_SUBSETS = st.lists(st.sampled_from(range(len(CHANGES))), unique=True)
 
 
 def read(variables):
@@ -65,7 +72,7 @@ def render_changes(order):
 
 
 @settings(max_examples=30)
-@given(order=SUBSETS)
+@given(order=ALL_SUBSETS)
 def test_the_order_of_independent_settings_does_not_matter(order):
     one, other = (render_changes(each).objects for each in (order, sorted(order)))
     assert list(list_differences(one.apps, other.apps)) == []

@@ -69,6 +69,31 @@ async def test_a_preview_gets_added_services_but_no_variable_or_domain_of_produc
     assert (status, "is a preview" in error["message"]) == (409, True)
 
 
+async def test_a_preview_gets_fields_and_workers_without_secrets(world: Any, admin: Any) -> None:
+    shop = await Shop(world, admin).open()
+    await shop.must("PUT", "/stacks/shop", {"compose": PROJECT})
+    secrets = [{"name": "production", "env": "REAL"}]
+    side = {"name": "side", "image": "side", "env": {"KEY": "real"}, "secrets": secrets}
+    web = {"patch": {"user": "7", "secrets": secrets, "sidecars": [side], "env": {"KEY": "real"}}}
+    report = {"extends": "web", "patch": {"schedule": "@daily", "env": {"OWN": "real"}}}
+    await shop.must("PATCH", SETTINGS, {"services": {"web": web, "report": report}})
+    await shop.send(github())
+    await shop.must("PUT", "/stacks/shop-pr-7", {"compose": PROJECT})
+    app, job = shop.state.apps["shop-pr-7/web"].spec, shop.state.jobs["shop-pr-7/report"].spec
+    assert (app.user, job.user, job.image) == ("7", "7", app.image)
+    assert [(each.env, each.secrets) for each in (app, job, *app.sidecars)] == [({}, [])] * 3
+
+
+@pytest.mark.parametrize("level", [7])
+async def test_older_nodes_get_only_the_settings_that_they_know(world: Any, admin: Any) -> None:
+    assert (await admin.send("PUT", "/stacks/shop", {"compose": {"services": {"web": {"image": "web:1"}}}}))[0] == 200
+    for services in ({"web": {"patch": {"user": "7"}}}, {"worker": {"extends": "web"}}):
+        status, error = await admin.send("PATCH", SETTINGS, {"services": services})
+        assert (status, "needs feature level 8" in error["message"]) == (409, True)
+    assert (await admin.send("PATCH", SETTINGS, {"services": {"web": {"patch": {"env": {"A": "b"}}}}}))[0] == 200
+    assert (await admin.get(SETTINGS))["variables"][-1]["source"] == "setting"
+
+
 async def test_a_preview_gets_an_empty_database_with_a_password_of_its_own(world: Any, admin: Any) -> None:
     shop = await Shop(world, admin).open()
     await shop.must("PUT", "/stacks/shop", {"compose": PROJECT})

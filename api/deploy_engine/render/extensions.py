@@ -27,6 +27,8 @@ def extend_service(name: str, parent: AppSpec | JobSpec, own: ServiceSettings) -
     # A second writer could damage the parent's data.
     fields["volumes"] = [each for each in parent.volumes if each.read_only and not each.per_replica]
     fields["binds"] = [each for each in parent.binds if each.read_only or not each.holds_data]
+    # In an export, these would give it a share of the parent's requests.
+    fields["labels"] = {key: text for key, text in parent.labels.items() if not key.lower().startswith("traefik.")}
     fields["name"] = name
     if any(each.path in (("command",), ("args",)) for each in own.patch):
         fields |= {"command": None, "args": None}

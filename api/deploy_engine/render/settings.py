@@ -29,7 +29,7 @@ from consensus.model.job import JobSpec
 from consensus.model.mounts import DataMount
 from consensus.model.secret_references import REFERENCE
 from consensus.model.spec_merge import name_variable_mount
-from consensus.model.spec_patch import FieldValue, apply_patch, name_path
+from consensus.model.spec_patch import FieldValue, apply_patch, list_overridden, name_path
 from consensus.model.stack_rendering import Unapplied
 from consensus.model.stack_settings import AddedDatabase, Connection, FileValues, ServiceSettings, StackSettings
 from consensus.model.volume import Volume
@@ -144,6 +144,9 @@ class ServiceSpecs:
             self._removed_routes += (each for each in before.routes if each.key not in after.route_keys)
         self._put(name, after)
         self._owners = self._map_owners()
+        if not self._settings.get_service(name).is_added:
+            for path in list_overridden(before, entries):
+                self._note_hidden(name, f"the setting of {name_path(path)}")
         for path in unused:
             self.notes.append(Note(name, f"the setting of {name_path(path)} is unused: the service has no such field"))
 

@@ -262,3 +262,56 @@ def test_the_export_has_workers_and_fields(shop, tmp_path):
     assert (web["user"], web["volumes"][0]["target"], "MODE" in web["environment"]) == ("7", "/uploads", False)
     assert worker["environment"] == web["environment"]
     assert (worker["command"][1], services["report"]["x-hivemind"]["schedule"]) == ("worker", "@yearly")
+
+
+@soak
+def test_a_rollback_undoes_a_limit_of_a_database_and_keeps_the_code(shop):
+    shop.database("add", "mariadb")
+    shop.deploy(1)
+    shop.deploy(2)
+    set_fields(shop, "mariadb", "--memory-limit", "64M")
+    shop.run("rollback", shop.name)
+    assert (shop.app("mariadb")["resources"].get("memory_limit"), shop.app()["env"]["VERSION"]) == (None, "2")
+
+
+@soak
+def test_a_clone_has_the_workers_and_suspends_the_schedule(shop):
+    shop.deploy(1)
+    add_workers(shop)
+    set_fields(shop, "web", "--volume", "uploads:/uploads", "--port", "18080:80")
+    (shop.folder / "passphrase").write_text("correct horse")
+    (shop.folder / "target").mkdir()
+    shop.admin("backup", "init", shop.folder / "target", "--passphrase-file", shop.folder / "passphrase")
+    shop.admin("backup", "run", shop.name)
+    copy = f"{shop.name}-copy"
+    shop.admin("stack", "clone", shop.name, copy)
+    shop.write(2)
+    shop.run("stack", "deploy", copy, "-f", shop.file)
+    report = get_job(shop, "report", copy)
+    assert (report["suspended"], report["env"]["VERSION"], shop.app("worker", copy)["env"]["VERSION"]) == (
+        True,
+        "2",
+        "2",
+    )
+    assert [each["host_port"] for each in shop.app("web", copy)["ports"]] == [None]
+    assert not get_job(shop, "report").get("suspended")
+
+
+@soak
+def test_manifests_from_git_get_fields_workers_and_rollbacks(shop, git):
+    def push(version):
+        container = {"name": "web", "image": BOX["image"], "imagePullPolicy": "Never", "command": ["serve", "web"]}
+        container["env"] = [{"name": "VERSION", "value": version}]
+        template = {"metadata": {"labels": {"app": "web"}}, "spec": {"containers": [container]}}
+        spec = {"selector": {"matchLabels": {"app": "web"}}, "template": template}
+        manifest = {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web"}, "spec": spec}
+        shop.push(git, files={"web.yaml": json.dumps(manifest)})
+
+    push("1")
+    add_workers(shop)
+    set_fields(shop, "web", "--volume", "uploads:/uploads")
+    push("2")
+    check_workers(shop, "2", None)
+    shop.run("rollback", shop.name)
+    check_workers(shop, "1", None)
+    assert list_mounts(shop) == [("uploads", "/uploads")]

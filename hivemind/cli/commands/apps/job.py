@@ -25,6 +25,7 @@ from hivemind.cli.templates.verbs import add_list, add_request
 from hivemind.client.address import path_part
 from hivemind.deploying.connection import fetch_all_rows
 from hivemind.terminal.printing import print_warnings, show
+from hivemind.terminal.remarks import print_remark
 from hivemind.watching.run_progress import get_newest_run, wait_for_run
 
 if TYPE_CHECKING:
@@ -160,6 +161,11 @@ def create(session: Session, file: Path | None, wait: bool, **options: Any) -> N
     body = _make_body({} if file is None else _read_job_file(file), **options)
     session = session.narrow_to(body)
     answer = print_warnings(session.output, session.ask(lambda client: client.post("/jobs", body)))
+    if body.get("schedule") and (stack := session.namespace) and str(body["image"]).startswith(f"{stack}-"):
+        print_remark(
+            f"note: this job keeps its image, and gets no variables of stack {stack}; `hivemind set {body['name']} -n"
+            f" {stack} --extends SERVICE --schedule CRON` adds one that follows the stack"
+        )
     show(session.output, answer)
     if wait and answer["run_id"]:
         wait_for_run(session, body["name"], answer["run_id"])
