@@ -18,6 +18,8 @@ from consensus.model.stack_settings import ServiceSettings, StackSettings
 
 _OF_DATABASES = {
     "image": "`hivemind database add --image` or `hivemind database upgrade` changes it",
+    "entrypoint": "it may give the server its password",
+    "startup_check": "it may give the server its password",
     "mode": "two servers would damage the database",
     "autoscale": "two servers would damage the database",
 }
