@@ -340,6 +340,8 @@ class Deps(Struct, frozen=True, kw_only=True):
             in these namespaces (None: all). `updates`: whether the app may exist.
         resolve_image: resolves an image's name to a digest.
         inspect_checkout: describes a git checkout, in a child process with limits on CPU time and memory.
+        list_branches: `(url, login, host keys)` → the default branch of a git repository, and all of its branches.
+            Raises CheckoutFailed.
         logins: the logins to image registries, which serve Helm charts, too.
         urls: checks where the URLs of users lead.
         backup_cache: the directory in which this node caches the index of the backup repository.
@@ -385,6 +387,7 @@ class Deps(Struct, frozen=True, kw_only=True):
     resolve_image: ResolveImage
     compare_images: CompareImages
     image_volumes: ImageVolumes
+    list_branches: Callable[[str, str, Sequence[str]], Awaitable[tuple[str, list[str]]]]
     inspect_image: InspectImage
     inspect_checkout: Callable[[InspectionRequest], Awaitable[ProjectDescription]]
     logins: RegistryLogins

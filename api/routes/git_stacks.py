@@ -14,6 +14,7 @@ from api.http.errors import Conflict, InternalError, InvalidRequest, NotFound, t
 from api.http.responses import Message, Response
 from api.resources.names import get_read_need
 from api.resources.route import Route
+from api.routes.new_stacks import choose_branch
 from api.routes.stacks import parse_stack_name, plan_detachment
 from api.views.pipeline import PipelineDetail
 from api.views.stack_source import StackSourceBody
@@ -71,6 +72,11 @@ async def follow_repository(call: Call) -> Response:
     refuse_problems(body.problems())
     path, spec = f"/cicd/pipelines/{name}", {**msgspec.to_builtins(body), "name": name, "namespace": name}
     spec["stack_config"] = msgspec.to_builtins(body.stack_config)
+    if "branch" not in msgspec.json.decode(await call.read_raw_body(), type=dict[str, msgspec.Raw]):
+        # An outage of the git server must not move a stack to another branch.
+        old = find_stack_pipeline(call.state, name)
+        kept = old.spec if old is not None and old.spec.repository_url == body.repository_url else body
+        spec["branch"] = await choose_branch(call, name, body) or kept.branch
     if find_stack_pipeline(call.state, name) is not None:
         save = Operation("PUT", f"{path}?namespace={name}", spec)
     elif find_key(map_namespaces(call.state, "pipelines"), name, name) is None:

@@ -18,7 +18,7 @@ from api.deploy_engine.settings_store import load_settings
 from api.dispatch.call import Call, refuse_problems
 from api.formats.detection.inspection import InspectionRequest, ProjectDescription
 from api.formats.detection.stored_method import StoredMethods
-from api.http.errors import InvalidRequest, NotFound, Unavailable
+from api.http.errors import InvalidRequest, NotFound, PermissionDenied, Unavailable
 from api.http.responses import Response
 from api.resources.names import get_read_need
 from api.resources.route import Route
@@ -28,6 +28,7 @@ from api.views.stack_source import RepositoryInspectionBody
 from consensus.log.features import STACK_SETTINGS
 from consensus.model.build_settings import BuildSettings
 from consensus.model.domain_settings import DomainSettings
+from consensus.model.pipeline import PipelineSpec
 from consensus.model.pipeline_stack import StackFormat
 from consensus.model.preview import make_label
 from consensus.model.secret import SecretUnavailable
@@ -41,6 +42,7 @@ from runtime.pipelines.tools import open_repository
 
 _DEPLOY = Need(Access.OPERATE, "apps:create")
 _TIMEOUT_S = 90.0
+_BRANCH_TIMEOUT_S = 10.0
 _MAX_CHECKOUT_BYTES = 1024**3
 _MAX_BRANCHES = 200
 _TOO_LARGE = "`hivemind stack deploy --repository` deploys it without this preview"
@@ -124,6 +126,22 @@ async def inspect_repository(call: Call) -> Response:
         found |= {"branch": branch, "commit_hash": commit_hash, "commit_message": message}
         return Response(RepositoryInspection(**found, branches=branches[:_MAX_BRANCHES]))
     raise InvalidRequest(f"repository_url: reading it took longer than {_TIMEOUT_S:g} s; {_TOO_LARGE}")
+
+
+async def choose_branch(call: Call, stack: str, spec: PipelineSpec) -> str | None:
+    """Return `main` if the repository has it, and otherwise its default branch; None if it cannot be read now."""
+    with trio.move_on_after(_BRANCH_TIMEOUT_S):
+        try:
+            for need in (_DEPLOY, SEE_ENV):
+                call.identity.authorise_in(need, stack)
+            login = "" if spec.repository_secret is None else _read_login(call, stack, spec.repository_secret)
+            host_keys = parse_host_keys(spec.build_config.host_key) if spec.build_config.host_key else []
+            default, branches = await call.deps.list_branches(spec.repository_url, login, host_keys)
+        except (CheckoutFailed, OSError, InvalidRequest, PermissionDenied, Unavailable):
+            # Saving the source, or its first run, reports the same error.
+            return None
+        return "main" if "main" in branches else default
+    return None
 
 
 async def _find_method(call: Call, stack: str) -> StackFormat:

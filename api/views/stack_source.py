@@ -52,6 +52,7 @@ class StackSourceBody(PipelineSpec, frozen=True, kw_only=True):
 
     Attributes:
         repository_url: of a git repository, such as ``https://github.com/user/repo``.
+        branch: by default `main`, or the repository's default branch if it has no `main`.
         repository_secret: the name of a secret in the stack's namespace with the login for the repository.
         poll_interval: how often to look for a new commit or tag, such as ``1m``; by default every 5 minutes if the
             stack has a webhook, and else never.

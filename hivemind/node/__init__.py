@@ -7,7 +7,7 @@ parts.py              builds the groups of parts and connects them. The groups:
                       certificate_parts.py, image_parts.py, pipeline_parts.py, proxy_parts.py, export_parts.py,
                       address_parts.py, cloud_parts.py, installation_parts.py, recovery_parts.py
 api_deps.py           the API's dependencies on them; node_metrics.py: their metrics
-repository_inspection.py  describes a checkout for the New stack page, in a child process
+repository_inspection.py  reads the branches and the files of a repository for the API
 stack_deploys.py      deploys stacks from git, in a child process
 daemon.py             starts and stops the parts in order
 failure_reporter.py   alerts about parts that fail

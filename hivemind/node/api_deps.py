@@ -27,7 +27,7 @@ from hivemind.node.container_parts import ContainerParts
 from hivemind.node.core import NodeCore
 from hivemind.node.image_parts import ImageParts
 from hivemind.node.key_parts import KeyParts
-from hivemind.node.repository_inspection import inspect_checkout
+from hivemind.node.repository_inspection import inspect_checkout, list_branches
 from hivemind.observability import metrics
 from hivemind.orchestrator.dry_run import explain_homeless
 from hivemind.orchestrator.restore_forecast import foresee_restore
@@ -96,6 +96,7 @@ def make_api_deps(
         compare_images=ImageComparer(core.engine, keys.logins, images.content.manifest),
         inspect_image=ImageInspector(core.engine, keys.logins, images.pulls.name_on_engine, images.content),
         inspect_checkout=inspect_checkout,
+        list_branches=partial(list_branches, urls),
         image_volumes=partial(image_volumes, core.engine, images.pulls),
         logins=keys.logins,
         urls=urls,

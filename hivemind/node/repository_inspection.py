@@ -1,8 +1,11 @@
-"""Inspects a checkout in the child process of git deploys, so that no repository can block the daemon."""
+"""Reads git repositories for the API. Their files are analysed in a child process, so they cannot block the daemon."""
 
 from __future__ import annotations
 
 import signal
+import tempfile
+from collections.abc import Sequence
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -11,6 +14,8 @@ import trio
 from api.http.errors import InternalError
 from hivemind.from_checkout.start import INSPECT_COMMAND
 from runtime import oom_scores
+from runtime.pipelines.tools import open_repository
+from runtime.user_urls import UserUrls
 
 if TYPE_CHECKING:
     from api.formats.detection.inspection import InspectionRequest, ProjectDescription
@@ -35,3 +40,15 @@ async def inspect_checkout(request: InspectionRequest) -> ProjectDescription:
         reason = done.stderr.decode(errors="replace").strip().rpartition("\n")[2][:500]
         raise InternalError(f"the inspection process exited with code {done.returncode}: {reason}")
     return msgspec.msgpack.decode(done.stdout, type=ProjectDescription)
+
+
+async def list_branches(urls: UserUrls, url: str, login: str, host_keys: Sequence[str]) -> tuple[str, list[str]]:
+    """Return the repository's default branch, and all branches. Raises CheckoutFailed and OSError."""
+
+    async def trust(_host_key: str) -> None:
+        """The first run of the stack pins the key."""
+
+    with tempfile.TemporaryDirectory(prefix="hivemind-branches-") as folder:
+        return await open_repository(url, login, urls, host_keys, trust, "change `host_key`").list_branches(
+            Path(folder)
+        )

@@ -48,7 +48,7 @@ from hivemind.certificates.uploads import Uploads
 from hivemind.credentials.data_keys import DataKeys
 from hivemind.credentials.sealing import MemberKeys
 from hivemind.credentials.secret_values import SecretValues
-from hivemind.node.repository_inspection import inspect_checkout
+from hivemind.node.repository_inspection import inspect_checkout, list_branches
 from hivemind.orchestrator.dry_run import explain_homeless
 from hivemind.orchestrator.restore_forecast import foresee_restore
 from runtime.addresses.services import ADDRESS_PROBE, ADDRESS_STATUS
@@ -685,6 +685,7 @@ class World:
             compare_images=self.registry.compare,
             inspect_image=self.registry.inspect,
             inspect_checkout=inspect_checkout,
+            list_branches=self._list_branches,
             image_volumes=self._find_image_volumes,
             exports=self.exports,
             cloud=self.cloud,
@@ -712,6 +713,12 @@ class World:
         self.charts = FakeCharts()
         self.app: Api = create_app(self.deps)
         self.app.dispatcher.services.shared[HelmCharts] = self.charts
+
+    async def _list_branches(self, url: str, login: str, host_keys: Any) -> tuple[str, list[str]]:
+        """Only the servers that tests start on loopback are asked."""
+        if "//127.0.0.1:" in url or "//localhost:" in url:
+            return await list_branches(self.deps.urls, url, login, host_keys)
+        return "main", ["main"]
 
     async def _plan(self, spec: AppSpec, reach: frozenset[str] | None, updates: bool) -> DeployPlan:
         return DeployPlan([], [])

@@ -62,6 +62,24 @@ async def test_a_tenants_operator_reads_a_private_repository_only_for_own_stacks
 
 
 @pytest.mark.slow
+async def test_a_source_without_a_branch_follows_main_or_else_the_default_branch(git, world, admin):
+    await admin.send("POST", "/security/secrets/create", {"name": "git", "namespace": "shop", "value": "ann:secret"})
+
+    async def follow(**more):
+        body = {"repository_url": git.url, "repository_secret": "git", **more}
+        assert (await admin.send("PUT", "/stacks/shop/source", body))[0] == 200
+        return get_pipeline(world).spec.branch
+
+    git.push("One", {"index.html": ""})
+    git.add_default_branch("develop", keeps_main=True)
+    assert await follow() == "main"
+    git.add_default_branch("trunk", keeps_main=False)
+    assert await follow() == "trunk"
+    assert await follow(repository_secret=None) == "trunk", "an unreadable repository has changed the branch"
+    assert await follow(branch="main") == "main"
+
+
+@pytest.mark.slow
 async def test_a_server_that_deploys_may_not_reach_is_not_read(admin, tmp_path):
     with GitServer(tmp_path) as git:
         status, error = await admin.send("POST", "/stacks/shop/inspect", {"repository_url": git.url})

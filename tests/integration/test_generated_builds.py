@@ -122,7 +122,11 @@ def test_a_saved_dockerfile_deploys_the_same_site(site, tmp_path, monkeypatch):
 @pytest.mark.needs("node", "npm", "npx")
 @pytest.mark.parametrize(
     "case",
-    ["express-npm", "express-pnpm", "express-yarn", "vite-npm", "next-npm", "django-pip", "fastapi-pip", "fastapi-uv"],
+    [
+        *(f"express-{manager}" for manager in ("npm", "pnpm", "yarn", "berry", "bun")),
+        *("vite-npm", "next-npm", "django-pip"),
+        *(f"fastapi-{manager}" for manager in ("pip", "uv", "poetry", "pdm", "pipenv")),
+    ],
 )
 def test_a_generated_project_deploys_and_an_edit_reinstalls_nothing(site, docker_host, tmp_path, monkeypatch, case):
     framework, manager = case.split("-")

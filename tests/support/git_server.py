@@ -97,6 +97,11 @@ class GitServer:
         self._git(self._work, "push", "--quiet", "--no-verify", "--force", str(self._bare), "main")
         return self._git(self._work, "rev-parse", "HEAD").strip()
 
+    def add_default_branch(self, name: str, *, keeps_main: bool) -> None:
+        """Create a branch from main, and let HEAD name it."""
+        self._git(self._bare, "branch", "--copy" if keeps_main else "--move", "main", name)
+        self._git(self._bare, "symbolic-ref", "HEAD", f"refs/heads/{name}")
+
     def rewind(self) -> None:
         """Drop the newest commit. The next push is then a force push."""
         self._git(self._work, "reset", "--quiet", "--hard", "HEAD~")

@@ -31,6 +31,12 @@ _LOCK_FILES = {
     "npm-shrinkwrap.json": "npm",
     "package-lock.json": "npm",
 }
+_TOOL_VERSIONS = {
+    "pnpm": {"7": "7.33.7", "8": "8.15.9", "9": "9.15.9", "10": "10.34.11"},
+    "yarn": {"1": "1.22.22", "3": "3.8.7", "4": "4.19.0"},
+    "bun": {"1": "1.5.0"},
+}
+"""By major version. Pinned, so that an unchanged commit keeps building."""
 _CONFIGURATION = (".yarnrc", ".yarnrc.yml", "pnpm-workspace.yaml", ".pnpmfile.cjs", "bunfig.toml")
 _INSTALL_FOLDERS = ("patches", ".yarn/releases", ".yarn/plugins", ".yarn/patches")
 _MAX_COPIED_MEMBERS = 90
@@ -141,9 +147,14 @@ def _choose_manager(folder: Folder, package: Package) -> tuple[str, str, str]:
     elif manager == "yarn" and not version:
         found = re.search(r"^__metadata:\s+version: ([0-9]+)", folder.read_source(lock), re.MULTILINE)
         version = "1" if found is None else "3" if len(found[1]) == 1 and int(found[1]) < 8 else "4"
-    name = "@yarnpkg/cli-dist" if manager == "yarn" and version.partition(".")[0] != "1" else manager
     # Node comes with npm.
-    return manager, lock, "" if manager == "npm" else f"{name}@{version or '1'}"
+    return manager, lock, "" if manager == "npm" else pin_tool(manager, version or "1")
+
+
+def pin_tool(manager: str, version: str) -> str:
+    """Return the npm package that installs a package manager. A major version means our release of it."""
+    name = "@yarnpkg/cli-dist" if manager == "yarn" and version.partition(".")[0] != "1" else manager
+    return f"{name}@{_TOOL_VERSIONS[manager].get(version, version)}"
 
 
 def _make_install_command(manager: str, tool: str, *, is_locked: bool) -> str:

@@ -3,13 +3,20 @@
 from __future__ import annotations
 
 import re
+import shlex
 from itertools import islice
 
 from msgspec import Struct
 
 from api.formats.detection.folder import DetectionError, Folder
 from api.formats.detection.procfile import RELEASE, WEB, has_only_workers
-from api.formats.detection.python_install import MANIFESTS, choose_version, install_with_pip, plan_installation
+from api.formats.detection.python_install import (
+    MANIFESTS,
+    choose_version,
+    install_with_pip,
+    pin_tool,
+    plan_installation,
+)
 from api.formats.detection.recipe import (
     COPY_ALL,
     Inputs,
@@ -72,7 +79,8 @@ def describe_python(folder: Folder, inputs: Inputs) -> Recipe:
         "ENV PYTHONUNBUFFERED=1 PIP_NO_CACHE_DIR=1 PIP_DISABLE_PIP_VERSION_CHECK=1",
     ]
     if installation.tool:
-        lines.append(f"RUN python -m venv /opt/tools && /opt/tools/bin/pip install {installation.tool}")
+        tool = shlex.quote(pin_tool(installation.tool, version))
+        lines.append(f"RUN python -m venv /opt/tools && /opt/tools/bin/pip install {tool}")
     lines += [
         "RUN python -m venv /opt/venv",
         f"ENV VIRTUAL_ENV=/opt/venv PATH=/opt/venv/bin:{'/opt/tools/bin:' * bool(installation.tool)}$PATH",

@@ -25,6 +25,13 @@ _MANAGERS = {
     "pipenv": (("Pipfile", "Pipfile.lock"), "pipenv install --deploy"),
 }
 """The manifest and the lock file of each package manager, and its command."""
+_TOOL_VERSIONS = {
+    "uv": {8: "0.14.0"},
+    "poetry": {10: "2.5.4", 9: "2.2.1", 8: "1.8.5"},
+    "pdm": {10: "2.29.4", 9: "2.26.9", 8: "2.20.1"},
+    "pipenv": {11: "2027.0.6", 10: "2026.10.3", 9: "2025.0.4", 8: "2024.4.1"},
+}
+"""By the lowest minor version of Python 3 that each supports. Pinned, so that an unchanged commit keeps building."""
 _CLAUSE = re.compile(r"(\^|~=|~|[<>=!]=|[<>]|)\s*([0-9]{1,3})(?:\.([0-9]{1,3}))?(?:\.([0-9]{1,3}))?(\.\*)?")
 _ORDER = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
 _MAX_INCLUDES = 50
@@ -77,6 +84,16 @@ class Installation(Struct, frozen=True, kw_only=True):
 
 def install_with_pip(requirements: Iterable[str]) -> str:
     return f"RUN {json.dumps(['pip', 'install', *requirements])}"
+
+
+def pin_tool(manager: str, python: str) -> str:
+    """Return the requirement that installs a package manager in the image with the tag `python`."""
+    minor = int(python.split(".")[1])
+    # This extra pins PDM's own dependencies, whose newest releases have broken it.
+    name = "pdm[locked]" if manager == "pdm" else manager
+    version = next((version for lowest, version in _TOOL_VERSIONS[manager].items() if minor >= lowest), "")
+    # No tool has new releases for older versions of Python.
+    return f"{name}=={version}" if version else manager
 
 
 def plan_installation(folder: Folder) -> Installation:

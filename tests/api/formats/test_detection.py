@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import json
 import os
+import re
 import subprocess
 
 import pytest
@@ -147,6 +148,15 @@ def test_each_python_project_with_each_package_manager(make, saved_as):
     for (manifests, install), (sources, start) in itertools.product(PYTHON_MANAGERS, PYTHON_PROJECTS):
         text = check_layers(make({**manifests, **sources}, SAVED_AS[saved_as]), install, next(iter(manifests)))
         assert start in text, text
+
+
+@pytest.mark.parametrize("python", ["3.8", "3.13.1"])
+def test_each_package_manager_is_pinned(make, python):
+    projects = [{**SERVER, **locks} for locks, _, tool in NODE_MANAGERS if tool]
+    projects += [{**files, "main.py": "", ".python-version": python} for files, _ in PYTHON_MANAGERS[2:]]
+    for files in projects:
+        text = generate(make(files)).recipe.dockerfile
+        assert re.search(r"(--global --force|/opt/tools/bin/pip install) \S+(@|==)\d+\.\d+\.\d+'?\n", text), text
 
 
 def test_a_new_django_project_gets_its_version_and_a_server(make):

@@ -31,7 +31,7 @@ _OPTIONS = {
         metavar="URL",
         help="Deploy from this git repository, now and on each push.",
     ),
-    "branch": click.option("--branch", help="Git branch (default: main)."),
+    "branch": click.option("--branch", help="Git branch (default: main, or else the repository's default)."),
     "path": click.option("--path", metavar="DIR", help="Directory in the repository (default: its root)."),
     "kind": click.option(
         "--type",
