@@ -34,6 +34,7 @@ health_counts.py   the numbers of healthy and unhealthy nodes, containers and se
 on_demand.py       a lazy mapping that computes values on access
 findings.py        the findings about a container
 slow_start.py      how long a replica's closed port is awaited, and what to do meanwhile
+port_warnings.py  the warning about a service `web` that does not listen on its port
 guard_warnings.py  warnings about workloads whose guards a node without the overlay cannot enforce
 survival.py        what stops if a node fails
 stack_intent.py    what a stack lacks of its commit and settings, and its manual changes

@@ -32,6 +32,7 @@ from api.views.findings import FindingView
 from api.views.guard_warnings import warn_of_replicas
 from api.views.image_scan import ImageScanView, scans_of_app
 from api.views.image_update import ImageCheckView, describe_image_check
+from api.views.port_warnings import warn_of_closed_port
 from consensus.apply.naming import as_written
 from consensus.encoding.timestamp import format_utc
 from consensus.model.app import App
@@ -218,7 +219,7 @@ class AppDetail(AppItem, frozen=True, kw_only=True, omit_defaults=True):
         outdated_replicas: how many replicas have yet to be updated, as after a restart or a new version of a secret.
         failed_dependency: the app whose replica has ended, so that replicas of this one wait in vain.
         deploy_watch_s: how long new replicas must keep running until a deploy has succeeded.
-        warnings: which data the loss of a node would lose, and where replicas run unguarded.
+        warnings: which data the loss of a node would lose, where replicas run unguarded, and a closed `PORT`.
 
     The fields from `entrypoint` on are left out if the app does not set them.
     """
@@ -415,5 +416,5 @@ def app_detail(state: State, app: App, now_s: float, deploy_watch_s: float) -> A
         image_check=describe_image_check(state, app),
         durable_responses=make_durability(state, spec.namespace) if spec.has_durable_routes else None,
         image_scans=scans_of_app(state, app, now_s),
-        warnings=[*([loss] if loss else []), *warn_of_replicas(state, app)],
+        warnings=[*([loss] if loss else []), *warn_of_replicas(state, app), *warn_of_closed_port(state, app, now_s)],
     )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from hivemind.deploying.errors import InvalidInput
 from hivemind.deploying.stack_inputs import StackInputs
@@ -80,3 +80,21 @@ def require_application(folder: Path) -> None:
         raise InvalidInput("this directory has a chart, and no compose.yaml: use `hivemind helm install NAME .`")
     if kind == "kubernetes" and not is_application_folder(folder):
         raise InvalidInput("this directory has manifests, and no compose.yaml: use `hivemind apply -f .`")
+
+
+def warn_of_env_file(names: Collection[str]) -> list[str]:
+    """Return the warning that lists the variables which a deploy takes from ``.env``."""
+    from api.formats.detection.generation import describe_env_file
+
+    return describe_env_file(names)
+
+
+def warn_of_unused_application(
+    folder: Path, read: Callable[[Path], bytes], document: Mapping[str, Any], command: str
+) -> list[str]:
+    """Return a warning if the compose project `document` leaves out the application, which `command` would deploy."""
+    from api.formats.detection.candidates import describe_unused_application
+    from api.formats.detection.folder import Folder
+
+    unused = describe_unused_application(Folder(folder, read), document)
+    return [f"{unused}; `{command}` deploys it instead"] if unused else []

@@ -16,7 +16,13 @@ from hivemind.deploying.compose_files import list_default_files, name_folder
 from hivemind.deploying.connection import Connection, fetch_all_rows
 from hivemind.deploying.errors import InvalidInput
 from hivemind.deploying.events import DeployWarning, Notice, Report
-from hivemind.deploying.generated_project import explain_missing_databases, generate, require_application
+from hivemind.deploying.generated_project import (
+    explain_missing_databases,
+    generate,
+    require_application,
+    warn_of_env_file,
+    warn_of_unused_application,
+)
 from hivemind.deploying.input_files import read
 from hivemind.deploying.sops import Keyring
 from hivemind.deploying.stack_inputs import StackInputs, fetch_stack_variables
@@ -31,10 +37,14 @@ class Application(Struct, frozen=True, kw_only=True):
 
     Attributes:
         is_certain: whether to ignore compose files, as the caller has detected the format.
+        is_chosen: whether to ignore compose files, because the user has asked for a build.
+        flags: those with which the user would ask for it instead of the compose file; "" if there is no choice.
         may_replace: whether the build may replace a stack that was deployed from other files.
     """
 
     is_certain: bool = False
+    is_chosen: bool = False
+    flags: str = ""
     may_replace: bool = True
 
 
@@ -81,18 +91,24 @@ def read_project(
             contents[path] = decrypt(path, read_file(path))
         return contents[path]
 
+    def read_for_detection(path: Path) -> bytes:
+        """Remembered files are stored with the stack, and the detector reads much of the source code."""
+        return remembered(path) if path.name == ".env" else read_file(path)
+
     try:
-        chosen = [] if application.is_certain else list(files) or list_default_files(environment)
-        inputs = StackInputs()
+        is_build = application.is_certain or application.is_chosen
+        chosen = [] if is_build else list(files) or list_default_files(environment)
+        inputs, generated = StackInputs(), None
         if not chosen:
             here, name = Path.cwd(), name or name_folder(Path.cwd())
-            if not application.is_certain:
+            if not is_build:
                 require_application(here)
+            if not application.is_certain:
                 # No file asks for the shell's variables, so they do not count.
                 environment = variables = read_project_variables(here, env_files, remembered)
             inputs = inputs if connection is None else fetch_stack_variables(connection, name)
             chosen = [here / FILE_NAMES[0]]
-            generated = generate(here, remembered, inputs, variables, secret_values)
+            generated = generate(here, read_for_detection, inputs, variables, secret_values)
             if connection is not None and not application.may_replace:
                 _refuse_replacement(connection, name, inputs)
             contents[chosen[0]] = generated.compose.encode()
@@ -100,7 +116,9 @@ def read_project(
             report(Notice(f"detected: {generated.recipe.summary}{port}"))
             of_file = read_project_variables(here, None, remembered, {**variables, **inputs.variables})
             unset = set(inputs.unset_database_urls).difference(variables, of_file)
-            for warning in (*generated.warnings, *explain_missing_databases(name, here, unset)):
+            overridden = {*inputs.variables, *(variables if application.is_certain else ())}
+            from_env = warn_of_env_file(of_file.keys() - overridden)
+            for warning in (*generated.warnings, *from_env, *explain_missing_databases(name, here, unset)):
                 report(DeployWarning(warning))
         elif connection is not None:
             name = name or find_name(chosen, read=remembered, environment=environment, env_files=env_files or None)
@@ -121,6 +139,10 @@ def read_project(
             stack_variables=inputs.variables,
             secret_values=secret_values,
         )
+        if application.flags and generated is None and not inputs.has_own_files:
+            command = f"hivemind stack deploy {project.name} {application.flags}"
+            for warning in warn_of_unused_application(Path.cwd(), read_file, project.document, command):
+                report(DeployWarning(warning))
         folder, volumes = Path(os.path.abspath(chosen[0])).parent, []
         project = check(add_decrypted(project, folder, contents, keyring), folder)
         if connection is not None and any(list_local_mounts(project, folder)):

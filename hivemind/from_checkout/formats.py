@@ -13,8 +13,10 @@ import click
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.loading import FILE_NAMES, find_files_in, read_project_variables
 from api.formats.compose.loader.references import has_reference
+from api.formats.detection.candidates import describe_application
 from api.formats.detection.folder import DetectionError, Folder
 from api.formats.detection.formats import detect_format, list_manifests
+from api.formats.detection.generation import describe_env_file
 from consensus.model.expansion import get_allowance
 from hivemind.deploying.conflict_choices import ConflictChoices, make_deploy_command
 from hivemind.deploying.connection import fetch_all_rows
@@ -38,6 +40,7 @@ _HOOK_START_S = 600.0
 """How long the hook of a chart may take to start. Once it runs, only the pipeline's timeout limits it."""
 _SCRIPT_KEYS = ("command", "args", "data", "stringData")
 """Where manifests and values have scripts, in which ``${BRANCH}`` may be a variable of the container."""
+_OTHER_FORMATS = {"helm": "the chart", "kubernetes": "the Kubernetes manifests"}
 _VARIABLE = re.compile(r"\$\{(\w+)\}")
 
 
@@ -69,6 +72,9 @@ def _deploy_folder(connection: OutputConnection, request: DeployRequest, checkou
             files = list_manifests(Folder(folder, checkout.read))
     except DetectionError as error:
         raise InvalidInput(str(error)) from None
+    chosen = _OTHER_FORMATS.get(kind) if _is_detected(request) else None
+    if chosen and (unused := describe_application(Folder(folder, checkout.read), chosen)):
+        warn(f"{unused}; `hivemind stack deploy {request.stack} --type dockerfile` deploys it instead")
     variables = request.variables | fetch_stack_variables(connection, request.stack).variables
     # The variables may have changed since the node has read the secrets.
     secrets = {name: text for name, text in request.secret_values.items() if has_reference(variables.get(name))}
@@ -144,8 +150,13 @@ def _deploy_project(
         check=checkout.check_project,
         variables=request.variables,
         secret_values=request.secret_values,
-        application=Application(is_certain=not files),
+        application=Application(is_certain=not files, flags="--type dockerfile" * _is_detected(request)),
     )
+    if files:
+        used = {word for _, text in project.interpolated for word in re.findall(r"\$\{?(\w+)", text)}
+        used.update(name for each in project.document["services"].values() for name in each.get("environment", ()))
+        for text in describe_env_file(used.intersection(own).difference(variables)):
+            click.echo(text)
     if (number := _find_own_deploy(connection, request)) is not None:
         return _resume(request, number)
     choices = ConflictChoices(make_deploy_command(request.stack, request.config.files, request.config.profiles))
@@ -159,6 +170,11 @@ def _deploy_project(
         prune=True,
         build_args=request.commit_variables,
     )
+
+
+def _is_detected(request: DeployRequest) -> bool:
+    """Return whether neither the user nor an earlier deploy has chosen the build method."""
+    return request.config.format == "auto" and not request.config.files
 
 
 def _deploy_manifests(

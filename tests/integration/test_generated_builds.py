@@ -55,13 +55,14 @@ def wait_for_text(site: Site, stack: str, path: str, text: str) -> None:
 
 def test_plain_html_deploys_from_git_and_serves_no_hidden_files(site):
     hidden = {"page/.env": "PASSWORD=s3cret", "page/.env.production": "A=s3cret", "page/in/.htpasswd": "s3cret"}
+    hidden |= {"page/in/form.php": "s3cret", "page/api/go.mod": "s3cret"}
     site.follow("page")
     assert (
         "detected: static site"
         in site.deploy("page", {"page/index.html": "Hello", "page/a.html": "A", **hidden})["log"]
     )
     wait_for_text(site, "page", "/", "Hello")
-    answers = fetch(site, "page", "/a", "/.env", "/.env.production", "/in/.htpasswd", "/.git/config", "/none")
+    answers = fetch(site, "page", "/a", "/.env", "/.env.production", "/in/.htpasswd", "/.git/config", "/in/form.php")
     assert (answers[0], answers.count("404"), "s3cret" in answers) == ("A", 5, False), answers
     assert execute(site, "page", "id -u; ls -A /srv/site").split() == [
         "1000",
@@ -105,6 +106,17 @@ def test_variables_stand_in_for_env_and_a_lost_compose_file_replaces_nothing(sit
     assert execute(site, "own", "echo $KEY").strip() == "s3cret-key"
     assert "--type dockerfile" in site.push("own", {"own/compose.yaml": None})["message"]
     assert "detected: Dockerfile" in run(site, "stack", "deploy", "own", "--type", "dockerfile")
+
+
+@pytest.mark.soak
+def test_a_folder_with_a_compose_file_for_development_says_how_to_deploy_its_server(site, tmp_path, monkeypatch):
+    compose = f"services: {{db: {{image: {BUSYBOX_IMAGE}, command: sleep 600, stop_signal: SIGKILL}}}}"
+    server = f"{_SERVER}CMD httpd -f -p 127.0.0.1:$PORT\n"
+    write_files(tmp_path / "both", {"compose.yaml": compose, "Dockerfile": server})
+    monkeypatch.chdir(tmp_path / "both")
+    assert "`hivemind stack deploy both --type dockerfile --prune`" in run(site, "stack", "deploy")
+    log = run(site, "stack", "deploy", "both", "--type", "dockerfile", "--prune", "--timeout", "60")
+    assert "nothing listens on 3000 in web-1; it listens on no TCP port, or on 127.0.0.1 only" in log, log
 
 
 @pytest.mark.soak

@@ -11,7 +11,7 @@ from consensus.model.missing_database import URL_ENGINES
 
 _SOURCES = (".py", ".js", ".mjs", ".cjs", ".ts", ".mts", ".prisma", ".rb", ".go", ".rs", ".php", ".exs")
 _MAX_FILES = 300
-_READ = re.compile(rf"(?i:env\w*)(?:\.\w+|::var)?(?:\.|[(\[]\s*[\"'])({'|'.join(URL_ENGINES)})\b")
+_READ = re.compile(rf"(?i:env\w{{0,30}})(?:\.\w+|::var)?(?:\.|[(\[]\s*[\"'])({'|'.join(URL_ENGINES)})\b")
 _READ_BY_LIBRARY = re.compile(r"\bdj_database_url\.config\(|\benv\.db(?:_url)?\((?![\"'])")
 """These Django helpers read DATABASE_URL without naming it."""
 

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import posixpath
 import re
+from itertools import islice
 
 from api.formats.compose.web_ports import HTTP_PORTS
 from api.formats.detection.folder import Folder
 from api.formats.detection.procfile import WEB, has_only_workers
-from api.formats.detection.recipe import Inputs, Recipe, find_port_flag, parse_port
+from api.formats.detection.recipe import Inputs, Recipe, find_port_flag, join_names, parse_port
 from runtime.builds.base_images import expand_variables, list_instructions
 
 NAMES = ("Dockerfile", "dockerfile", "Containerfile")
@@ -15,6 +17,8 @@ _DEFAULT_PORT = 8080
 _MAX_VALUE_CHARS = 100
 """Only ports are of interest, and each use of a variable copies its value."""
 _MAX_IMAGE_CHARS = 500
+_PASSES_ARGUMENTS = re.compile(r"\$\{?[@*]")
+_INITS = frozenset({"tini", "tini-static", "dumb-init", "catatonit", "env", "--", "-g", "-s"})
 _ASSIGNMENT = re.compile(r"\b(\w++)=(\S+)")
 _SERVER_ON_80 = re.compile(r"(?:^|/)(?:nginx|httpd|caddy|wordpress)(?:[:@]|\Z)|(?:^|/)php:\S*apache")
 
@@ -47,8 +51,27 @@ def describe_dockerfile(folder: Folder, name: str, inputs: Inputs) -> Recipe:
         port=port or _DEFAULT_PORT,
         arguments=tuple(dict.fromkeys(argument for argument, _, _ in declared if argument.isidentifier())),
         starts_web=starts_web,
-        warnings=() if port else (warning,),
+        warnings=(*([] if port else [warning]), *_warn_of_entrypoint(folder, final, inputs)),
     )
+
+
+def _warn_of_entrypoint(folder: Folder, instructions: list[tuple[str, str]], inputs: Inputs) -> list[str]:
+    """Return a warning unless the image's ENTRYPOINT evidently runs the commands of the Procfile.
+
+    Replacing it would skip its setup, such as the change to another user.
+    """
+    entrypoint = next((rest for key, rest in reversed(instructions) if key == "ENTRYPOINT"), "[]")
+    names = [name for name in inputs.processes if name != WEB]
+    programs = {posixpath.basename(word) for word in re.findall(r'"([^"]*)"', entrypoint)} - _INITS
+    if entrypoint.startswith("[") and names:
+        scripts = (name for name in folder.walk(3) if posixpath.basename(name) in programs)
+        if not programs or any(_PASSES_ARGUMENTS.search(folder.read_source(name)) for name in islice(scripts, 10)):
+            return []
+    warning = (
+        f"the Procfile's commands for {join_names(names)} are only arguments of ENTRYPOINT {entrypoint[:100]}, which"
+        ' may ignore them: use CMD instead, or an entrypoint script that ends with `exec "$@"`'
+    )
+    return [warning] if names else []
 
 
 def _trace_last_stage(instructions: list[tuple[str, str]]) -> tuple[str, list[tuple[str, str]]]:

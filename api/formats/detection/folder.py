@@ -14,6 +14,8 @@ import msgspec
 from api.formats import bounded_toml
 from api.formats.text_files import decode_file
 from consensus.model.expansion import MAX_DEPTH, MAX_VALUES
+from consensus.model.path_patterns import PatternError
+from runtime.builds.ignore_rules import IGNORE_FILE, IgnoreRules
 
 T = TypeVar("T")
 _MAX_FILE_BYTES = 32 * 1024**2
@@ -95,6 +97,13 @@ class Folder:
         except ValueError:
             text = data.decode("utf-8-sig", errors="replace")
         return text[:_MAX_SOURCE_CHARS].replace("\r\n", "\n")
+
+    def read_ignore_rules(self) -> IgnoreRules:
+        """Return the rules of ``.dockerignore``."""
+        try:
+            return IgnoreRules(self.read_source(IGNORE_FILE).encode())
+        except PatternError as error:
+            raise DetectionError(f"{IGNORE_FILE}: {error}") from None
 
     def read_json(self, name: str, kind: type[T]) -> T:
         return self._parse(name, lambda text: msgspec.json.decode(text or "{}", type=kind))

@@ -8,6 +8,7 @@ from typing import Any
 
 import yaml
 from msgspec import Struct
+from msgspec.structs import replace
 
 from api.formats.compose.loader.built_images import MARKER, PUBLIC_PREFIXES
 from api.formats.compose.loader.loading import FILE_NAMES
@@ -16,7 +17,7 @@ from api.formats.detection.folder import DetectionError, Folder
 from api.formats.detection.node import describe_node
 from api.formats.detection.procfile import RELEASE, WEB, read_procfile
 from api.formats.detection.python import describe_python
-from api.formats.detection.recipe import Inputs, Recipe, make_command, parse_port
+from api.formats.detection.recipe import Inputs, Recipe, join_names, make_command, parse_port
 from consensus.model.build_settings import BuildSettings
 from consensus.model.database_variables import omit_database_variables
 from consensus.model.secret_references import REFERENCE
@@ -39,6 +40,19 @@ _OTHER_LANGUAGES = {
     ".csproj": ".NET",
 }
 """By the ends of file names. Serving such a folder as a static site would publish its source code."""
+_LATER_LANGUAGES = {
+    "hugo.yaml": "Hugo",
+    "hugo.json": "Hugo",
+    "archetypes": "Hugo",
+    "go.work": "Go",
+    "config.ru": "Ruby",
+}
+"""Weaker signs, which only improve the message about a folder that cannot be built."""
+_OTHER_COMMAND = re.compile(
+    r"(?:\w+=\S*\s+)*(?:\./)?(?:bundle|bin/|vendor/|php|java|mix|heroku-php|target/"
+    r"|(?:ruby|rails|rake|rackup|puma|unicorn|go|hugo|jekyll|cargo|dotnet|deno|mvnw?|gradlew?)(?:\s|\Z))"
+)
+_MAX_NAMED_VARIABLES = 100
 _NOT_FOR_BUILDS = frozenset({"PORT", "PATH", "HOME", "USER", "NODE_ENV"})
 _ARGUMENT = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 
@@ -142,22 +156,42 @@ def _choose_recipe(folder: Folder, inputs: Inputs) -> Recipe:
             errors.append(error)
             continue
         # In a project of another language, package.json only builds the assets.
-        is_other_command = bool(foreign) and re.match(
-            r"bundle|bin/|vendor/|php|java|mix", inputs.processes.get(WEB, "")
-        )
+        is_other_command = bool(foreign) and _OTHER_COMMAND.match(inputs.processes.get(WEB, ""))
         if not (is_other_command or (recipe.method == "static" and (foreign or errors))):
             return recipe
+    root = static.find_root(folder)
+    if not (foreign or errors or root):
+        foreign = [(name, language) for name, language in _LATER_LANGUAGES.items() if name in names]
     if foreign:
         name, language = foreign[0]
         raise DetectionError(
             f"found {name} ({language}), but only static sites, Node and Python projects get a generated Dockerfile:"
-            f" add a Dockerfile or {FILE_NAMES[0]}"
+            f" add a Dockerfile or {FILE_NAMES[0]}; `hivemind help other-languages` shows how"
         )
     if errors:
         raise errors[0]
-    if root := static.find_root(folder):
-        return static.describe_site(root, inputs)
+    if root:
+        recipe = static.describe_site(folder, root, inputs)
+        return replace(recipe, warnings=(*_warn_of_neighbours(folder, root), *recipe.warnings))
     raise DetectionError(_describe_unknown(folder, names))
+
+
+def _warn_of_neighbours(folder: Folder, root: str) -> list[str]:
+    """Return a warning if the site in the folder `root` may only be the documentation of other projects."""
+    manifests = ("package.json", *dockerfile.NAMES, *FILE_NAMES, *_PYTHON_PROJECTS, *_OTHER_LANGUAGES)
+    found = (name.partition("/") for name in folder.walk(2) if name.endswith(manifests))
+    others = list(dict.fromkeys(top for top, below, _ in found if below and top != root))
+    warning = (
+        f"only the static site in {root}/ is deployed, and not the projects in {join_names(others)}; to deploy one,"
+        " run the command in its folder, or give --path for a repository"
+    )
+    return [warning] if others and root != "." else []
+
+
+def describe_env_file(names: Collection[str]) -> list[str]:
+    """Return a warning that lists the variables which a deploy takes from ``.env``, often a file for local runs."""
+    listed = join_names(sorted(names), _MAX_NAMED_VARIABLES)
+    return [f"the deploy takes {listed} from .env; `hivemind env set` overrides them"] if names else []
 
 
 def list_project_folders(folder: Folder) -> list[str]:

@@ -13,10 +13,11 @@ from msgspec.structs import replace
 from api.formats.compose.loader.errors import ComposeError
 from api.formats.compose.loader.loading import FILE_NAMES, Project, find_files_in, load, read_project_variables
 from api.formats.compose.web_ports import WebPort, list_web_ports
+from api.formats.detection.candidates import describe_unused_application
 from api.formats.detection.database_use import find_database_variables
 from api.formats.detection.folder import DetectionError, Folder, open_checkout
 from api.formats.detection.formats import detect_format
-from api.formats.detection.generation import generate_project, list_project_folders
+from api.formats.detection.generation import describe_env_file, generate_project, list_project_folders
 from api.formats.detection.recipe import IGNORED
 from consensus.model.build_settings import BuildSettings
 from consensus.model.pipeline_stack import StackFormat
@@ -110,7 +111,7 @@ def _describe(folder: Folder, kind: str, images: BuildSettings, variables: Mappi
         missing_variables=_list_missing(
             [*_read_example(folder), *find_database_variables(folder)], {*of_file, *variables, "PORT"}
         ),
-        warnings=generated.warnings,
+        warnings=[*generated.warnings, *describe_env_file(of_file.keys() - variables.keys())],
     )
 
 
@@ -122,7 +123,9 @@ def _describe_compose(folder: Folder, of_file: Mapping[str, str], variables: Map
     known = {*of_file, *variables, *_PROVIDED}
     project, uses_env_file = _load_with_placeholders(folder, files, known, variables)
     used = [name for _, text in sorted(project.interpolated) for name in _find_required(text)]
+    unused = describe_unused_application(folder, project.document)
     return ProjectDescription(
+        warnings=[f"{unused}; the format `dockerfile` deploys it instead"] if unused else [],
         method="compose",
         summary=", ".join(file.name for file in files),
         services=list(project.document["services"]),

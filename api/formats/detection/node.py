@@ -2,25 +2,31 @@
 
 from __future__ import annotations
 
+import posixpath
 import re
 import shlex
+from itertools import islice
+
+from msgspec.structs import replace
 
 from api.formats.detection import static
 from api.formats.detection.folder import DetectionError, Folder
-from api.formats.detection.node_install import Installation, Package, plan_installation
-from api.formats.detection.procfile import WEB, has_only_workers
+from api.formats.detection.node_install import Installation, Package, plan_installation, read_members
+from api.formats.detection.node_port import find_fixed_port
+from api.formats.detection.procfile import WEB, has_only_workers, warn_of_missing_web
 from api.formats.detection.recipe import (
     Inputs,
     Recipe,
     find_port_flag,
     finish,
     is_plain_path,
+    join_names,
     make_command,
-    parse_port,
 )
+from api.formats.detection.server_code import find_server_code, is_node_server
 
 _PORT = 3000
-_MAX_WORDS = 50
+_MAX_FILES = 500
 _DEVELOPMENT_SERVER = re.compile(
     r"(?:^|[\s;&/])(?:vite(?:\s+(?:dev|serve|preview|--\S+)|\s*\Z)|(?:react-scripts|craco|react-app-rewired|docusaurus)"
     r" start|(?:ng|vue-cli-service|webpack) serve|(?:astro|next|nuxt|nuxi|vitepress) dev|gatsby develop"
@@ -40,11 +46,23 @@ _SITE_BUILDERS = {
 }
 """By library: its output folders, and whether it builds a single-page application. The first match counts."""
 _OUTPUTS = "dist build out _site public"
+_COPIED_FOLDERS = dict.fromkeys(("gatsby", "@docusaurus/core", "@sveltejs/adapter-static"), "static")
+"""By library: the folder that it copies into the site, unless that is `public`."""
 _SERVERS = {
     "nuxt": "node .output/server/index.mjs",
     "@sveltejs/adapter-node": "node build",
     "@astrojs/node": "node dist/server/entry.mjs",
 }
+_SERVER_LIBRARIES = (
+    "express",
+    "fastify",
+    "koa",
+    "hono",
+    "@hapi/hapi",
+    "@nestjs/core",
+    "@remix-run/node",
+    "@react-router/node",
+)
 _ENTRY_FILES = tuple(
     f"{place}{name}.{ending}"
     for place in ("", "src/")
@@ -52,7 +70,13 @@ _ENTRY_FILES = tuple(
     for ending in ("js", "mjs", "cjs")
 )
 _LISTENS = re.compile(r"\.listen\(|createServer\(|\bserve\(")
-_FIXED_PORT = re.compile(r"(?:\.listen\(\s*|\bport\s*[=:]\s*)([0-9]{2,5})\b", re.IGNORECASE)
+_OUTPUT_FLAG = re.compile(
+    r"""(?:--(?:outDir|out-dir|dist-dir|dest|output(?:-path)?)[= ]|\bBUILD_PATH=)["']?([\w./-]+)"""
+)
+_BUILDS_MEMBERS = re.compile(
+    r"(?:npx )?(?:turbo|lerna|nx|(?:pnpm|npm|yarn|bun)\b(?=.* (?:-r|--recursive|--filter|-ws?|-*workspaces?)\b))[^;&|]*"
+)
+_OUTPUT_ABOVE = re.compile(r"\.\.\W{1,6}(?:dist|build|out|_site|public)\b")
 
 
 def describe_node(folder: Folder, inputs: Inputs) -> Recipe:
@@ -60,15 +84,27 @@ def describe_node(folder: Folder, inputs: Inputs) -> Recipe:
     package = folder.read_json("package.json", Package)
     start = inputs.processes.get(WEB) or _find_start(folder, package)
     if start or has_only_workers(inputs.processes):
-        return _describe_server(folder, package, inputs, "" if has_only_workers(inputs.processes) else start)
+        recipe = _describe_server(folder, package, inputs, "" if has_only_workers(inputs.processes) else start)
+        return replace(recipe, warnings=(*recipe.warnings, *warn_of_missing_web(inputs.processes, start)))
     if package.get_script("build"):
-        return _describe_built_site(folder, package, inputs)
-    if "vite" not in package.libraries and (root := static.find_root(folder)):
-        return static.describe_site(root, inputs)
-    raise DetectionError(
-        "found package.json, but nothing to start or build: add a `start` script for a server, a `build` script for a"
-        " static site, or a Procfile with `web: COMMAND`"
-    )
+        recipe = _describe_built_site(folder, package, inputs)
+    elif "vite" not in package.libraries and (root := static.find_root(folder)):
+        recipe = static.describe_site(folder, root, inputs)
+    else:
+        raise DetectionError(
+            "found package.json, but nothing to start or build: add a `start` script for a server, a `build` script"
+            " for a static site, or a Procfile with `web: COMMAND`"
+        )
+    return replace(recipe, warnings=(*_warn_of_server(folder, package), *recipe.warnings))
+
+
+def _warn_of_server(folder: Folder, package: Package) -> list[str]:
+    """Return a warning if a project that is deployed as a static site seems to have a server."""
+    scripts = (name for name in folder.walk(3) if name.endswith((".js", ".mjs", ".cjs", ".ts", ".mts")))
+    names = [name for name in islice(scripts, _MAX_FILES) if is_node_server(folder.read_source(name))]
+    found = join_names(names or [name for name in _SERVER_LIBRARIES if name in package.dependencies])
+    advice = "to run the server, add a `start` script, or a Procfile with `web: COMMAND`"
+    return [f"found a server ({found}), but nothing starts it, so only static files are served; {advice}"] * bool(found)
 
 
 def _find_start(folder: Folder, package: Package) -> str:
@@ -100,8 +136,12 @@ def _find_start(folder: Folder, package: Package) -> str:
 
 
 def _read_configuration(folder: Folder, tool: str) -> str:
-    name = folder.find(*(f"{tool}.config.{ending}" for ending in ("js", "mjs", "cjs", "ts", "mts")))
+    name = folder.find(*_list_configurations(tool))
     return folder.read_source(name) if name else ""
+
+
+def _list_configurations(*tools: str) -> list[str]:
+    return [f"{tool}.config.{ending}" for tool in tools for ending in ("js", "mjs", "cjs", "ts", "mts")]
 
 
 def _list_build_steps(package: Package, installation: Installation, inputs: Inputs) -> tuple[list[str], list[str]]:
@@ -115,11 +155,11 @@ def _list_build_steps(package: Package, installation: Installation, inputs: Inpu
 
 
 def _describe_server(folder: Folder, package: Package, inputs: Inputs, start: str) -> Recipe:
-    installation = plan_installation(folder, package, inputs.images.node_image)
+    installation = plan_installation(folder, package, inputs.images.node_image, [start, *inputs.processes.values()])
     steps, arguments = _list_build_steps(package, installation, inputs)
     summary = f"Node {installation.version} with {installation.manager}"
     script = package.get_script("start") if re.fullmatch(r"\w+( run)? start", start) else start
-    port = find_port_flag(script) or _find_fixed_port(folder, script) or _PORT
+    port = find_port_flag(script) or find_fixed_port(folder, script) or _PORT
     # Node exits if the file of --env-file is missing. The container has the variables already.
     steps += ["RUN touch .env"] * ("--env-file" in script)
     lines = [f"FROM {installation.image}", *steps, "ENV HOST=0.0.0.0"]
@@ -134,17 +174,27 @@ def _describe_server(folder: Folder, package: Package, inputs: Inputs, start: st
     )
 
 
-def _find_fixed_port(folder: Folder, command: str) -> int | None:
-    """Return the port of a server whose code ignores PORT."""
-    for name in filter(is_plain_path, command.split()[1:_MAX_WORDS]):
-        source = folder.read_source(name)
-        if "env.PORT" not in source and (found := _FIXED_PORT.search(source)):
-            return parse_port(found[1])
-    return None
+def _check_workspace(folder: Folder, package: Package) -> list[str]:
+    """Refuse a workspace whose build leaves no site in its root, or warn if it may. Raises DetectionError."""
+    members = {posixpath.dirname(name): each for name, each in read_members(folder, package)[0].items()}
+    servers = [place for place, each in members.items() if each.get_script("start")]
+    problem = (
+        f"found a workspace ({join_names(servers or members)}), but its root has no `start` script: add one that starts"
+        " a package, or a Procfile with `web: COMMAND`; for a static site, let `build` copy it to dist"
+    )
+    steps = ("prebuild", "postbuild", "heroku-postbuild")
+    if members and _BUILDS_MEMBERS.fullmatch(package.get_script("build")) and not any(map(package.get_script, steps)):
+        files = ("package.json", "angular.json", *_list_configurations("vite", "astro", "webpack", "next", "svelte"))
+        texts = (folder.read_source(f"{place}/{name}") for place in members for name in files)
+        has_page = folder.find(*(f"{place}/index.html" for place in (".", *_OUTPUTS.split())))
+        if not (has_page or members.keys() & _OUTPUTS.split() or any(map(_OUTPUT_ABOVE.search, texts))):
+            raise DetectionError(problem)
+    return [problem] if servers else []
 
 
 def _describe_built_site(folder: Folder, package: Package, inputs: Inputs) -> Recipe:
-    installation = plan_installation(folder, package, inputs.images.node_image)
+    warnings = _check_workspace(folder, package)
+    installation = plan_installation(folder, package, inputs.images.node_image, [])
     steps, arguments = _list_build_steps(package, installation, inputs)
     builder = next(filter(package.libraries.__contains__, _SITE_BUILDERS), "")
     outputs, is_single_page = _SITE_BUILDERS.get(builder, (f".output/public {_OUTPUTS}", True))
@@ -152,23 +202,39 @@ def _describe_built_site(folder: Folder, package: Package, inputs: Inputs) -> Re
     for key, pattern in (("outDir", "{}"), ("root", "{}/dist")):
         if (found := re.search(rf"\b{key}\s*:\s*[\"'`]([\w./-]+)[\"'`]", configuration)) is not None:
             outputs = f"{pattern.format(found[1].replace('../', ''))} {outputs}"
-    if not builder and folder.has("index.html"):
+    for named in map(posixpath.normpath, filter(is_plain_path, _OUTPUT_FLAG.findall(package.get_script("build"))[:5])):
+        # A second build may write into a subfolder of the site.
+        outputs = f"{outputs} {named}" if named.partition("/")[0] in outputs.split() else f"{named} {outputs}"
+    if is_in_place := not builder and folder.has("index.html"):
         # The build may only write a style sheet beside the page.
         outputs, is_single_page = f"{outputs} .", False
-    problem = f"the build has left no index.html in {outputs}; for a server, add a start script"
+    root = "." if is_in_place else _COPIED_FOLDERS.get(builder, "public")
+    code = find_server_code(folder, root)
+    problem = (
+        f"the build has left no index.html in {outputs}; for another folder, run 'hivemind stack dockerfile --save'"
+        " and edit this step; for a server, add a start script"
+    )
     collect = (
         f'RUN for site in {outputs} ""; do [ -f "$site/index.html" ] && break; done; \\\n'
         f'  [ -n "$site" ] || {{ echo "{problem}" >&2; exit 1; }}; \\\n'
-        '  rm -rf "$site/node_modules" && cp -RL "$site/." ~/site'
+        '  rm -rf "$site/node_modules" && cp -RL "$site/." ~/site && \\\n'
+        f"  {static.remove_sources(code, '~/site')}"
     )
     summary = f"static site, built by Node {installation.version} with {installation.manager}"
     server = static.make_server_stage(inputs, "--from=build /home/app/site /srv/site", is_single_page=is_single_page)
-    lines = [f"FROM {installation.image} AS build", *steps, collect, "", *server]
+    lines = [
+        f"FROM {installation.image} AS build",
+        *steps,
+        collect,
+        *static.remove_paths(code, "/home/app/site"),
+        "",
+        *server,
+    ]
     return Recipe(
         method="static",
         summary=summary,
         dockerfile=finish(summary, lines, static.PORT, static.COMMAND),
         port=static.PORT,
         arguments=tuple(arguments),
-        warnings=tuple(installation.warnings),
+        warnings=(*warnings, *installation.warnings, *static.warn_of_server_code(code, root)),
     )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Iterator
 from typing import Any
@@ -37,6 +38,11 @@ _TOOL_VERSIONS = {
     "bun": {"1": "1.5.0"},
 }
 """By major version. Pinned, so that an unchanged commit keeps building."""
+_CALLED_TOOLS = {"bun": "1", "pnpm": "10"}
+"""Programs that scripts call whatever the lock file is, and that Node's images lack."""
+_PNPM_10_SETTINGS = re.compile(
+    r"(?:only|never|ignored)-?Built-?Dependencies|allow-?(?:All-?)?Builds|strict-?Dep-?Builds", re.IGNORECASE
+)
 _CONFIGURATION = (".yarnrc", ".yarnrc.yml", "pnpm-workspace.yaml", ".pnpmfile.cjs", "bunfig.toml")
 _INSTALL_FOLDERS = ("patches", ".yarn/releases", ".yarn/plugins", ".yarn/patches")
 _MAX_COPIED_MEMBERS = 90
@@ -77,8 +83,8 @@ class Installation(Struct, frozen=True, kw_only=True):
     warnings: list[str]
 
 
-def plan_installation(folder: Folder, package: Package, template: str) -> Installation:
-    """Raises DetectionError."""
+def plan_installation(folder: Folder, package: Package, template: str, commands: list[str]) -> Installation:
+    """`commands` are those that the services run. Raises DetectionError."""
     version = _choose_version(folder, package)
     manager, lock, tool = _choose_manager(folder, package)
     members, is_complete = read_members(folder, package)
@@ -99,6 +105,8 @@ def plan_installation(folder: Folder, package: Package, template: str) -> Instal
     )
     scripts = [name for name in _LIFECYCLE if package.get_script(name)]
     install = _make_install_command(manager, tool, is_locked=bool(lock))
+    if tool.startswith("pnpm@10") and not package.package_manager and _may_be_for_pnpm_9(folder):
+        install += " --config.dangerouslyAllowAllBuilds=true"
     if scripts:
         # They may need the sources, so they run later. The full copy restores package.json.
         install = f"npm pkg delete {' '.join(f'scripts.{name}' for name in scripts)} && {install}"
@@ -106,18 +114,61 @@ def plan_installation(folder: Folder, package: Package, template: str) -> Instal
     files += [".npmrc*"] * folder.has(".npmrc")
     copies = [COPY_ALL] if needs_sources else copy_files(files, filter(folder.has, _INSTALL_FOLDERS))
     needs_tools = any(name in _NEED_TOOLS or re.match(r"git[+:]|github:", source) for name, source in libraries)
-    lines = [f"RUN npm install --global --force {tool}"] if tool else []
+    called = _list_called_words(package, [*commands, "build heroku-postbuild", *scripts])
+    tools = [tool] * bool(tool)
+    tools += [
+        pin_tool(name, major)
+        for name, major in _CALLED_TOOLS.items()
+        if name != manager and {name, f"{name}x"} & called
+    ]
+    lines = [f"RUN npm install --global --force {' '.join(tools)}"] if tools else []
     lines += switch_user()
     # Plug'n'Play would hide the libraries from commands that Yarn does not start.
     lines += ["ENV YARN_NODE_LINKER=node-modules"] if tool.startswith("@yarnpkg") else []
     lines += ["ENV PATH=/app/node_modules/.bin:$PATH", *copies, f"RUN {install}", COPY_ALL]
-    hooks = [f"npm run --ignore-scripts {name}" for name in scripts if not _GIT_HOOKS.search(package.get_script(name))]
+    hooks, warnings = _plan_hooks(package, scripts)
     if "prisma" in package.libraries and folder.has("prisma/schema.prisma"):
         hooks += [] if any("prisma generate" in package.get_script(name) for name in scripts) else ["prisma generate"]
-    warnings = [] if lock or not libraries else ["there is no lock file, so builds may get other library versions"]
+    warnings += [] if lock or not libraries else ["there is no lock file, so builds may get other library versions"]
     warnings += ["local packages need their sources, so each edit reinstalls the dependencies"] * needs_sources
     image = choose_image(template, version, needs_tools=needs_tools)
     return Installation(version=version, manager=manager, image=image, lines=lines, hooks=hooks, warnings=warnings)
+
+
+def _list_called_words(package: Package, commands: list[str]) -> set[str]:
+    """Return the words of the commands, and of the scripts that they name, directly or not."""
+    words: set[str] = set()
+    for command in (waiting := list(commands)):
+        new = set(re.findall(r"[\w:./@-]+", command)) - words
+        words |= new
+        waiting += [package.get_script(f"{prefix}{word}") for word in new for prefix in ("pre", "", "post")]
+    return words
+
+
+def _plan_hooks(package: Package, scripts: list[str]) -> tuple[list[str], list[str]]:
+    """Return the commands of the install scripts, and warnings. Git hooks are left out, since builds have no .git."""
+    hooks, warnings = [], []
+    for name, script in ((name, package.get_script(name)) for name in scripts):
+        if not _GIT_HOOKS.search(script):
+            hooks.append(f"npm run --ignore-scripts {name}")
+            continue
+        parts = (part.strip() for part in re.split(r"&&|;", script))
+        rest = " && ".join(part for part in parts if part and not (_GIT_HOOKS.search(part) or part.startswith("git ")))
+        if rest and re.search(r"""["'`(){}\n]|\b(?:if|test)\s|\[ """, script):
+            warnings.append(
+                f"the script {name} installs git hooks, so the build skips it; move its other commands to `build`"
+            )
+        elif rest:
+            # The rest may only prepare a developer's machine.
+            hooks.append(json.dumps(["sh", "-c", f"({rest}) || echo 'warning: the script {name} has failed' >&2"]))
+    return hooks, warnings
+
+
+def _may_be_for_pnpm_9(folder: Folder) -> bool:
+    """Versions 9 and 10 write the same lock file, but 10 runs only the install scripts that a project allows."""
+    return not any(
+        _PNPM_10_SETTINGS.search(folder.read_source(name)) for name in ("package.json", "pnpm-workspace.yaml", ".npmrc")
+    )
 
 
 def read_members(folder: Folder, package: Package) -> tuple[dict[str, Package], bool]:
@@ -190,4 +241,4 @@ def _choose_version(folder: Folder, package: Package) -> str:
     for tag in (*map(str, _MAJORS), *minors):
         if semantic_version.Version.coerce(".".join([*tag.split("."), "999", "999"][:3])) in wanted:
             return str(tag)
-    raise DetectionError(f"{place}: no known Node version matches {text!r}; write the version into .nvmrc")
+    raise DetectionError(f"{place}: no known Node version matches {text!r}; write one such as 24 into .nvmrc")

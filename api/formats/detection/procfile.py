@@ -25,6 +25,14 @@ def read_procfile(folder: Folder) -> dict[str, str]:
     return processes
 
 
+def warn_of_missing_web(processes: dict[str, str], start: str) -> list[str]:
+    """Return a warning if the project has a server with the command `start`, which the Procfile leaves out."""
+    runs_it = any(each == start or re.fullmatch(r"\w+( run)? start", each) for each in processes.values())
+    if not start or runs_it or not has_only_workers(processes):
+        return []
+    return [f"the Procfile has no `web` line, so no web server runs; to run one, add `web: {start[:200]}`"]
+
+
 def has_only_workers(processes: dict[str, str]) -> bool:
     """Return whether the Procfile names long-running processes, but no web process."""
     return WEB not in processes and bool(processes.keys() - {RELEASE})

@@ -9,7 +9,7 @@ from itertools import islice
 from msgspec import Struct
 
 from api.formats.detection.folder import DetectionError, Folder
-from api.formats.detection.procfile import RELEASE, WEB, has_only_workers
+from api.formats.detection.procfile import RELEASE, WEB, has_only_workers, warn_of_missing_web
 from api.formats.detection.python_install import (
     MANIFESTS,
     choose_version,
@@ -41,6 +41,9 @@ _MAX_FILES = 200
 # Only the cluster's proxy and the stack's own services reach the port.
 _GUNICORN = "gunicorn {} --bind 0.0.0.0:$PORT --threads 4 --access-logfile - --forwarded-allow-ips '*'"
 _UVICORN = "uvicorn {} --host 0.0.0.0 --port $PORT --forwarded-allow-ips '*'"
+_STREAMLIT = "streamlit run {} --server.address 0.0.0.0 --server.port $PORT --server.headless true"
+_IMPORTS_STREAMLIT = re.compile(r"^(?:import|from) streamlit\b", re.MULTILINE)
+_STARTS_STREAMLIT = re.compile(r"""streamlit\.web|["']streamlit["', ]{1,5}run""")
 
 
 class _Server(Struct, frozen=True, kw_only=True):
@@ -60,17 +63,19 @@ class _Server(Struct, frozen=True, kw_only=True):
 
 def describe_python(folder: Folder, inputs: Inputs) -> Recipe:
     """Raises DetectionError."""
-    version, installation = choose_version(folder), plan_installation(folder)
+    installation = plan_installation(folder)
+    version = choose_version(folder, installation.max_minor)
     server = _find_django(folder, inputs) or _find_application(folder, installation.libraries)
     start = "" if has_only_workers(inputs.processes) else inputs.processes.get(WEB) or server.command
     if not (start or has_only_workers(inputs.processes)):
         raise DetectionError(
-            "found a Python project, but no Django, FastAPI or Flask application, and no main.py: add a Procfile with"
-            " `web: COMMAND`, which listens on $PORT"
+            "found a Python project, but no Django, FastAPI, Flask or Streamlit application, and no main.py: add a"
+            " Procfile with `web: COMMAND`, which listens on $PORT"
         )
     needs = {name: name for name in ("gunicorn", "uvicorn") if re.search(rf"\b{name}\b", start)} | server.needs
     added = [requirement for name, requirement in needs.items() if name not in installation.libraries]
     warnings = [*installation.warnings, *server.warnings]
+    warnings += warn_of_missing_web(inputs.processes, server.command if server.framework else "")
     warnings += [f"the project does not list {' and '.join(added)}, so the build adds them"] * bool(added)
     warnings += ["package.json is ignored; save and edit the Dockerfile to use it"] * folder.has("package.json")
     lines = [
@@ -171,4 +176,19 @@ def _find_application(folder: Folder, libraries: frozenset[str]) -> _Server:
             elif "FastAPI(" in source:
                 factory = _Server(framework="FastAPI", command=_UVICORN.format(f"--factory {module}:create_app"))
     script = folder.find("main.py", "app.py", "server.py")
-    return factory or _Server(command=f"python {script}" if script else "")
+    return (
+        factory or _find_streamlit(folder, script, libraries) or _Server(command=f"python {script}" if script else "")
+    )
+
+
+def _find_streamlit(folder: Folder, script: str, libraries: frozenset[str]) -> _Server | None:
+    """`script` is the file that would run otherwise. It may start Streamlit itself, or be the real application."""
+    if script and _STARTS_STREAMLIT.search(folder.read_source(script)):
+        return None
+    others = (name for name in folder.walk(1) if name.endswith(".py") and not name.startswith("pages/"))
+    usual = ("streamlit_app.py", "main.py", "app.py", "server.py", "Home.py", "Hello.py")
+    for name in (*usual, *(() if script else islice(others, _MAX_FILES))):
+        if _IMPORTS_STREAMLIT.search(folder.read_source(name)):
+            needs = {} if libraries else {"streamlit": "streamlit"}
+            return _Server(framework="Streamlit", command=_STREAMLIT.format(shlex.quote(name)), needs=needs)
+    return None

@@ -12,7 +12,7 @@ from typing import Any
 from msgspec import Struct
 
 from api.formats.detection.folder import DetectionError, Folder
-from api.formats.detection.recipe import COPY_ALL, copy_files, is_plain_path, read_version_file
+from api.formats.detection.recipe import COPY_ALL, copy_files, is_plain_path, join_names, read_version_file
 
 _REQUIREMENTS = ("requirements.txt", "requirements/production.txt", "requirements/prod.txt", "requirements/base.txt")
 MANIFESTS = (*_REQUIREMENTS, "pyproject.toml", "Pipfile", "setup.py")
@@ -32,6 +32,15 @@ _TOOL_VERSIONS = {
     "pipenv": {11: "2027.0.6", 10: "2026.10.3", 9: "2025.0.4", 8: "2024.4.1"},
 }
 """By the lowest minor version of Python 3 that each supports. Pinned, so that an unchanged commit keeps building."""
+_FIRST_WHEELS = {
+    "psycopg2-binary": {11: (2, 9, 5), 12: (2, 9, 9), 13: (2, 9, 10)},
+    "numpy": {11: (1, 23, 2), 12: (1, 26), 13: (2, 1)},
+    "pandas": {11: (1, 5), 12: (2, 1, 1), 13: (2, 2, 3)},
+    "pillow": {11: (9, 2), 12: (10,), 13: (10, 4)},
+    "pydantic-core": {13: (2, 20)},
+}
+"""By minor version of Python 3: the first release of a compiled library that needs no compiler there."""
+_PIN = re.compile(r"[\w.-]++\s*+==\s*+([0-9]{1,4})\.([0-9]{1,4})\.([0-9]{1,4})\s*+(?:\\|--|\Z)")
 _CLAUSE = re.compile(r"(\^|~=|~|[<>=!]=|[<>]|)\s*([0-9]{1,3})(?:\.([0-9]{1,3}))?(?:\.([0-9]{1,3}))?(\.\*)?")
 _ORDER = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
 _MAX_INCLUDES = 50
@@ -71,6 +80,7 @@ class Installation(Struct, frozen=True, kw_only=True):
         tool: the package that provides the package manager; "" for pip.
         after_copy: the instructions that need the sources.
         needs_tools: whether a dependency is compiled, or comes from git.
+        max_minor: the newest Python 3 that has wheels for the pinned libraries; None if no limit is known.
     """
 
     manager: str
@@ -79,6 +89,7 @@ class Installation(Struct, frozen=True, kw_only=True):
     lines: list[str]
     after_copy: list[str] = []
     needs_tools: bool
+    max_minor: int | None = None
     warnings: list[str] = []
 
 
@@ -103,7 +114,7 @@ def plan_installation(folder: Folder) -> Installation:
     manager = next((name for name, (files, _) in _MANAGERS.items() if all(map(folder.has, files))), "")
     if not (manager or requirements):
         manager = "pipenv" if folder.has("Pipfile") else "" if poetry is None else "poetry"
-    declared = list(pyproject.project.dependencies)
+    declared, warnings = list(pyproject.project.dependencies), []
     if manager:
         table = poetry.dependencies if poetry else {}
         table = folder.read_toml("Pipfile", _Pipfile).packages if manager == "pipenv" else table
@@ -117,6 +128,11 @@ def plan_installation(folder: Folder) -> Installation:
             )
         )
         command = command if folder.has(files[1]) else command.replace("--deploy", "--skip-lock")
+        if manager == "uv" and (missing := _list_unlocked(folder, declared)):
+            command = command.replace(" --frozen", "")
+            warnings.append(
+                f"uv.lock lacks {join_names(missing)}, so the build updates it; run `uv lock` and commit it"
+            )
         install = f"RUN /opt/tools/bin/{command}"
     elif requirements:
         present, declared, is_local = _read_requirements(folder, requirements)
@@ -125,6 +141,8 @@ def plan_installation(folder: Folder) -> Installation:
         present, is_local = [], "dependencies" in pyproject.project.dynamic or (folder.has("setup.py") and not declared)
         install = install_with_pip(["."] if is_local else declared) if is_local or declared else ""
     has_scripts = bool(pyproject.project.scripts or (poetry and poetry.scripts))
+    needs_tools = any(map(_needs_tools, declared))
+    warnings += ["local packages need their sources, so each edit reinstalls the dependencies"] * is_local
     return Installation(
         manager=manager or "pip",
         libraries=frozenset(filter(None, map(_normalise, declared))),
@@ -133,9 +151,25 @@ def plan_installation(folder: Folder) -> Installation:
         after_copy=[install_with_pip(["--no-deps", "--editable", "."])]
         if has_scripts and folder.has("Procfile")
         else [],
-        needs_tools=any(map(_needs_tools, declared)),
-        warnings=["local packages need their sources, so each edit reinstalls the dependencies"] * is_local,
+        needs_tools=needs_tools,
+        max_minor=None if needs_tools else min(_list_max_minors(declared), default=None),
+        warnings=warnings,
     )
+
+
+def _list_unlocked(folder: Folder, declared: list[str]) -> list[str]:
+    """Return the dependencies that were added after uv.lock was written. `--frozen` would leave them out."""
+    locked = set(re.findall(r'^name = "([^"\n]+)"', folder.read_text("uv.lock"), re.MULTILINE))
+    # The lock file omits a dependency whose marker never holds.
+    wanted = {_normalise(each) for each in declared if ";" not in each}
+    return sorted(wanted - locked) if locked else []
+
+
+def _list_max_minors(requirements: list[str]) -> Iterator[int]:
+    for requirement in requirements:
+        if (pin := _PIN.match(requirement)) is not None:
+            wheels = _FIRST_WHEELS.get(_normalise(requirement), {})
+            yield from (minor - 1 for minor, first in wheels.items() if tuple(map(int, pin.groups())) < first)
 
 
 def _normalise(requirement: str) -> str:
@@ -182,23 +216,27 @@ def _list_version_sources(folder: Folder) -> Iterator[tuple[str, str]]:
         )
 
 
-def choose_version(folder: Folder) -> str:
-    """Return the tag of the Python image. Raises DetectionError."""
+def choose_version(folder: Folder, max_minor: int | None) -> str:
+    """Return the tag of the Python image. Versions up to `max_minor` are preferred. Raises DetectionError."""
+    minors = sorted(_MINORS, key=lambda minor: max_minor is not None and minor > max_minor)
     place, text = next(((place, text) for place, text in _list_version_sources(folder) if text), ("", "*"))
     text = text.strip()[:200]
     if exact := re.fullmatch(r"(?:c?python[-@]?|==\s*)?(3\.[0-9]+(?:\.[0-9]+)?)", text):
         return exact[1]
     if text in ("*", "system"):
-        return f"3.{_MINORS[0]}"
+        return f"3.{minors[0]}"
     if not _CLAUSE.search(text) or _CLAUSE.sub("", text).strip(" ,|"):
         raise DetectionError(f"{place}: expected a Python version such as 3.13 or >=3.11, got {text!r}")
-    for minor in _MINORS:
+    for minor in minors:
         # The tag of a minor version means its newest release.
         if any(
             all(_matches((3, minor, 999), each) for each in _CLAUSE.finditer(part)) for part in re.split(r"\|+", text)
         ):
             return f"3.{minor}"
-    raise DetectionError(f"{place}: no known Python version matches {text!r}; write the version into .python-version")
+    raise DetectionError(
+        f"{place}: expected Python 3.{min(_MINORS)} to 3.{max(_MINORS)}, got {text!r}; for another version, add a"
+        " Dockerfile"
+    )
 
 
 def _matches(version: tuple[int, ...], clause: re.Match[str]) -> bool:

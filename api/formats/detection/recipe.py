@@ -6,6 +6,7 @@ import json
 import posixpath
 import re
 from collections.abc import Collection, Iterable, Iterator
+from itertools import islice
 from typing import Literal
 
 from msgspec import Struct
@@ -127,6 +128,12 @@ def find_port_flag(command: str) -> int | None:
     """Return the fixed port in a command such as ``gunicorn -b :9000``."""
     found = _PORT_FLAG.search(command)
     return None if found is None else parse_port(found[1])
+
+
+def join_names(names: Collection[str], limit: int = 5) -> str:
+    """Return the first names for a message."""
+    shown = ", ".join(name if name.isprintable() else repr(name) for name in islice(names, limit))
+    return f"{shown} and {len(names) - limit} more" if len(names) > limit else shown
 
 
 def read_version_file(folder: Folder, name: str, tools: Collection[str]) -> str:

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import json
+import posixpath
 import shlex
 
-from api.formats.detection.folder import Folder
-from api.formats.detection.recipe import OWNER, Inputs, Recipe, finish
+from api.formats.detection.folder import DetectionError, Folder
+from api.formats.detection.recipe import OWNER, Inputs, Recipe, finish, join_names
+from api.formats.detection.server_code import ServerCode, find_server_code
 
 PORT = 8080
 ROOTS = (".", "public", "dist", "build", "_site", "site", "www", "html", "docs")
@@ -15,6 +18,9 @@ COMMAND = [
     "-c",
     'sed "s/@PORT@/$PORT/" /etc/site.conf > /tmp/nginx.conf && exec nginx -e stderr -c /tmp/nginx.conf',
 ]
+HOW_TO_PUBLISH = "to publish it, run `hivemind stack dockerfile --save`, and delete the step that removes it"
+_MAX_REMOVED_CHARS = 50_000
+"""A line of a Dockerfile has at most 64 KiB."""
 _CONFIGURATION = r"""daemon off; pid /tmp/nginx.pid; error_log stderr; events {}
 http {
   include /etc/nginx/mime.types; types { text/javascript mjs; } default_type application/octet-stream;
@@ -36,10 +42,42 @@ def find_root(folder: Folder) -> str:
     return next((root for root in ROOTS if folder.find(f"{root}/index.html", f"{root}/index.htm")), "")
 
 
-def describe_site(root: str, inputs: Inputs) -> Recipe:
+def describe_site(folder: Folder, root: str, inputs: Inputs) -> Recipe:
+    """Raises DetectionError and OSError."""
     summary = "static site" if root == "." else f"static site in {root}/"
     lines = make_server_stage(inputs, f"{root} /srv/site", is_single_page=False)
-    return Recipe(method="static", summary=summary, dockerfile=finish(summary, lines, PORT, COMMAND), port=PORT)
+    code = find_server_code(folder, root)
+    # Most sites have nothing to remove, and a step after COPY would slow down each edit.
+    if code.paths or code.sources or not code.is_complete:
+        lines += remove_paths(code, "/srv/site")
+        lines.append(f"RUN {remove_sources(code, '/srv/site')}")
+    return Recipe(
+        method="static",
+        summary=summary,
+        dockerfile=finish(summary, lines, PORT, COMMAND),
+        port=PORT,
+        warnings=warn_of_server_code(code, root),
+    )
+
+
+def remove_paths(code: ServerCode, site: str) -> list[str]:
+    """Return the instruction that deletes the servers in the folder `site` of an image. Raises DetectionError."""
+    command = json.dumps(["rm", "-rf", *(f"{site}/{path}" for path in code.paths)])
+    if len(command) > _MAX_REMOVED_CHARS:
+        raise DetectionError(f"found a page, but also servers in {join_names(code.paths)}: add a Dockerfile")
+    return [f"RUN {command}"] if code.paths else []
+
+
+def remove_sources(code: ServerCode, site: str) -> str:
+    """Return the shell command that deletes and reports the files in server languages, also those that a build made."""
+    names = " -o ".join(f"-iname '{pattern}'" for pattern in code.patterns)
+    return f"find {site} -type f \\( {names} \\) -exec echo warning: omitted server code: {{}} + -exec rm -f {{}} +"
+
+
+def warn_of_server_code(code: ServerCode, root: str) -> tuple[str, ...]:
+    names = [posixpath.normpath(f"{root}/{name}") for name in (*code.paths, *code.sources)]
+    warning = f"a static site runs no server code, so it omits {join_names(names)}; {HOW_TO_PUBLISH}"
+    return (warning,) if names else ()
 
 
 def make_server_stage(inputs: Inputs, copied: str, *, is_single_page: bool) -> list[str]:

@@ -11,8 +11,6 @@ import yaml
 
 from api.formats import go_yaml
 from api.formats.detection.folder import DetectionError, Folder
-from consensus.model.path_patterns import PatternError
-from runtime.builds.ignore_rules import IGNORE_FILE, IgnoreRules
 
 _SIMPLE_PATTERN = re.compile(r"[\w@.+*/ -]{1,200}")
 _MAX_STEPS = 20_000
@@ -56,10 +54,7 @@ def find_members(folder: Folder, patterns: list[Any]) -> list[str] | None:
         # As in the package managers, wildcards match neither hidden folders nor installed libraries.
         names = (name for name in folders if name == first or _matches(name, first))
         waiting += [(posixpath.join(place, name), parts if first == "**" else parts[1:]) for name in names]
-    try:
-        ignored = IgnoreRules(folder.read_source(IGNORE_FILE).encode())
-    except PatternError as error:
-        raise DetectionError(f"{IGNORE_FILE}: {error}") from None
+    ignored = folder.read_ignore_rules()
     return [name for name in sorted(found - {"package.json"}) if folder.has(name) and not ignored.ignores(name)]
 
 

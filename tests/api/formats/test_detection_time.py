@@ -21,7 +21,21 @@ PYTHON = {"main.py": ""}
 DJANGO = {"manage.py": "django", "a/wsgi.py": ""}
 SHELL = ["a=", "a=a ", "eleventy ", "vite ", "--port ", "--outDir ", "a.js ", "husky && ", "bun ", "../", "run "]
 DOCKER = ["a=", "$A", "${A:-", "<<A ", "\\\n", "/php:", "\nFROM a AS a\nRUN a", "ONBUILD ", "\n#", "\nENV A=$A$A"]
-SCRIPT = ["port", "port: 80,", ".listen(", ".listen(a)", "serve({", "a = ", "output", "outDir:", "require(", "(req"]
+SCRIPT = [
+    "port",
+    "port: 80,",
+    ".listen(",
+    ".listen(a)",
+    "serve({",
+    "a = ",
+    "output",
+    "outDir:",
+    "require(",
+    "(req",
+    "PORT",
+    "listen({",
+    "env",
+]
 TOML = ["a.", '"a",', "[a]\n", "path", "url = ", '\nname = "a"', "[[package]]\n", "a=1\n"]
 COMMON = ["a", "0", " ", "\n", ",", "a/", ".", '"', "'", "{", "[", "(", ":", "-", "#", "*", "\\", "\x85", "²", "\0"]
 
@@ -55,6 +69,14 @@ READERS = {
     "yarn": ({**NODE, "yarn.lock": TEXT}, ["\n__metadata:"]),
     "versions": ({**NODE, ".tool-versions": TEXT}, ["node "]),
     "site": ({"index.html": TEXT, "api/a.js": TEXT, "api/go.mod": ""}, [*SCRIPT, "src=", "href='a"]),
+    "site-package": ({"index.html": "", "a/package.json": TEXT}, ['"dependencies":{']),
+    "workspace": (
+        {
+            "package.json": json.dumps({"scripts": {"build": f"npm {TEXT}"}, "workspaces": ["a"]}),
+            "a/package.json": "{}",
+        },
+        [" -r", " --"],
+    ),
     "module": ({"main.py": f"a:{TEXT}"}, ["a = ", "a.", "\nimport ", "streamlit"]),
     "manage": ({**DJANGO, "manage.py": f"django {TEXT}"}, ["DJANGO_SETTINGS_MODULE"]),
     "settings": ({**DJANGO, "a/settings.py": TEXT}, ["\nALLOWED_HOSTS", "using Django 1"]),
@@ -67,7 +89,14 @@ READERS = {
     "example": ({**NODE, ".env.example": TEXT}, ["export ", "\n "]),
 }
 """For each reader: the files that reach it, and the tokens that it looks for."""
-ONCE_QUADRATIC = [("env", "0"), ("from", "/php:"), ("expose", "$A"), ("start", "eleventy "), ("module", " ")]
+ONCE_QUADRATIC = [
+    ("env", "0"),
+    ("from", "/php:"),
+    ("expose", "$A"),
+    ("start", "eleventy "),
+    ("module", " "),
+    ("server", "env"),
+]
 
 
 def measure(root: Path, reader: str, text: str) -> float:

@@ -106,6 +106,18 @@ def test_a_pushed_compose_file_is_ignored_until_the_type_changes(stack):
     assert "web no longer gets the stack variables MODE" in stack.push(built | write_files("compose", "web"))
 
 
+@pytest.mark.parametrize("method", ["compose", pytest.param("kubernetes", marks=pytest.mark.soak)])
+def test_a_first_deploy_names_the_application_that_it_leaves_out(stack, method):
+    files = write_files("dockerfile") | write_files(method) | {".env": "MODE=dev\nSET=1\nUNUSED=1"}
+    files = {name: text.replace('"serve", "compose"', '"serve", "$MODE$SET"') for name, text in files.items()}
+    advice = f"`hivemind stack deploy {stack.name} --type dockerfile`"
+    log = stack.deploy(files, "--variable", "SET=2")
+    assert (advice in log, "takes MODE from .env" in log) == (True, method == "compose"), log
+    assert advice not in stack.push(files)
+    assert "takes MODE, UNUSED from .env" in stack.run("stack", "deploy", stack.name, "--type", "dockerfile")
+    assert stack.list_services() == ["web"]
+
+
 @pytest.mark.soak
 @pytest.mark.parametrize(("old", "new"), list(itertools.permutations(METHODS, 2)))
 def test_only_the_type_changes_the_method(stack, old, new):

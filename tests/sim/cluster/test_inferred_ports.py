@@ -65,6 +65,7 @@ class Shop:
         began_s = time.monotonic()
         done = self.cluster.cli(1, *words, timeout_s=2000)
         assert done.returncode == 0, done.stdout + done.stderr
+        self.output = done.stderr
         return time.monotonic() - began_s
 
     def read_container(self):
@@ -105,6 +106,19 @@ def test_a_port_that_never_opens_delays_one_deploy_and_fails_none(shop):
     assert 60 <= shop.deploy(1, worker=worker) < 80
     assert shop.deploy(2, worker=worker) < 20
     assert 20 <= shop.deploy(2, "--timeout", "40", worker=worker, other=worker) < 40
+
+
+@pytest.mark.parametrize(
+    ("keys", "warning"),
+    [
+        ({"START": 1, "PORT": 3000}, "nothing listens on 3000 in web-1; it listens on 8000: "),
+        pytest.param({"PORT": 3000}, "in web-1; it listens on no TCP port, or on 127.0.0.1", marks=pytest.mark.soak),
+        pytest.param({"START": 30, "PORT": 8000}, "", marks=pytest.mark.soak),
+    ],
+)
+def test_a_web_service_that_misses_its_port_deploys_with_a_warning(shop, keys, warning):
+    shop.deploy(1, web={"expose": [keys["PORT"]], **keys})
+    assert (warning in shop.output, "warning: nothing listens" in shop.output) == (True, bool(warning)), shop.output
 
 
 def test_a_worker_that_exits_on_purpose_before_the_wait_ends_is_ready(shop):

@@ -55,6 +55,10 @@ class MemoryRepository:
         await trio.lowlevel.checkpoint()
         return Commit(hash=self.head)
 
+    async def list_branches(self, _folder: Path) -> tuple[str, list[str]]:
+        await trio.lowlevel.checkpoint()
+        return "main", ["main"]
+
     async def check_out(self, _branch: str, known: Commit | None, folder: Path, *_: object) -> Commit:
         await trio.lowlevel.checkpoint()
         hash_ = self.head if known is None else known.hash
@@ -86,7 +90,7 @@ def simulate_runs(patch: pytest.MonkeyPatch, repository: MemoryRepository, build
         return list_builds(*arguments, **options)
 
     accept_runs(patch)
-    for name in ("newest", "check_out"):
+    for name in ("newest", "check_out", "list_branches"):
         patch.setattr(checkout.Repository, name, getattr(repository, name))
     patch.setattr(trio.lowlevel, "open_process", open_child)
     patch.setattr(trio, "open_tcp_listeners", listen_at_node)

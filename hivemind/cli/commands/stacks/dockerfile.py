@@ -22,6 +22,7 @@ def dockerfile(session: Session, name: str | None, save: bool) -> None:
 
     It has the cluster's base images, and the variables of the stack NAME as build arguments.
     """
+    from api.formats.compose.loader.loading import find_files_in
     from api.formats.detection.recipe import IGNORED
     from api.formats.text_files import decode_file
 
@@ -31,6 +32,8 @@ def dockerfile(session: Session, name: str | None, save: bool) -> None:
         raise click.ClickException(f"this directory has its own {generated.recipe.summary}, so none is generated")
     for warning in generated.warnings:
         warn(warning)
+    if found := find_files_in(Path.cwd()):
+        warn(f"deploys use {found[0].name} instead, unless they have --type dockerfile")
     if not save:
         click.echo(generated.recipe.dockerfile, nl=False)
         return
@@ -44,4 +47,4 @@ def dockerfile(session: Session, name: str | None, save: bool) -> None:
         raise click.ClickException(f"{ignore}: {error}") from None
     except OSError as error:
         raise click.ClickException(f"{error.filename}: {error.strerror}") from None
-    print_remark("Saved Dockerfile and .dockerignore. Deploys now use them.")
+    print_remark(f"Saved Dockerfile and .dockerignore.{'' if found else ' Deploys now use them.'}")

@@ -107,6 +107,13 @@ def is_from_repository(options: Mapping[str, Any]) -> bool:
     return any(options[name] not in (None, False, ()) for name in _OPTIONS)
 
 
+def is_folder_build(session: Session, name: str | None, options: Mapping[str, Any]) -> bool:
+    """Return whether `--type dockerfile` means the working directory, because the stack follows no repository."""
+    if options["kind"] != "dockerfile" or is_from_repository({**options, "kind": None}):
+        return False
+    return not (name and replace(session, namespace=name).ask(lambda client: _fetch_settings(client, name)))
+
+
 def deploy_from_repository(
     session: Session,
     name: str | None,

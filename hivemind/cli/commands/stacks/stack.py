@@ -178,6 +178,7 @@ def deploy(
     """Deploy or update the project in this directory. NAME defaults to the project's name.
 
     Without a compose file, this builds its Dockerfile, or a generated one for a static site, Node or Python.
+    `--type dockerfile` does so despite a compose file.
 
     The cluster finishes the deploy or rolls it back, even if this command is interrupted.
 
@@ -187,14 +188,17 @@ def deploy(
     if adopt and (only or git.is_from_repository(source_options)):
         raise click.UsageError("--adopt takes over a whole project from its folder: omit --only and --repository")
     check = _make_adoption_check(session, env_files, build, adopt=adopt, allow_disconnect=allow_disconnect)
-    if git.is_from_repository(source_options):
+    is_build = not files and git.is_folder_build(session, name, source_options)
+    if git.is_from_repository(source_options) and not is_build:
         git.deploy_from_repository(session, name, files, profiles, source_options, detach=detach)
         return
     from hivemind.deploying import services as stack_services
 
     if pull == "never":
         warn("--pull never is ignored: nodes pull the images that they lack, unless a service has `pull_policy: never`")
-    application = Application(may_replace=bool(prune))
+    application = Application(
+        is_chosen=is_build, flags="" if files or adopt else "--type dockerfile --prune", may_replace=bool(prune)
+    )
     project, source = read_project(
         name, files, profiles, env_files, session, report=print_event, check=check, application=application
     )

@@ -1,0 +1,59 @@
+"""Finds an application beside a compose file that does not use it, such as one with only a development database."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+from api.formats.detection.folder import DetectionError, Folder
+from api.formats.detection.generation import generate_project, is_application
+from consensus.model.build_settings import BuildSettings
+
+_CODE = (".js", ".mjs", ".cjs", ".ts", ".py", ".html", "package.json")
+_MAIN_FILES = {"node": ("package.json",), "python": ("requirements.txt", "pyproject.toml", "Pipfile", "manage.py")}
+
+
+def describe_unused_application(folder: Folder, document: Mapping[str, Any]) -> str:
+    """Return a sentence about the application in `folder` that no service builds or mounts; "" if there is none.
+
+    `document` is a loaded compose project, with absolute paths.
+    """
+    try:
+        if not is_application(folder) or any(_has_application(folder, path) for path in _list_paths(document)):
+            return ""
+    except OSError:
+        # A service mounts a folder that we may not read, which could hold the application.
+        return ""
+    return describe_application(folder, "the compose file")
+
+
+def describe_application(folder: Folder, chosen: str) -> str:
+    """Return a sentence about the application that a deploy of `chosen` leaves out; "" if it could not be built."""
+    try:
+        recipe = generate_project(folder, BuildSettings()).recipe
+    except (DetectionError, OSError):
+        return ""
+    name = folder.find(*_MAIN_FILES.get(recipe.method, ("package.json",) * (recipe.method == "static")))
+    found = f"{name}: {recipe.summary}" if name else recipe.summary
+    return f"this deploys {chosen}, and nothing builds the application in the same folder ({found})"
+
+
+def _list_paths(document: Mapping[str, Any]) -> Iterator[Path]:
+    for service in document["services"].values():
+        if build := service.get("build"):
+            yield Path(build.get("context", "."))
+        for mount in service.get("volumes", ()):
+            # Databases run the scripts in docker-entrypoint-initdb.d.
+            if mount["type"] == "bind" and mount.get("source") and "initdb" not in mount.get("target", ""):
+                yield Path(mount["source"])
+
+
+def _has_application(folder: Folder, path: Path) -> bool:
+    top, path = Path(os.path.realpath(folder.path)), Path(os.path.realpath(folder.path / path))
+    if top.is_relative_to(path):
+        return True
+    if not path.is_relative_to(top):
+        return False
+    return any(name.endswith(_CODE) for name in (Folder(path).walk(2) if path.is_dir() else [path.name]))

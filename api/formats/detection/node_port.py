@@ -1,0 +1,43 @@
+"""Finds the port of a Node server whose code ignores PORT."""
+
+from __future__ import annotations
+
+import re
+
+from api.formats.detection.folder import Folder
+from api.formats.detection.recipe import is_plain_path, parse_port
+
+_MAX_WORDS = 50
+_MENTION = re.compile(r"(?:\.listen\(\s*|\bport\s*[=:]\s*)([0-9]{2,5})\b", re.IGNORECASE)
+_LISTEN = re.compile(
+    r"(?:\.listen\(\s*+(?!\{)|\b(?:listen|serve)\(\s*+\{[^{}]{0,200}?\b(?=port\b)(?:port\s*:\s*+)?)([\w.$]*)"
+)
+"""Captures the first word of the port's expression."""
+_CONSTANT = re.compile(r"(?<![\w.$])([\w$]++)(?:\s*+:\s*+number)?\s*+=\s*+([0-9]{2,5})\b")
+_READS_PORT = re.compile(r"""env\[["'`]PORT|\bPORT\b[^{}]{0,200}\}\s*+=\s*+(?:process\.)?env\b""")
+_CLIENT_PORTS = frozenset({25, 465, 587, 1025, 1433, 1883, 3306, 5432, 5672, 6379, 6543, 9092, 9200, 11211, 27017})
+"""Those of mail servers, databases and queues."""
+
+
+def find_fixed_port(folder: Folder, command: str) -> int | None:
+    """Return the port in the first file that `command` names and that has one."""
+    for name in filter(is_plain_path, command.split()[1:_MAX_WORDS]):
+        source = folder.read_source(name)
+        if "env.PORT" not in source and (found := _choose_port(source)):
+            return parse_port(found)
+    return None
+
+
+def _choose_port(source: str) -> str:
+    """The first port that the code mentions counts, unless the server evidently listens on another.
+
+    A server that follows PORT works with any number, and its existing domains lead to the first one.
+    """
+    mentioned: list[str] = _MENTION.findall(source)
+    if _READS_PORT.search(source):
+        return next(iter(mentioned), "")
+    constants = dict(reversed(_CONSTANT.findall(source)))
+    listened: list[str] = [word if parse_port(word) else constants.get(word, "") for word in _LISTEN.findall(source)]
+    if listened and all(listened):
+        return mentioned[0] if mentioned and mentioned[0] in listened else listened[0]
+    return next((each for each in mentioned if int(each) not in _CLIENT_PORTS), next(iter(mentioned), ""))

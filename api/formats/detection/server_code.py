@@ -1,0 +1,137 @@
+"""Finds server code among the files of a static site, where nginx would publish its source and its passwords."""
+
+from __future__ import annotations
+
+import os
+import posixpath
+import re
+from collections.abc import Iterator
+from itertools import islice
+
+from msgspec import Struct
+
+from api.formats.detection.folder import Folder
+
+_ENDINGS = (
+    *("php", "php3", "php4", "php5", "php7", "php8", "phtml", "phar", "inc", "cgi", "pl", "py", "pyc", "wsgi", "rb"),
+    *("erb", "go", "rs", "java", "jsp", "kt", "cs", "cshtml", "asp", "aspx", "ashx", "cfm", "ex", "exs"),
+    *("php~", "php.bak", "php.old", "php.orig", "php.save"),
+)
+_MANIFESTS = frozenset(
+    {"requirements.txt", "pyproject.toml", "Pipfile", "manage.py", "composer.json", "Gemfile", "go.mod", "Cargo.toml"}
+    | {"pom.xml", "build.gradle", "build.gradle.kts", "mix.exs", "Procfile"}
+)
+_SERVER_LIBRARIES = r"express|fastify|koa|hono|restify|polka|@hapi/hapi|@nestjs/core|@hono/node-server"
+_IMPORTS_SERVER = re.compile(rf"""(?:\brequire\(|\bfrom)\s*+["'](?:(?:node:)?http[s2]?|{_SERVER_LIBRARIES})["']""")
+_LISTENS = re.compile(r"\.listen\(|\bcreateServer\(|\bserve\(|\bRouter\(|\bexpress\(\)")
+_SERVES_ITSELF = re.compile(r"\b(?:Bun|Deno)\.serve\(")
+_FUNCTION = re.compile(
+    r"\bexports\.handler\b|\bexport (?:const|(?:async )?function) (?:handler|onRequest)"
+    r"|\(req\w{0,4}\b[^()]{0,40}, *res(?:ponse)?\b"
+)
+_NEEDS_SERVER = re.compile(rf'"dependencies"\s*+:\s*+\{{[^{{}}]*?"(?:{_SERVER_LIBRARIES}|next|nuxt)"')
+_LINK = re.compile(r"""\b(?:src|href)\s*+=\s*+["']?([^\s"'<>?#]{1,300})""", re.IGNORECASE)
+_PYTHON_IN_BROWSER = re.compile("pyscript|pyodide|brython", re.IGNORECASE)
+_SCRIPTS = (".js", ".mjs", ".cjs", ".ts", ".mts")
+_NEVER_COPIED = ("node_modules", "__pycache__")
+_MAX_FILES = 100_000
+_MAX_READ = 2000
+_MAX_LINE_CHARS = 2000
+
+
+class ServerCode(Struct, frozen=True, kw_only=True):
+    """What a static site must omit. Paths are relative to the site.
+
+    Attributes:
+        paths: the folders of servers, and Node servers elsewhere.
+        sources: the other files that match `patterns`.
+        patterns: file names in server languages.
+        is_complete: whether all file names were seen.
+    """
+
+    paths: list[str]
+    sources: list[str]
+    patterns: list[str]
+    is_complete: bool
+
+
+def is_node_server(source: str) -> bool:
+    """Return whether the text is that of a server. Bundles for browsers may contain the same words."""
+    has_server = _SERVES_ITSELF.search(source) or (_IMPORTS_SERVER.search(source) and _LISTENS.search(source))
+    return bool(has_server) and max(map(len, source.split("\n"))) <= _MAX_LINE_CHARS
+
+
+def find_server_code(folder: Folder, root: str) -> ServerCode:
+    """Search the folder `root` at any depth. Raises DetectionError and OSError."""
+    names, is_complete = _list_files(folder, root)
+
+    def read_all(*endings: str) -> Iterator[tuple[str, str]]:
+        wanted = islice((name for name in names if name.endswith(endings)), _MAX_READ)
+        return ((name, folder.read_source(f"{root}/{name}")) for name in wanted)
+
+    servers = [name for name, text in read_all(*_SCRIPTS) if _is_server_script(name, text)]
+    with_server = {place for name in servers for place in _list_parents(name)}
+    projects = {posixpath.dirname(name) for name in names if posixpath.basename(name) in _MANIFESTS}
+    for name, text in read_all("/package.json"):
+        if posixpath.dirname(name) in with_server or _NEEDS_SERVER.search(text):
+            projects.add(posixpath.dirname(name))
+    projects.discard("")
+
+    # Libraries for browsers have such manifests, too. A folder that the site uses loses only its server files.
+    used = {posixpath.dirname(name) for name in names if name.endswith("/index.html")}
+    runs_python = _PYTHON_IN_BROWSER.search(folder.read_source("index.html")) is not None
+    if servers or projects or any(name.endswith(".py") for name in names):
+        for name, text in read_all(".html", ".htm"):
+            used.update(place for link in set(_LINK.findall(text)) for place in _list_entered(name, link))
+            runs_python = runs_python or _PYTHON_IN_BROWSER.search(text) is not None
+    folders = projects - used
+
+    def is_left(name: str) -> bool:
+        return folders.isdisjoint(_list_parents(name))
+
+    endings = tuple(f".{each}" for each in _ENDINGS if not (each == "py" and runs_python))
+    return ServerCode(
+        paths=[name for name in (*sorted(folders), *servers) if name not in used and is_left(name)],
+        sources=[name for name in names if name.lower().endswith(endings) and is_left(name)],
+        patterns=[f"*{each}" for each in endings],
+        is_complete=is_complete,
+    )
+
+
+def _is_server_script(name: str, source: str) -> bool:
+    # Hosting platforms run the files in these folders as functions.
+    is_function = name.startswith(("api/", "functions/", "netlify/")) and _FUNCTION.search(source) is not None
+    return is_function or is_node_server(source)
+
+
+def _list_parents(name: str) -> list[str]:
+    return [name[:index] for index, char in enumerate(name) if char == "/"]
+
+
+def _list_entered(page: str, link: str) -> set[str]:
+    """Return the target of a page's link, and its folders, except for those that contain the page."""
+    target = posixpath.normpath(posixpath.join("/", posixpath.dirname(page), link)).lstrip("/")
+    return {target, *_list_parents(target)}.difference(_list_parents(page))
+
+
+def _list_files(folder: Folder, root: str) -> tuple[list[str], bool]:
+    """Return the files that nginx could serve, shallow ones first, and whether these are all."""
+    if not folder.is_inside(root):
+        return [], not folder.has(root)
+    names, waiting, ignored = list[str](), [""], folder.read_ignore_rules()
+    top = "" if root == "." else f"{root}/"
+    for prefix in waiting:
+        if len(names) + len(waiting) > _MAX_FILES:
+            return names, False
+        place = folder.path / root / prefix
+        if place.is_dir() and os.access(place, os.R_OK):
+            entries = sorted((each for each in os.scandir(place) if each.name[0] != "."), key=lambda each: each.name)
+            files = (each for each in entries if each.is_file(follow_symlinks=False) and os.access(each, os.R_OK))
+            names += [prefix + each.name for each in files if not ignored.ignores(top + prefix + each.name)]
+            below = (each.name for each in entries if each.is_dir(follow_symlinks=False))
+            waiting += [
+                f"{prefix}{name}/"
+                for name in below
+                if name not in _NEVER_COPIED and not ignored.skips(top + prefix + name)
+            ]
+    return names, True

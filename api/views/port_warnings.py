@@ -1,0 +1,38 @@
+"""The warning about a stack's service `web` that runs, but does not listen on its port. Pure."""
+
+from __future__ import annotations
+
+from consensus.model.app import App
+from consensus.model.app_spec import STACK_LABEL
+from consensus.model.namespace import short
+from consensus.queries.awaited_ports import find_awaited_ports
+from consensus.queries.expected_ports import collect_declared_ports
+from consensus.store.state import State
+from runtime.health.port_verdict import describe_closed
+
+_STARTING_S = 10.0
+"""A replica whose predecessor had no port serves at once, before its program can listen."""
+
+
+def warn_of_closed_port(state: State, app: App, now_s: float) -> list[str]:
+    """Return a warning if no replica listens on the port in the service's variable PORT.
+
+    Nodes report the ports of domains themselves. They wait for this one only briefly, since `web` may be a worker.
+    """
+    spec = app.spec
+    if short(app.name) != "web" or STACK_LABEL not in spec.labels:
+        return []
+    port = next((each for each in collect_declared_ports(spec) if str(each) == spec.env.get("PORT")), None)
+    tasks = [task for task in state.list_app_tasks(app.name) if task.wanted and task.serving]
+    if port is None or not tasks or any(task.status.ports is None or port in task.status.ports for task in tasks):
+        return []
+    task = min(tasks, key=lambda each: each.status.started_at_s or now_s)
+    if now_s - (task.status.started_at_s or now_s) < _STARTING_S or find_awaited_ports(state, task) is not None:
+        return []
+    closed = describe_closed(task.name, [port], is_late=True)
+    if others := task.status.ports:
+        return [
+            f"{closed}; it listens on {', '.join(map(str, others))}: let the program listen on $PORT at 0.0.0.0, or run"
+            f" `hivemind env set PORT={others[0]} -n {spec.namespace}`"
+        ]
+    return [f"{closed}; it listens on no TCP port, or on 127.0.0.1 only: a web server must bind $PORT to 0.0.0.0"]

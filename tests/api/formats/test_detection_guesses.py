@@ -1,0 +1,224 @@
+"""Where the detector has to guess, it chooses what works, or says what it has left out."""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+import subprocess
+from itertools import product
+
+import pytest
+
+from api.formats.detection.folder import DetectionError
+from hivemind.deploying.events import DeployWarning
+from hivemind.deploying.project_files import Application, read_project
+from runtime.builds.base_images import base_images, list_instructions
+from tests.api.formats.test_detection import FASTAPI, PROJECT, SERVER, generate, load, make, package
+
+__all__ = ["make"]
+
+LISTENER = 'require("http").createServer(handle).listen(process.env.PORT);'
+VITE = {"package.json": package({"build": "vite build"}, ["vite"]), "index.html": ""}
+PAGE = '<script src="js/lib/a.js"></script><a href="/linked/">'
+PUBLIC = {
+    "js/lib/a.js": "history.listen(f)",
+    "js/lib/composer.json": "{}",
+    "js/lib/package.json": package({"start": "gulp serve"}),
+    "js/bundle.js": f"{LISTENER}{';' * 3000}",
+    "js/api/client.js": "export const get = (request, result) => 1",
+    "prism.php.js": "",
+    "slides/index.html": "",
+    "slides/requirements.txt": "",
+}
+PRIVATE = {
+    "forms/contact.php": "",
+    "a/b/c/d/e/f/CONFIG.PHP": "",
+    "tests/old.php.bak": "",
+    "js/lib/build.rb": "",
+    "it's $here/server.mjs": 'import express from "express"; express().listen(1)',
+    "backend/package.json": "{}",
+    "backend/src/server.js": LISTENER,
+    "backend/keys.json": "",
+    "service/requirements.txt": "",
+    "service/data.sqlite3": "",
+    "api/mail.js": "export default function handler(req, res) {}",
+}
+
+
+@pytest.mark.parametrize(("root", "more"), [(".", {}), ("public", {}), ("public", VITE)], ids=["top", "below", "built"])
+def test_a_static_site_omits_server_code_at_any_depth(make, tmp_path, root, more):
+    """This runs the Dockerfile's own steps on a copy of the site."""
+    files = {f"{root}/{name}": text for name, text in {"index.html": PAGE, **PUBLIC, **PRIVATE}.items()}
+    folder, site = make({**files, **more}), tmp_path / "site"
+    generated = generate(folder)
+    shutil.copytree(folder / root, folder / "dist" if more else site)
+    for key, rest in list_instructions(generated.recipe.dockerfile):
+        if key == "RUN" and ("find " in rest or rest.startswith('["rm"')):
+            text = re.sub("/srv/site|/home/app/site|~/site", str(site), rest)
+            subprocess.run(json.loads(text) if text[0] == "[" else ["sh", "-c", text], cwd=folder, check=True)
+    assert {str(each.relative_to(site)) for each in site.rglob("*") if each.is_file()} == {"index.html", *PUBLIC}
+    assert re.search(r"so it omits \S*backend, .*stack dockerfile --save", " ".join(generated.warnings))
+
+
+def test_a_site_without_server_code_has_no_further_step(make):
+    generated = generate(
+        make({"index.html": f"{PAGE} pyscript", "page/a.py": "", "own/a.php": "", ".dockerignore": "own", **PUBLIC})
+    )
+    assert (generated.warnings, "RUN" in generated.recipe.dockerfile.partition("COPY")[2]) == ([], False)
+
+
+def entrypoint(text, script=""):
+    return {"Dockerfile": f"FROM a\nEXPOSE 80\nENTRYPOINT {text}", "bin/boot.sh": script, "Procfile": "worker: work"}
+
+
+def workspace(build, member, **more):
+    root = package({"build": build}, workspaces=["apps/*"])
+    return {"package.json": root, "apps/web/package.json": package(member), **more}
+
+
+@pytest.mark.parametrize(
+    ("files", "warning"),
+    [
+        (
+            {"package.json": package({"build": "tsc"}), "public/index.html": "", "src/a.ts": LISTENER},
+            "server (src/a.ts)",
+        ),
+        ({"package.json": package({}, ["express"]), "public/index.html": ""}, "found a server (express)"),
+        ({"docs/index.html": "", "backend/go.mod": "", "frontend/package.json": ""}, "projects in backend, frontend"),
+        ({"docs/index.html": "", "docs/requirements.txt": ""}, ""),
+        (entrypoint('["sh", "/boot.sh"]', "exec httpd"), "commands for worker are only arguments of ENTRYPOINT"),
+        (entrypoint("/boot.sh", 'exec "$@"'), "only arguments of ENTRYPOINT"),
+        (entrypoint('["node", "a.js"]'), "only arguments of ENTRYPOINT"),
+        (entrypoint('["tini", "--", "/boot.sh"]', 'exec "$@"'), ""),
+        (entrypoint('["/sbin/tini", "--"]'), ""),
+        ({**entrypoint('["/boot.sh"]'), "Procfile": "web: a"}, ""),
+        ({**SERVER, "Procfile": "worker: node jobs.js"}, "add `web: node server.js`"),
+        ({"main.py": FASTAPI, "Procfile": "worker: python jobs.py"}, "add `web: uvicorn main:app"),
+        ({**SERVER, "Procfile": "worker: npm start"}, ""),
+        (workspace("turbo build && cp -r apps/web/out dist", {"start": "a"}), "found a workspace (apps/web)"),
+        (workspace("turbo build", {"build": "vite build --outDir ../../dist"}), ""),
+        ({"package.json": package({"start": "a", "prepare": "husky && echo 'a;b'"})}, "the build skips it"),
+    ],
+)
+def test_a_doubtful_guess_gets_a_warning(make, files, warning):
+    found = [each for each in generate(make(files)).warnings if not re.search("lock file|does not list", each)]
+    assert (warning in " ".join(found), len(found)) == (True, bool(warning)), found
+
+
+LOCKED = {"main.py": "", "pyproject.toml": PROJECT}
+PNPM = {**SERVER, "pnpm-lock.yaml": "lockfileVersion: '9.0'"}
+STREAMLIT = "import streamlit as st\n"
+
+
+@pytest.mark.parametrize(
+    ("files", "text", "is_there"),
+    [
+        ({"package.json": package({"build": "vite build --outDir out"}, ["vite"])}, "in out dist ", True),
+        ({"package.json": package({"build": "a; vite build --outDir=./dist/b"}, ["vite"])}, "in dist dist/b ", True),
+        ({"app.py": STREAMLIT}, "streamlit run app.py --server.address 0.0.0.0 --server.port $PORT", True),
+        ({"requirements.txt": "streamlit", "1 é.py": STREAMLIT, "pages/a.py": STREAMLIT}, "streamlit run '1 ", True),
+        ({"main.py": "import streamlit.web.cli", "app.py": STREAMLIT}, "python main.py", True),
+        ({"main.py": "", "tools/report.py": STREAMLIT}, "python main.py", True),
+        ({"package.json": package({"start": "npm run go", "go": "bun a.ts"})}, "--force bun@", True),
+        ({"package.json": package({"start": "node a", "test": "bun test"})}, "bun@", False),
+        ({"package.json": package({"start": "a", "postinstall": "husky && gen --all"})}, '"(gen --all) ||', True),
+        (PNPM, "dangerouslyAllowAllBuilds", True),
+        ({**PNPM, "pnpm-workspace.yaml": "onlyBuiltDependencies: []"}, "dangerouslyAllowAllBuilds", False),
+        ({**LOCKED, "uv.lock": 'name = "fastapi"\nname = "gunicorn"'}, "--frozen", True),
+        ({**LOCKED, "uv.lock": 'name = "fastapi"'}, "--frozen", False),
+    ],
+)
+def test_the_dockerfile_follows_the_project(make, files, text, is_there):
+    assert (text in generate(make(files)).recipe.dockerfile) == is_there
+
+
+@pytest.mark.parametrize(
+    ("pins", "more", "image"),
+    [
+        ("psycopg2-binary==2.9.9", {}, "python:3.12-slim"),
+        ("psycopg2_binary==2.9.9\nNumPy==1.24.3 \\", {}, "python:3.11-slim"),
+        ("psycopg2-binary==2.9.10", {}, "python:3.13-slim"),
+        ("psycopg2-binary==2.9.9", {".python-version": "3.13"}, "python:3.13-slim"),
+    ],
+)
+def test_the_default_python_has_wheels_for_the_pinned_libraries(make, pins, more, image):
+    assert base_images(generate(make({"main.py": "", "requirements.txt": pins, **more})).recipe.dockerfile, {}) == [
+        image
+    ]
+
+
+LISTENS_ON_4000 = [
+    "app.listen(4000)",
+    "const port = 4000; app.listen(port, done)",
+    "const WEB: number = 4000; app.listen(WEB)",
+    "app.listen({ host: '0.0.0.0', port: 4000 })",
+    "const port = 4000; Bun.serve({ port })",
+    "const config = { port: 4000 }; app.listen(config.port)",
+]
+
+
+def test_the_port_of_a_client_is_not_taken_for_the_servers(make):
+    def find(source):
+        return generate(make({**SERVER, "server.js": source})).port
+
+    for server, client in product(LISTENS_ON_4000, ("", "connect({ port: 5432 });", "const redis = { port: 6379 };")):
+        assert (find(f"{client}\n{server}"), find(f"{server}\n{client}")) == (4000, 4000), (server, client)
+    assert find("connect({ port: 7777 }); app.listen(4000)") == 4000
+    assert find("const port = 4000; metrics.listen(9100); app.listen(port)") == 4000
+    # This server works on any port, and its domain leads to the one that version 0.7.0 chose.
+    assert find("const { PORT } = process.env; connect({ port: 5432 }); app.listen(PORT)") == 5432
+
+
+@pytest.mark.parametrize(
+    ("files", "expected"),
+    [
+        (workspace("turbo run build", {"start": "next start"}), r"found a workspace \(apps/web\).*`start` script"),
+        (workspace("pnpm -r build", {"build": "vite build"}), "found a workspace"),
+        ({**SERVER, "Gemfile": "", "Procfile": "web: A=1 ruby app.rb"}, r"\(Ruby\).*help other-languages"),
+        ({"hugo.yaml": ""}, r"\(Hugo\).*help other-languages"),
+        ({"main.py": "", ".python-version": "2.7"}, "expected Python 3.8 to 3.14, got '2.7'.*add a Dockerfile"),
+    ],
+)
+def test_a_build_that_cannot_work_is_refused(make, files, expected):
+    with pytest.raises(DetectionError, match=expected):
+        generate(make(files))
+
+
+def read_warnings(folder, monkeypatch, **choice):
+    monkeypatch.chdir(folder)
+    events = []
+    project, _ = read_project(
+        "shop", [], [], [], report=events.append, environment={}, application=Application(**choice)
+    )
+    return list(project.document["services"]), " ".join(str(each) for each in events if isinstance(each, DeployWarning))
+
+
+@pytest.mark.parametrize(
+    ("service", "is_unused"),
+    [
+        ("image: a", True),
+        ("image: a, volumes: ['./db:/docker-entrypoint-initdb.d:ro', './conf:/conf:ro']", True),
+        ("build: ./conf", True),
+        ("build: .", False),
+        ("image: a, volumes: ['./db:/app:ro']", False),
+        ("image: a, volumes: ['./server.js:/a.js:ro']", False),
+    ],
+)
+def test_a_compose_file_that_leaves_out_the_application_gets_a_warning(make, monkeypatch, service, is_unused):
+    files = {"compose.yaml": f"services: {{db: {{{service}}}}}", "server.js": "", "db/a.js": "", "conf/Dockerfile": ""}
+    folder = make({**SERVER, **files})
+    services, warnings = read_warnings(folder, monkeypatch, flags="--type dockerfile")
+    is_named = re.search("package.json.*`hivemind stack deploy shop --type dockerfile`", warnings) is not None
+    assert (services, is_named) == (["db"], is_unused)
+    assert read_warnings(folder, monkeypatch, is_chosen=True)[0] == ["web"]
+
+
+def test_a_deploy_lists_the_names_that_it_takes_from_env(make, monkeypatch):
+    _, warnings = read_warnings(make({**SERVER, ".env": "ENVIRONMENT=development\nDEBUG=s3cret"}), monkeypatch)
+    assert ("takes DEBUG, ENVIRONMENT from .env" in warnings, "s3cret" in warnings) == (True, False)
+
+
+def test_the_files_that_the_detector_reads_are_not_stored_with_the_stack(make, monkeypatch):
+    _, source = load(make({"index.html": PAGE, ".env": "A=1", **PUBLIC, **PRIVATE}), monkeypatch)
+    assert (source["files"], source["variables"]) == ({}, "A=1")
