@@ -109,6 +109,8 @@ def make_node_project(work: Path, framework: str, manager: str) -> Project:
     sources = {str(path)[1:]: path.resolve() for path in (*libraries([node]), *needed)}
     sources |= {"usr/local/bin": work / "links", "usr/local/lib/node_modules/npm": npm.parents[1], "cache": cache}
     offline = {**locate("/cache"), **settings, "npm_config_offline": "true"}
+    # pnpm would link to root's files in the cache, whose mode the build's user cannot change.
+    offline["npm_config_package_import_method"] = "copy"
     name = f"node:{framework}-{manager}"
     image = assemble(name, sources, writable="cache", Env=[_PATH, *map("=".join, offline.items())])
     page, text = _PAGES[framework]

@@ -28,7 +28,7 @@ _MANAGERS = {
 _TOOL_VERSIONS = {
     "uv": {8: "0.14.0"},
     "poetry": {10: "2.5.4", 9: "2.2.1", 8: "1.8.5"},
-    "pdm": {10: "2.29.4", 9: "2.26.9", 8: "2.20.1"},
+    "pdm": {10: "2.29.3", 9: "2.26.9", 8: "2.20.1"},
     "pipenv": {11: "2027.0.6", 10: "2026.10.3", 9: "2025.0.4", 8: "2024.4.1"},
 }
 """By the lowest minor version of Python 3 that each supports. Pinned, so that an unchanged commit keeps building."""
