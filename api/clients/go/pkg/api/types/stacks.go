@@ -84,7 +84,8 @@ type Stack struct {
 type StackSource struct {
 	// RepositoryURL: of a git repository, such as https://github.com/user/repo.
 	RepositoryURL string `json:"repository_url"`
-	Branch        string `json:"branch,omitempty"`
+	// Branch: by default main, or the repository's default branch if it has no main.
+	Branch string `json:"branch,omitempty"`
 	// Path: the folder in the repository; empty for its root.
 	Path string `json:"path,omitempty"`
 	// Owner: the user whose permissions the deploys have; null if that user was deleted.
