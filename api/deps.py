@@ -40,7 +40,7 @@ from runtime.volumes.folders.store import FolderStore
 from runtime.volumes.gateway import VolumeGateway
 
 if TYPE_CHECKING:
-    from api.formats.detection.inspection import InspectionRequest, ProjectDescription
+    from api.formats.detection.description import InspectionRequest, ProjectDescription
 
 # -- the cluster as this node sees it
 

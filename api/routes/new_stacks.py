@@ -16,7 +16,7 @@ from msgspec.structs import asdict
 from api.deploy_engine.secret_rows import find_secret
 from api.deploy_engine.settings_store import load_settings
 from api.dispatch.call import Call, refuse_problems
-from api.formats.detection.inspection import InspectionRequest, ProjectDescription
+from api.formats.detection.description import InspectionRequest, ProjectDescription
 from api.formats.detection.stored_method import StoredMethods
 from api.http.errors import InvalidRequest, NotFound, PermissionDenied, Unavailable
 from api.http.responses import Response

@@ -9,7 +9,8 @@ from pathlib import Path
 
 import msgspec
 
-from api.formats.detection.inspection import InspectionRequest, ProjectDescription, describe_checkout
+from api.formats.detection.description import InspectionRequest, ProjectDescription
+from api.formats.detection.inspection import describe_checkout
 from hivemind.from_checkout import confinement
 from hivemind.from_checkout.paths import HOME
 

@@ -6,25 +6,20 @@ import signal
 import tempfile
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import msgspec
 import trio
 
+from api.formats.detection.description import InspectionRequest, ProjectDescription
 from api.http.errors import InternalError
 from hivemind.from_checkout.start import INSPECT_COMMAND
 from runtime import oom_scores
 from runtime.pipelines.tools import open_repository
 from runtime.user_urls import UserUrls
 
-if TYPE_CHECKING:
-    from api.formats.detection.inspection import InspectionRequest, ProjectDescription
-
 
 async def inspect_checkout(request: InspectionRequest) -> ProjectDescription:
     """Return what a deploy of the checkout would do. Cancelling ends the process. Raises InternalError and OSError."""
-    from api.formats.detection.inspection import ProjectDescription
-
     done = await trio.run_process(
         oom_scores.unprotected(INSPECT_COMMAND),
         stdin=msgspec.msgpack.encode(request),

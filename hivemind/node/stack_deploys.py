@@ -17,7 +17,6 @@ import trio
 from api.auth import run_tokens
 from api.auth.run_identity import advise_adoption, identify_run
 from api.deploy_engine.settings_store import read_settings
-from api.formats.detection.method_choice import MethodChanged, choose_method
 from api.formats.detection.stored_method import StoredMethods
 from api.formats.helm.releases import find_release_secret
 from api.http.errors import AuthenticationFailed, Conflict, PermissionDenied
@@ -139,6 +138,9 @@ class StackDeploys:
         self, pipeline: Pipeline, run: PipelineRun, root: Path, settings: StackSettings, progress: Progress
     ) -> PipelineStack:
         """Return the pipeline's config with the run's build method, and report an ignored file. Raises StepFailed."""
+        # Imported here, because the detector would take memory in each idle daemon.
+        from api.formats.detection.method_choice import MethodChanged, choose_method
+
         state = self._fsm.state
         stack = pipeline.namespace if pipeline.preview_of is None else pipeline.preview_of.stack
         stored = StoredMethods(state, stack, settings, self._open_secret)

@@ -7,7 +7,8 @@ from ipaddress import ip_network
 
 import pytest
 
-from api.formats.detection.inspection import InspectionRequest, describe_checkout
+from api.formats.detection.description import InspectionRequest
+from api.formats.detection.inspection import describe_checkout
 from consensus.model.build_settings import BuildSettings
 from hivemind.node.repository_inspection import inspect_checkout
 from runtime.user_urls import UserUrls

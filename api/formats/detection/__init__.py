@@ -5,6 +5,7 @@ method_choice.py  the build method of a pipeline run; stored_method.py: the one 
 candidates.py     an application that the chosen format leaves out
 generation.py     the compose file of an application
 inspection.py     what a deploy of a checkout would do, for the New stack page
+description.py    its input and result
 folder.py         reads the application's files
 recipe.py         the result of a detector, and the parts that all Dockerfiles share
 database_use.py   the database URLs that the source code reads

@@ -5,9 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Mapping
 from pathlib import Path
-from typing import Literal
 
-from msgspec import Struct
 from msgspec.structs import replace
 
 from api.formats.compose.loader.errors import ComposeError
@@ -15,6 +13,7 @@ from api.formats.compose.loader.loading import FILE_NAMES, Project, find_files_i
 from api.formats.compose.web_ports import WebPort, list_web_ports
 from api.formats.detection.candidates import describe_unused_application
 from api.formats.detection.database_use import find_database_variables
+from api.formats.detection.description import ProjectDescription
 from api.formats.detection.folder import DetectionError, Folder, open_checkout
 from api.formats.detection.formats import detect_format
 from api.formats.detection.generation import describe_env_file, generate_project, list_project_folders
@@ -27,50 +26,6 @@ _EXAMPLE_NAME = re.compile(r"^[ \t]*(?:export[ \t]+)?([A-Za-z_][A-Za-z0-9_]*)[ \
 _WITHOUT_DEFAULT = re.compile(r"\$\$|\$\{([A-Za-z_]\w*)(?:\}|:?\?)|\$([A-Za-z_]\w*)", re.ASCII)
 _PROVIDED = ("COMMIT", "BRANCH", "TAG", "PWD")
 _MAX_VARIABLES = 200
-
-
-class ProjectDescription(Struct, frozen=True, kw_only=True):
-    """What a folder holds.
-
-    Attributes:
-        method: `dockerfile` is the project's own. `static`, `node` and `python` have a generated one. Null if unknown.
-        summary: the method for people, such as ``Node 24 with pnpm``.
-        problem: why a deploy would fail; empty if no reason is known.
-        dockerfile, dockerignore: the generated files; empty for other methods.
-        web_ports: where a domain could lead, the likeliest first. Empty if the files have domains.
-        missing_variables: those without a value that the files use or ``.env.example`` lists, and the database URLs
-            that the code reads.
-        folders: subfolders that look like projects.
-    """
-
-    method: Literal["compose", "helm", "kubernetes", "dockerfile", "static", "node", "python"] | None = None
-    summary: str = ""
-    problem: str = ""
-    dockerfile: str = ""
-    dockerignore: str = ""
-    services: list[str] = []
-    web_ports: list[WebPort] = []
-    missing_variables: list[str] = []
-    folders: list[str] = []
-    warnings: list[str] = []
-
-
-class InspectionRequest(Struct, frozen=True, kw_only=True):
-    """The arguments of `describe_checkout` for a child process, and the limits of that process."""
-
-    checkout: str
-    path: str
-    format: StackFormat
-    images: BuildSettings
-    variables: dict[str, str]
-    cpu_s: int = 20
-    memory_bytes: int = 1024**3
-
-    def describe_limits(self) -> str:
-        return (
-            f"the project's files are too large to inspect within {self.cpu_s} s of CPU time and"
-            f" {self.memory_bytes >> 20} MiB of memory; `hivemind stack deploy --repository` needs no inspection"
-        )
 
 
 def describe_checkout(

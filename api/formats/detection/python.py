@@ -142,6 +142,8 @@ def _find_django(folder: Folder, inputs: Inputs) -> _Server | None:
     warnings = []
     if re.search(r"^ALLOWED_HOSTS *= *\[\]", settings, re.MULTILINE):
         warnings.append("ALLOWED_HOSTS is empty in the Django settings, so requests for your domain get status 400")
+    if {each.strip() for each in re.findall(r"^[ \t]*+DEBUG *=([^#\n]*)", settings, re.MULTILINE)} == {"True"}:
+        warnings.append("DEBUG is True in the Django settings, so visitors see debug pages with your settings")
     if RELEASE not in inputs.processes and "migrate" not in inputs.processes.get(WEB, ""):
         warnings.append(f"no migrations run: add a Procfile with `release: python {manage} migrate`")
     return _Server(

@@ -14,7 +14,7 @@ from api.formats.detection.folder import DetectionError
 from hivemind.deploying.events import DeployWarning
 from hivemind.deploying.project_files import Application, read_project
 from runtime.builds.base_images import base_images, list_instructions
-from tests.api.formats.test_detection import FASTAPI, PROJECT, SERVER, generate, load, make, package
+from tests.api.formats.test_detection import DJANGO, FASTAPI, PROJECT, SERVER, generate, load, make, package
 
 __all__ = ["make"]
 
@@ -96,6 +96,8 @@ def workspace(build, member, **more):
         ({**SERVER, "Procfile": "worker: node jobs.js"}, "add `web: node server.js`"),
         ({"main.py": FASTAPI, "Procfile": "worker: python jobs.py"}, "add `web: uvicorn main:app"),
         ({**SERVER, "Procfile": "worker: npm start"}, ""),
+        ({**DJANGO, "site1/settings.py": "DEBUG = True # ours", "Procfile": "release: a"}, "DEBUG is True"),
+        ({**DJANGO, "site1/settings.py": "DEBUG = True\nif live:\n  DEBUG = False", "Procfile": "release: a"}, ""),
         (workspace("turbo build && cp -r apps/web/out dist", {"start": "a"}), "found a workspace (apps/web)"),
         (workspace("turbo build", {"build": "vite build --outDir ../../dist"}), ""),
         ({"package.json": package({"start": "a", "prepare": "husky && echo 'a;b'"})}, "the build skips it"),
