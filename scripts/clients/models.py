@@ -203,7 +203,7 @@ def _package(by_module: Mapping[str, Iterable[str]]) -> str:
         for module, names in public.items()
     )
     modules = "\n".join(
-        f"{module:15}{_TITLES.get(module, module.replace('_', ' '))[:1].lower()}"
+        f"{module:14} {_TITLES.get(module, module.replace('_', ' '))[:1].lower()}"
         f"{_TITLES.get(module, module.replace('_', ' '))[1:].rstrip('.')}"
         for module in public
         if module != "page"

@@ -96,9 +96,10 @@ async def restore_settings(
         # The files may be gone. What the variables have changed then stays, as a manual change.
         target = replace(target, apps=dict(base.apps), jobs=dict(base.jobs))
     applied, own = target.apps | target.jobs, base.select(base.specs.keys() - earlier.added_services).specs
-    if stored.is_outdated(earlier) and any(
+    is_unadmitted = stored.is_outdated(earlier) and any(
         list_changed_fields(applied.get(name, spec), spec) for name, spec in own.items()
-    ):
+    )
+    if is_unadmitted or stored.names_new_databases(settings):
         stored.rely_on_inputs(call, earlier, objects.settings_version)
     specs = await complete_render(call, stack, replace(rendered.objects, notes=()))
     # A kept worker cannot stay on today's code if the target lacks its parent.

@@ -19,6 +19,7 @@ certificates.py      certificates of domains
 cluster.py           the cluster
 config_files.py      config files
 containers.py        containers
+database_logins.py   how to connect to added databases
 databases.py         databases
 deployments.py       deployments
 images.py            images on nodes; cluster_images.py: those that the cluster holds

@@ -19,7 +19,7 @@ cloud          cloud providers, and machines there
 cluster        cluster
 cluster_images cluster images
 config_files   config files
-database_loginsdatabase logins
+database_logins database logins
 databases      databases
 domains        domains
 helm           helm

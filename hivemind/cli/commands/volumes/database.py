@@ -88,7 +88,14 @@ def info(session: Session, name: str, show_url: bool) -> None:
                 found["problems"] = [error.message]
         return {**row, "ranges": found["ranges"], "problems": found["problems"]}
 
-    row = session.ask(read)
+    try:
+        row = session.ask(read)
+    except ApiError as error:
+        # An added PostgreSQL may have `database: off`, and its replication needs a permission of its own.
+        if login is None or error.status not in (403, 404):
+            raise
+        show_login(session, login)
+        return
     if session.output != "table":
         show(session.output, row | (login or {}))
         return
