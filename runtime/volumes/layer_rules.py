@@ -22,7 +22,7 @@ _SYSTEM = re.compile(
 )
 _DISPOSABLE_FOLDER = re.compile(
     r"(.*[._-])?(caches?|logs?|te?mp)|__pycache__|node_modules|(site|dist)-packages|vendor|venv|framework|sessions"
-    r"|staticfiles|static_?root|(collected_?)static|assets|packs"
+    r"|staticfiles|static_?root|(collected_?)static"
     r"|\.(git|venv|npm|yarn|pnpm-store|bun|next|nuxt|output|svelte-kit|turbo|pki|mozilla|gunicorn)",
     re.IGNORECASE,
 )
@@ -35,7 +35,7 @@ _UPLOADS = re.compile(
 _MAY_BE_UPLOADS = re.compile(r"media([_-]?(files|root))?|storage|files|avatars|photos|documents", re.IGNORECASE)
 """Build steps create such folders, too."""
 _DOCUMENT = re.compile(r".+\.(jpe?g|png|gif|webp|heic|pdf|docx?|xlsx?|odt|mp[34]|mov|webm)", re.IGNORECASE)
-_BUILD_OUTPUT = frozenset({"static", "dist", "build", "out", "_site"})
+_BUILD_OUTPUT = frozenset({"static", "assets", "packs", "dist", "build", "out", "_site"})
 _ASSET = re.compile(r".+\.(css|m?js)")
 _DATA_FOLDER = re.compile(r"(.*[._-])?data|storage|instance|sqlite3?", re.IGNORECASE)
 """Not `db`, `database` or `prisma`, where frameworks have their migrations."""
@@ -64,8 +64,8 @@ def find_layer_data(changes: Mapping[str, bool]) -> list[LayerData]:
 def _is_disposable(path: str) -> bool:
     if _SYSTEM.match(path) or _DISPOSABLE_FILE.fullmatch(basename(path)):
         return True
-    folders = dirname(path).split("/")
-    return any(map(_DISPOSABLE_FOLDER.fullmatch, folders)) and not path.endswith(_STRAPI_DATABASE)
+    # The last name may be that of an empty folder.
+    return any(map(_DISPOSABLE_FOLDER.fullmatch, path.split("/"))) and not path.endswith(_STRAPI_DATABASE)
 
 
 def _find_databases(

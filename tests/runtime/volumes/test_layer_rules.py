@@ -47,6 +47,7 @@ def test_a_database_gets_a_volume_only_on_a_folder_without_code(files, path, fol
         ("/app/uploads/5f3a", "/app/uploads"),
         ("/app/static/uploads/2027/a.png", "/app/static/uploads"),
         ("/app/public/user-uploads/a", "/app/public/user-uploads"),
+        ("/app/public/assets/uploads/a.png", "/app/public/assets/uploads"),
         ("/app/media/avatars/a.png", "/app/media"),
         ("/app/storage/app/public/a", "/app/storage"),
         ("/app/receipts/2027/a.pdf", "/app/receipts"),
@@ -60,7 +61,8 @@ def test_an_upload_folder_is_found(file, folder):
     "files",
     [
         ["/app/uploads"],
-        ["/app/uploads/.gitkeep"],
+        ["/app/uploads/.gitkeep", "/app/uploads/tmp", "/app/storage/logs"],
+        ["/app/public/assets/logo-5f3a.png", "/app/public/packs/media/a.png"],
         ["/app/public/logo.png"],
         ["/tmp/uploads/a", "/tmp/a.db", "/app/tmp/uploads/a", "/var/cache/man/index.db", "/var/lib/nginx/a.db"],
         ["/app/cache.sqlite3", "/app/http_cache.sqlite", "/home/app/.cache/pip/a.db", "/app/.mypy_cache/3/a.db"],
