@@ -12,7 +12,8 @@ def find_stack(spec: Mapping[str, Any]) -> str | None:
     """Return the stack that an app or job belongs to."""
     from consensus.model.app_spec import STACK_LABEL
 
-    stack: str | None = (spec.get("labels") or {}).get(STACK_LABEL)
+    # The spec may come from a file that the server has yet to validate.
+    stack: str | None = labels.get(STACK_LABEL) if isinstance(labels := spec.get("labels"), dict) else None
     return stack if stack == spec.get("namespace") else None
 
 
