@@ -40,7 +40,7 @@ def test_settings_repair_a_failed_first_deploy_in_any_order(shop, order):
         shop.run(*REPAIRS[name], "-n", shop.name, fails=not {"database", "variable"} <= {*order[: index + 1]})
         assert shop.request("GET", f"/stacks/{shop.name}")["manual_changes"] == []
     assert shop.read("KEY", "CRASH") == ["the-key", ""]
-    assert test_added_databases.SERVERS[shop.name, "mariadb"] in shop.read_url()
+    assert test_added_databases.read_server_password(shop.name, "mariadb") in shop.read_url()
     assert shop.request("GET", f"/stacks/{shop.name}")["unapplied"] == []
     redeploy_changes_nothing(shop, 1, environment=environment)
 
