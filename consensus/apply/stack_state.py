@@ -10,7 +10,7 @@ from consensus.apply import git_commit
 from consensus.apply.draft import Draft
 from consensus.apply.stack_migrations import list_migrations
 from consensus.apply.stack_objects import capture, capture_stable, list_rejected, list_rows, list_succeeded
-from consensus.log.features import STACK_STATES
+from consensus.log.features import STACK_STATES, STORED_SOURCES
 from consensus.model.namespace import short
 from consensus.model.restore import Restore
 from consensus.model.stack_checkpoint import ReplacedObjects
@@ -95,7 +95,10 @@ def make_current(draft: Draft, row: StackDeploy) -> None:
     completed = {name for name in list_succeeded(draft.state, row.stack) if name not in row.overridden}
     completed.update(name for name, each in row.migrations.items() if each.status == "succeeded")
     objects = replace(row.objects, completed=sorted(completed.intersection(row.objects.apps)))
-    draft.put(replace(draft.state.stack_deploys[row.id], objects=objects))
+    stored, previous = draft.state.stack_deploys[row.id], find_current_deploy(draft.state, row.stack)
+    if draft.state.feature_level >= STORED_SOURCES and previous is not None and previous.number < row.number:
+        stored = replace(stored, replaces=previous.number)
+    draft.put(replace(stored, objects=objects))
     current = CurrentDeploy(number=row.number, created_at_s=row.created_at_s, source=row.source, objects=objects)
     update(draft, row.stack, current=current)
 

@@ -720,6 +720,7 @@ FIELDS_SINCE: Mapping[tuple[type[Struct], str], int] = {
     (ReplacedObjects, "settings_version"): STACK_SETTINGS,
     **{(kind, "rendering"): STORED_SOURCES for kind in (ReplacedObjects, StackContents)},
     (StackDeploy, "previous_settings"): STORED_SOURCES,
+    (StackDeploy, "replaces"): STORED_SOURCES,
     (DataMount, "skipped"): STACK_STATES,
     (ReplacedObjects, "stopped"): STACK_STATES,
     (StackDeploy, "migrations"): STACK_STATES,

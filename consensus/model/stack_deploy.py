@@ -182,6 +182,8 @@ class StackDeploy(Struct, frozen=True, kw_only=True, omit_defaults=True):
         adoption: of the compose project that the deploy takes over. A failed one is kept until the next deploy.
         migrations: by bare name. Their results do not count as changes for `version`.
         previous_settings: the version of the settings that this deploy has changed; None if it has changed none.
+        replaces: the deploy that was current before it, also through a restore; 0 if that is not in this stack's
+            history. None until it succeeds, for a first deploy, and below feature level 8.
     """
 
     stack: str
@@ -214,6 +216,7 @@ class StackDeploy(Struct, frozen=True, kw_only=True, omit_defaults=True):
     adoption: Adoption | None = None
     migrations: dict[str, Migration] = field(default_factory=dict)
     previous_settings: int | None = None
+    replaces: int | None = None
 
     @property
     def id(self) -> str:

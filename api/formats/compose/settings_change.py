@@ -130,7 +130,11 @@ def _check_services(
         is_new = isinstance(change.spec, AppSpec) or change.extends is not None
         if (is_new and not own.is_added and running.has_service(name)) or (change.extends and own.spec is not None):
             field = "extends" if change.extends else "spec"
-            raise Conflict(f"{place}.{field}: stack {stack!r} already has a service {name!r}; choose another name")
+            is_removable = own.is_added and own.database is None
+            advice = f", or first run `hivemind unset {name} -n {stack} --all`" * is_removable
+            raise Conflict(
+                f"{place}.{field}: stack {stack!r} already has a service {name!r}; choose another name{advice}"
+            )
         is_known = running.has_service(name) or name in settings.services or name in rendered or is_new
         if _has_own_services(running, settings) and not is_known:
             known = ", ".join(sorted(running.specs)[:20])

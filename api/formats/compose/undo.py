@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from itertools import pairwise
 
 from msgspec.structs import asdict
 
@@ -18,7 +17,7 @@ from api.http.errors import Conflict
 from api.views.stack_history import describe_entry, describe_version
 from consensus.apply.manual_changes import list_changed_fields, map_manual_changes
 from consensus.apply.naming import as_written
-from consensus.model.restore import Restore, RestoreStatus
+from consensus.model.restore import Restore
 from consensus.model.stack_deploy import StackDeploy, StackDeployStatus
 from consensus.model.stack_rendering import StoredSource
 from consensus.model.stack_settings import StackSettings
@@ -27,6 +26,9 @@ from consensus.queries.stack_deploys import list_deploys
 from consensus.queries.stack_history import Entry, list_entries
 from consensus.queries.stack_state import find_current_deploy
 from consensus.store.state import State
+
+_SETTLED = (StackDeployStatus.SUCCEEDED, StackDeployStatus.ROLLING_BACK, StackDeployStatus.ROLLED_BACK)
+"""After any other deploy, the stack may run a mix of two versions."""
 
 
 class StackUndoAnswer(StackAnswer, frozen=True, kw_only=True):
@@ -75,52 +77,54 @@ async def undo_change(
 
 
 def _find_last_change(call: Call, stack: str) -> tuple[StackDeploy, StackDeploy]:
-    """Return the deploy to undo, and the successful one before it. Raises Conflict if that is not clear."""
-    rows = list_deploys(call.state, stack)
-    good = [row for row in rows if row.status is StackDeployStatus.SUCCEEDED]
-    if not good:
+    """Return the deploy to undo, and the one that ran before it. Raises Conflict if that is not clear."""
+    rows, current = list_deploys(call.state, stack), find_current_deploy(call.state, stack)
+    if current is None:
         raise Conflict(f"stack {stack!r} has no successful deploy to return to")
-    if rows[-1] is good[-1] or rows[-1].status in (StackDeployStatus.ROLLED_BACK, StackDeployStatus.ROLLING_BACK):
-        pairs = reversed(list(pairwise(good)))
-        found = next(((row, before) for before, row in pairs if not _is_kept(call, before, row)), None)
-    else:
-        found = rows[-1], good[-1]
-    if found is not None and not _has_own_services(call, found[1]):
-        found = None
-    if reason := _explain_other_change(call, stack, found and found[0]):
-        # Otherwise `deploy || rollback` would also revert the last good change.
-        advice = f"`hivemind stack history {stack}` lists the deploys for --to"
-        if found is not None:
-            advice = (
-                f"to undo {_name_deploy(call, found[0])}, run `hivemind rollback {stack} --stack --to"
-                f" {found[1].number}`"
-            )
-        raise Conflict(f"{reason}; {advice}")
-    if found is None:
-        raise Conflict(
-            f"stack {stack!r} has no earlier version of its code or settings. Rollbacks keep databases, volumes and"
-            " domains; `hivemind database rm`, `hivemind unset` and `hivemind domain rm` remove those"
-        )
-    return found
-
-
-def _explain_other_change(call: Call, stack: str, undone: StackDeploy | None) -> str:
-    """Return why the stack's last change needs no rollback, or is no deploy; "" if a rollback undoes it."""
-    entries = [each for each in list_entries(call.state, stack) if each.position is not None]
-    restores = [each for each in entries if each.row.status is RestoreStatus.SUCCEEDED]
+    history = [each for each in list_entries(call.state, stack) if each.position is not None]
+    restores = [each for each in history if isinstance(each.row, Restore) and each.row.is_swapped]
+    undone: StackDeploy | None = None
+    target = _find_version(rows, current.number)
+    if rows and rows[-1].status not in _SETTLED:
+        undone = rows[-1]
+    while target is not None and (undone is None or (undone.status in _SETTLED and _is_kept(call, target, undone))):
+        if restores and (restores[-1].position or ()) > (target.number, 0):
+            undone = None
+            break
+        undone, target = target, _find_version(rows, target.number - 1 if target.replaces is None else target.replaces)
     if restores and (undone is None or (restores[-1].position or ()) > (undone.number, 0)):
-        return (
-            f"the last change of stack {stack!r} is the restore {restores[-1].number}, which `hivemind backup undo`"
-            " reverts together with its data"
+        raise Conflict(
+            f"the last change of stack {stack!r} is the restore {restores[-1].number}. `hivemind backup undo {stack}`"
+            f" reverts it with its data, and `hivemind stack history {stack} --all` lists the deploys for --to"
         )
-    last = entries[-1]
+    if undone is None or target is None or not _has_own_services(call, target):
+        raise Conflict(
+            f"stack {stack!r} has no earlier version of its code or settings from before its last change; `hivemind"
+            f" stack history {stack} --all` lists the deploys for --to. Rollbacks keep databases, volumes and domains,"
+            " which `database rm`, `unset` and `domain rm` remove"
+        )
+    if reason := _explain_no_effect(history[-1], undone):
+        # Otherwise `deploy || rollback` would also revert the last good change.
+        command = f"hivemind rollback {stack} --stack --to {target.number}"
+        raise Conflict(f"{reason}; to undo {_name_deploy(call, undone)}, run `{command}`")
+    return undone, target
+
+
+def _find_version(rows: list[StackDeploy], number: int) -> StackDeploy | None:
+    """Return the deploy with this number, or else the last successful one before it."""
+    good = (row for row in reversed(rows) if row.status is StackDeployStatus.SUCCEEDED or row.replaces is not None)
+    return next((row for row in good if row.number <= number), None)
+
+
+def _explain_no_effect(last: Entry, undone: StackDeploy) -> str:
+    """Return why the newest entry of the history has left nothing to undo; "" if it has."""
     if isinstance(last.row, StackDeploy):
         if last.row.status is StackDeployStatus.ROLLING_BACK:
-            return f"deploy {last.number} of stack {stack!r} is already being rolled back"
+            return f"deploy {last.number} is already being rolled back"
         if last.row.status is StackDeployStatus.ROLLED_BACK:
-            return f"deploy {last.number} of stack {stack!r} was already rolled back"
-    elif not isinstance(last.row, Restore) and (undone is None or undone.status is StackDeployStatus.SUCCEEDED):
-        return f"the last build of stack {stack!r} was not deployed, so it has changed nothing"
+            return f"deploy {last.number} was already rolled back"
+    elif not isinstance(last.row, Restore) and undone.status is StackDeployStatus.SUCCEEDED:
+        return "the last build was not deployed, so it has changed nothing"
     return ""
 
 

@@ -38,6 +38,13 @@ def add_workers(shop):
     set_fields(shop, "report", "--extends", "web", "--schedule", "@yearly", "--", "serve", "report")
 
 
+def back_up(shop):
+    (shop.folder / "passphrase").write_text("correct horse")
+    (shop.folder / "target").mkdir()
+    shop.admin("backup", "init", shop.folder / "target", "--passphrase-file", shop.folder / "passphrase")
+    shop.admin("backup", "run", shop.name)
+
+
 def check_workers(shop, *expected):
     assert shop.read("VERSION", "GREETING", service="worker") == shop.read("VERSION", "GREETING") == list(expected)
     assert shop.read("DATABASE_URL", "TOKEN", service="worker") == shop.read("DATABASE_URL", "TOKEN")
@@ -279,10 +286,7 @@ def test_a_clone_has_the_workers_and_suspends_the_schedule(shop):
     shop.deploy(1)
     add_workers(shop)
     set_fields(shop, "web", "--volume", "uploads:/uploads", "--port", "18080:80")
-    (shop.folder / "passphrase").write_text("correct horse")
-    (shop.folder / "target").mkdir()
-    shop.admin("backup", "init", shop.folder / "target", "--passphrase-file", shop.folder / "passphrase")
-    shop.admin("backup", "run", shop.name)
+    back_up(shop)
     copy = f"{shop.name}-copy"
     shop.admin("stack", "clone", shop.name, copy)
     shop.write(2)
@@ -315,3 +319,16 @@ def test_manifests_from_git_get_fields_workers_and_rollbacks(shop, git):
     shop.run("rollback", shop.name)
     check_workers(shop, "1", None)
     assert list_mounts(shop) == [("uploads", "/uploads")]
+
+
+@soak
+def test_a_rollback_returns_to_the_restored_version_and_leaves_restores_to_their_undo(shop):
+    shop.deploy(1)
+    back_up(shop)
+    shop.deploy(2)
+    shop.admin("backup", "restore", shop.name, "--yes")
+    shop.save_domain()
+    assert "`hivemind backup undo" in shop.run("rollback", shop.name, fails=True)
+    shop.deploy(3)
+    shop.run("rollback", shop.name)
+    assert shop.app()["env"]["VERSION"] == "1"
