@@ -18,7 +18,6 @@ from consensus.store.state import State
 KINDS = AlertKind.VOLUME_DAMAGED, AlertKind.POOL_DAMAGED
 LEAST_ALERT_S = 60.0
 """How long the alert about a replica lasts at least. A small one is rebuilt before the receivers are notified."""
-_OF_REPLICA = "the replica of "
 
 
 def explain_delayed_rebuild(state: State, group: VolumeGroup, volume: str, node_id: str) -> str:
@@ -51,9 +50,11 @@ def list_problems(state: State) -> Iterator[tuple[tuple[AlertKind, str], Problem
 def list_recent_damage(state: State, now_s: float) -> Iterator[tuple[tuple[AlertKind, str], Problem, float]]:
     """Yield each young alert about a replica as it reads once the damage is gone, with the time of its end."""
     for alert in state.list_alerts(AlertKind.VOLUME_DAMAGED):
-        if alert.message.startswith(_OF_REPLICA) and 0 <= now_s - alert.created_at_s < LEAST_ALERT_S:
-            replica = alert.message.partition(" has unreadable files")[0].partition(" had unreadable files")[0]
-            message = f"{replica} had unreadable files, and was rebuilt or removed. Check that node's disk"
+        # Damage at a writer is critical, and only a user repairs it.
+        if alert.severity is Severity.WARNING and 0 <= now_s - alert.created_at_s < LEAST_ALERT_S:
+            volume, _, node_id = alert.topic[1].rpartition("@")
+            damage = f"a copy of volume {volume} on node {node_id} had unreadable files"
+            message = f"{damage}, and was rebuilt or removed. Check that node's disk"
             problem = Problem(alert.severity, alert.resource, message)
             yield (AlertKind.VOLUME_DAMAGED, alert.topic[1]), problem, alert.created_at_s + LEAST_ALERT_S
 
@@ -72,7 +73,7 @@ def _describe(state: State, volume: Volume, node_id: str, found: DamagedVolume) 
         step = f"It is not rebuilt yet: {delay}"
     else:
         step = f"Its rebuild failed, and will be retried: {found.problem}" if found.problem else "It is being rebuilt"
-    return Problem(Severity.WARNING, resource, f"{_OF_REPLICA}{damage}. {step}. Check that node's disk")
+    return Problem(Severity.WARNING, resource, f"the replica of {damage}. {step}. Check that node's disk")
 
 
 def _suggest_repair(state: State, volume: Volume, group: VolumeGroup | None) -> str:
