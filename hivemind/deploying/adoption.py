@@ -52,7 +52,7 @@ def prepare_adoption(
         return project
     for name, service in project.document["services"].items():
         running = inputs["images"].get(name)
-        if build or not (running and service.get("build")) or service.get("pull_policy") == "build":
+        if build or not (running and service.get("build")) or service.get("pull_policy") in ("build", "always"):
             continue
         if not service.get("image") or tagged(name_image(project.name, name, service)) == tagged(running):
             services[name] = {key: value for key, value in service.items() if key != "build"} | {"image": running}

@@ -20,6 +20,7 @@ from api.http.errors import Conflict
 from consensus.store.state import State
 from runtime.adoption.survey import ProjectContainer, ProjectSurvey
 from runtime.engine.base import Inspection, Mount
+from tests.consensus.making import CLUSTER
 
 SERVICE = {
     "image": "busybox:local",
@@ -59,7 +60,9 @@ def read_inspection():
 
 
 def translate(**services):
-    return translate_stack(State(), {"services": services, "networks": {"proxy": {"external": True}}}, "wiki")
+    return translate_stack(
+        State(cluster=CLUSTER), {"services": services, "networks": {"proxy": {"external": True}}}, "wiki"
+    )
 
 
 def compare(document, **keys):

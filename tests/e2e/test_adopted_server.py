@@ -137,7 +137,14 @@ def test_what_runs_is_kept_although_the_files_and_the_tags_have_changed(server):
         "api": make_service(STORE, image="moving:1", volumes=["./db.json:/data/posts"], ports=["8092:80"]),
         "built": make_service(forward_to("drift-api-1"), image="drift-built", build=".", ports=["8093:80"], **limits),
         "idle": make_service(STORE),
+        "client": make_service(forward_to(f"{server.host.address}:8096"), ports=["8095:80"]),
     }
+    # A project that stays with Docker Compose is connected through published ports, in both directions.
+    outside = {
+        "client": make_service(forward_to(f"{server.host.address}:8091"), ports=["8094:80"]),
+        "store": make_service(STORE, volumes=["/data"], ports=["8096:80"]),
+    }
+    server.up("outside", outside)
     server.up("drift", services)
     server.compose("drift", "-f", str(folder / "compose.yaml"), "-f", str(folder / "prod.yaml"), "up", "-d")
     server.compose("drift", "stop", "idle")
@@ -147,7 +154,7 @@ def test_what_runs_is_kept_although_the_files_and_the_tags_have_changed(server):
     (folder / "Dockerfile").write_text("FROM busybox:local\nRUN unfinished\n")
     services["web"] = services.pop("app")
     (folder / "compose.yaml").write_text(json.dumps({"services": services}))
-    sites = ["8091", "8092", "8093"]
+    sites = ["8091", "8092", "8093", "8094", "8095"]
     server.check(*sites)
 
     with server.keep_posting(sites):

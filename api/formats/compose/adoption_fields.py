@@ -20,6 +20,7 @@ from consensus.model.devices import is_cdi_name
 from consensus.model.mounts import normal
 from consensus.model.quantity import duration_s, memory_bytes
 from consensus.model.secret_references import PREFIX
+from consensus.model.side_container import SideContainer
 from runtime.adoption.inspection import get_field, map_networks
 from runtime.engine.base import Inspection
 from runtime.tasks.container_spec import command_line
@@ -114,7 +115,8 @@ def _find_command(pair: Pair) -> list[str]:
 
 
 def _compare_health(value: Any, pair: Pair) -> Iterator[str]:
-    check, old = pair.new.container.health_check, (value or {}).get("Test") or ["NONE"]
+    container, old = pair.new.container, (value or {}).get("Test") or ["NONE"]
+    check = container.health_check if isinstance(container, AppSpec | SideContainer) else None
     if check is None:
         new = pair.get_default("Healthcheck.Test") or ["NONE"]
     elif isinstance(check.command, str):

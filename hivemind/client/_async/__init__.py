@@ -45,6 +45,7 @@ variables.py         parses a ``.env`` file
 stack_history.py     the history of a stack
 stack_settings.py    the settings of a stack
 stack_undo.py        the rollback of a stack's last change
+stack_adoption.py    the compose project that a stack would adopt
 variables.py         the parser of .env files
 stack_deploys.py     the deploys of a stack; stack_runs.py: its one-off containers
 restores.py          the restores of a stack
