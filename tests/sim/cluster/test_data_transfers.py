@@ -11,6 +11,7 @@ import pytest
 import trio
 from msgspec.structs import replace
 
+from api.deploy_engine import layer_data
 from runtime.engine.errors import EngineError
 from runtime.volumes import container_copy
 from tests.support.simulated.engine import SimulatedEngine
@@ -197,3 +198,25 @@ def test_several_replicas_get_a_warning_and_no_copy(start):
     assert "are not copied into volume uploads" in shop.mount()[0]
     time.sleep(60)
     assert not shop.is_copying
+
+
+@pytest.mark.soak
+def test_only_a_deploy_that_replaces_the_container_warns(start, monkeypatch):
+    shop, changes = start(), {"/app": False, "/app/notes.sqlite3": True}
+
+    async def list_changes(engine, engine_id):
+        return changes
+
+    def preview(**patch):
+        body = {"services": {"web": {"patch": patch}}, "dry_run": True}
+        return str(shop.ask("PATCH", "/stacks/shop/settings", body)["warnings"])
+
+    monkeypatch.setattr(layer_data, "_is_generated", lambda source: True)
+    monkeypatch.setattr(SimulatedEngine, "list_changes", list_changes)
+    assert "the database /app/notes.sqlite3 outside a volume" in preview(env={"A": "1"})
+    assert "outside a volume" not in preview(routes=[{"domain": "shop.test", "port": 3000}])
+
+    # Copying the database that the unchanged app creates again would overwrite the rescued one.
+    shop.mount(volumes=[{"name": "db-data", "mount_path": "/app/db-data"}])
+    shop.settle("running")
+    assert "To keep it, change the app to open" in shop.run("stack", "info", "shop")
