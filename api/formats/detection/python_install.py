@@ -32,7 +32,7 @@ _TOOL_VERSIONS = {
     "pipenv": {11: "2027.0.6", 10: "2026.10.3", 9: "2025.0.4", 8: "2024.4.1"},
 }
 """By the lowest minor version of Python 3 that each supports. Pinned, so that an unchanged commit keeps building."""
-_FIRST_WHEELS = {
+_FIRST_WHEELS: dict[str, dict[int, tuple[int, ...]]] = {
     "psycopg2-binary": {11: (2, 9, 5), 12: (2, 9, 9), 13: (2, 9, 10)},
     "numpy": {11: (1, 23, 2), 12: (1, 26), 13: (2, 1)},
     "pandas": {11: (1, 5), 12: (2, 1, 1), 13: (2, 2, 3)},
