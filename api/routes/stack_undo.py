@@ -16,7 +16,7 @@ from api.routes.stacks import require_visible_apps
 from consensus.rights.access import SEE_ENV, Access, Need
 
 
-class StackUndoBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+class StackChangeUndoBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """The options of a rollback of the last change. The body may be left out.
 
     Attributes:
@@ -35,7 +35,7 @@ async def undo_stack_change(call: Call) -> Response:
 
     Added databases and their passwords, volumes, domains and guards stay as they are.
     """
-    body = await call.decode_body(StackUndoBody) if await call.has_body() else StackUndoBody()
+    body = await call.decode_body(StackChangeUndoBody) if await call.has_body() else StackChangeUndoBody()
     require_visible_apps(call)
     stack = call.path["stack_name"]
     for need in (SEE_ENV, Need(Access.OPERATE, "apps:update")):
@@ -54,7 +54,7 @@ ROUTES = (
         path="/stacks/{stack_name}/undo",
         access=Access.SELF,
         handler=undo_stack_change,
-        body=StackUndoBody,
+        body=StackChangeUndoBody,
         answer=StackUndoAnswer,
         batchable=False,
         replicated=False,

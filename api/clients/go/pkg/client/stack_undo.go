@@ -10,8 +10,7 @@ import (
 
 // UndoStackChange undoes the last change of a stack's code or settings, without a build.
 func (c *Client) UndoStackChange(
-	ctx context.Context, name string, stackUndo *types.StackUndo,
+	ctx context.Context, name string, stackUndo *types.StackChangeUndo,
 ) (*types.StackUndo, error) {
-	body := without(stackUndo, "adoption", "changes", "checkpoint", "deferred", "keeps", "message", "name", "objects", "restores", "skips", "undoes", "warnings")
-	return one[types.StackUndo](ctx, c, post, "/stacks/"+part(name)+"/undo", body)
+	return one[types.StackUndo](ctx, c, post, "/stacks/"+part(name)+"/undo", stackUndo)
 }

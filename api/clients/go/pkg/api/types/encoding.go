@@ -542,18 +542,6 @@ func (b BackupTarget) MarshalJSON() ([]byte, error) {
 	return marshal(plain(b), b.rest)
 }
 
-// UnmarshalJSON keeps the fields that StackUndo lacks.
-func (s *StackUndo) UnmarshalJSON(data []byte) error {
-	type plain StackUndo
-	return unmarshal(data, (*plain)(s), &s.rest)
-}
-
-// MarshalJSON adds the fields that StackUndo lacks.
-func (s StackUndo) MarshalJSON() ([]byte, error) {
-	type plain StackUndo
-	return marshal(plain(s), s.rest)
-}
-
 // UnmarshalJSON keeps the fields that Manifests lacks.
 func (m *Manifests) UnmarshalJSON(data []byte) error {
 	type plain Manifests

@@ -2,31 +2,34 @@
 
 package types
 
-// StackUndo is the options of a rollback of the last change. The body may be left out.
-type StackUndo struct {
+// StackChangeUndo is the options of a rollback of the last change. The body may be left out.
+type StackChangeUndo struct {
 	// Deploy: return to this retained deploy instead. The services that were added since then stay.
 	Deploy *int `json:"deploy,omitempty"`
 	// DryRun: whether to return the changes without making them.
 	DryRun bool `json:"dry_run,omitempty"`
 	// Timeout: as for a deploy.
-	Timeout    *float64         `json:"timeout,omitempty"`
-	Name       string           `json:"name,omitempty"`
-	Message    string           `json:"message,omitempty"`
-	Objects    []DeployedObject `json:"objects,omitempty"`
-	Warnings   []string         `json:"warnings,omitempty"`
-	Deferred   []DeployedObject `json:"deferred,omitempty"`
-	Checkpoint string           `json:"checkpoint,omitempty"`
-	Adoption   *AdoptionPlan    `json:"adoption,omitempty"`
-	// Restores: the number of the deploy to which the stack returns.
-	Restores *int `json:"restores,omitempty"`
-	// Undoes: a sentence that names the change that is undone.
-	Undoes string `json:"undoes,omitempty"`
-	// Changes: the code, variables and fields that change.
-	Changes []string `json:"changes,omitempty"`
-	// Keeps: the databases, volumes, domains and services that stay as they are today.
-	Keeps []string `json:"keeps,omitempty"`
-	// Skips: the newer deploys that changed only what a rollback keeps.
-	Skips []int `json:"skips,omitempty"`
+	Timeout *float64 `json:"timeout,omitempty"`
+}
 
-	rest string // of a newer server
+// StackUndo is the result of a rollback of a whole stack.
+type StackUndo struct {
+	Name       string           `json:"name"`
+	Message    string           `json:"message"`
+	Objects    []DeployedObject `json:"objects"`
+	Warnings   []string         `json:"warnings"`
+	Deferred   []DeployedObject `json:"deferred"`
+	Checkpoint string           `json:"checkpoint"`
+	Deploy     *int             `json:"deploy"`
+	Adoption   *AdoptionPlan    `json:"adoption"`
+	// Restores: the number of the deploy to which the stack returns.
+	Restores int `json:"restores"`
+	// Undoes: a sentence that names the change that is undone.
+	Undoes string `json:"undoes"`
+	// Changes: the code, variables and fields that change.
+	Changes []string `json:"changes"`
+	// Keeps: the databases, volumes, domains and services that stay as they are today.
+	Keeps []string `json:"keeps"`
+	// Skips: the newer deploys that changed only what a rollback keeps.
+	Skips []int `json:"skips"`
 }
