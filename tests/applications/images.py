@@ -101,6 +101,20 @@ def _build_python() -> bytes:
 
 
 @built_once
+def _build_slim_python() -> bytes:
+    """The base of generated Dockerfiles, with the wheels for the project `notes` and for Flask."""
+    with tempfile.TemporaryDirectory() as folder:
+        wheels, python = Path(folder, "wheels"), Path(folder, "python")
+        download = [sys.executable, "-m", "pip", "download", "--quiet", "--only-binary=:all:", "--python-version=3.11"]
+        subprocess.run([*download, "-d", wheels, "-r", _HERE / "projects/notes/requirements.txt", "flask"], check=True)
+        python.symlink_to("/usr/bin/python3")
+        sources = {".": unpack_package("bookworm", "python3-venv"), "usr/local/bin/python": python, "wheels": wheels}
+        # Django needs it, and the official images have it.
+        sources["usr/share/zoneinfo/UTC"] = Path("/usr/share/zoneinfo/UTC").resolve()
+        return assemble("python-slim", sources, Env=[_PATH, "PIP_NO_INDEX=1", "PIP_FIND_LINKS=/wheels"])
+
+
+@built_once
 def _build_guestbook() -> bytes:
     """The guestbook without its worker, for the histories. They start it often, so its bytecode is compiled."""
     project = _HERE / "projects/guestbook"
@@ -167,6 +181,7 @@ IMAGES: Mapping[str, Callable[[], bytes]] = {
     "postgres:15": lambda: postgres_images.make_archive(15),
     "postgres:18": lambda: postgres_images.make_archive(18),
     "python:3.11": _build_python,
+    "python:3.11-slim": _build_slim_python,
     "redis:7": redis_archive,
     "wordpress:latest": _build_wordpress,
 }

@@ -1,0 +1,15 @@
+import os
+from pathlib import Path
+
+import dj_database_url
+
+BASE_DIR = Path(__file__).resolve().parent.parent
+SECRET_KEY = os.environ["SECRET_KEY"]
+ALLOWED_HOSTS = ["*"]
+INSTALLED_APPS = ["notes"]
+TIME_ZONE = "UTC"
+ROOT_URLCONF = "notes.urls"
+DATABASES = {"default": dj_database_url.config()}
+DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
+MEDIA_ROOT = BASE_DIR / "uploads"
+VERSION = f"{(BASE_DIR / 'release').read_text()} {os.environ['GREETING']}"
