@@ -278,7 +278,7 @@ def find_protected_databases(site):
 
 
 def run_export(platform, operator, kept):
-    """Run a stack's export under docker compose on the first host, check it, and stop it."""
+    """Run a stack's export under docker compose on the first host, and check it."""
     project, host = platform.folder / f"{operator.stack}-export", platform.lab.host(1)
     output = platform.run("backup", "export", *kept, operator.stack, "--to", str(project))
     print((project / "compose.yaml").read_text())
@@ -290,9 +290,10 @@ def run_export(platform, operator, kept):
         visitor._transport = ReverseProxy(host.address)
         # Compose has no schedules.
         operator.wait_for_processes(visitor, "one", ["web", "worker"])
-        visitor.post("/", files={"attachment": ("exported.txt", b"exported")}).raise_for_status()
-    assert "cron" in output
-    shell("docker", "compose", "--project-directory", str(project), "down")
+        assert "cron: runs only with `docker compose run cron`" in output
+        shell("docker", "compose", "--project-directory", str(project), "run", "--no-deps", "-T", "cron")
+        response = visitor.post("/", files={"attachment": ("exported.txt", b"exported")}).raise_for_status()
+        assert response.json()["versions"]["cron"] == "one hello"
 
 
 @pytest.mark.browser

@@ -252,3 +252,27 @@ def test_a_connected_database_takes_three_clicks(open_page: Any, cluster: Any) -
         dialog.get_by_role("button", name="Remove").click()
         expect(databases).to_contain_text("No databases.")
         client.delete("/api/stacks/notes?volumes=true&secrets=true").raise_for_status()
+
+
+@pytest.mark.soak
+def test_a_refused_new_stack_is_sent_again_with_other_databases(open_page: Any, cluster: Any) -> None:
+    page = open_page("new/image")
+    deploy = page.get_by_role("button", name="Deploy", exact=True)
+    page.get_by_label("Image", exact=True).fill("busybox")
+    page.get_by_label("Name", exact=True).fill("ledger")
+    page.get_by_label("Database", exact=True).select_option("mariadb")
+    page.get_by_label("Variables", exact=True).fill("DATABASE_URL=mysql://localhost")
+    deploy.click()
+    expect(page.get_by_role("alert")).to_contain_text("the added database sets DATABASE_URL")
+    page.get_by_label("Variables", exact=True).fill("")
+    page.get_by_label("Data directory").fill("relative")
+    deploy.click()
+    expect(page.get_by_role("alert")).to_contain_text("expected an absolute path")
+    page.get_by_label("Data directory").fill("/data")
+    page.get_by_label("Database", exact=True).select_option("postgres")
+    deploy.click()
+    page.wait_for_url("**/stacks/ledger")
+    with cluster.client(1) as client:
+        databases = client.get("/api/stacks/ledger/settings").json()["data"]["databases"]
+        assert [(each["engine"], each["services"]) for each in databases] == [("postgres", ["web"])]
+        client.delete("/api/stacks/ledger?volumes=true&secrets=true").raise_for_status()
