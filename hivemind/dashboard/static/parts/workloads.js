@@ -2,9 +2,10 @@
 
 import { ApiError, del, part, patch, post } from "../core/api.js";
 import { differences } from "../core/differences.js";
+import { may } from "../core/session.js";
 import { replace } from "./spec.js";
 import { findStack } from "./stack-note.js";
-import { findSettings, forService, routeName, settingsPath } from "./stack-settings.js";
+import { EDIT_SETTINGS, READ_SETTINGS, findSettings, forService, routeName, settingsPath } from "./stack-settings.js";
 
 /**
  * @typedef {object} Change
@@ -21,13 +22,15 @@ const pathOf = (kind, { name, namespace }) => `/${kind}/${part(name)}?namespace=
 
 /** Returns the response, or as `manual` why the stack cannot save the change. @param {Change} change @param {boolean} isDryRun */
 async function sendSetting({ stack, name, setting }, isDryRun) {
+  const manual = (/** @type {string} */ reason) => ({ manual: `${reason}, this is a manual change, so the next deploy of ${stack} may undo it.` });
+  if (!(may(READ_SETTINGS, stack) && may(EDIT_SETTINGS, stack))) return manual("Without the permission to change the stack's settings");
   try {
     return await patch(settingsPath(stack), { ...forService(name, setting), ...(isDryRun && { dry_run: true }) });
   } catch (error) {
     if (!(error instanceof ApiError && error.status === 409)) throw error;
     const reason = /needs feature level/.test(error.message) ? "Until all nodes are upgraded" : /is a preview/.test(error.message) && "In a preview";
     if (!reason) throw error;
-    return { manual: `${reason}, this is a manual change, so the next deploy of ${stack} may undo it.` };
+    return manual(reason);
   }
 }
 
