@@ -334,7 +334,6 @@ def test_data_and_settings_survive_a_push_a_rollback_power_cuts_and_a_disaster(k
 
         run(platform, "backup", "run", "shop")
         servers["shop"].stop()
-        platform.registry.stop()
         place, _ = start_on_empty_host(platform, *kept)
         platform.run("admin", "wait-restored", *place)
         (tmp_path / "ca.pem").write_text(platform.run("admin", "ca", *place))
@@ -346,6 +345,7 @@ def test_data_and_settings_survive_a_push_a_rollback_power_cuts_and_a_disaster(k
             shutil.rmtree(host.folder / disk)
         (plugins := tmp_path / "docker/cli-plugins").mkdir(parents=True)
         (plugins / "docker-compose").symlink_to(COMPOSE)
-        host.start_host()
-        host.start_engine()
+        with platform.trust_registry():
+            host.start_host()
+            host.start_engine()
         run_export(platform, operator, kept)
