@@ -8,11 +8,11 @@ from api.http.parameter import Kind, Parameter
 from api.http.responses import Response
 from api.resources.route import Route
 from api.routes.stacks import parse_stack_name
-from consensus.rights.access import SEE_ENV, Access
+from consensus.rights.access import CHANGE_NODES, SEE_ENV
 
 
 async def get_stack_adoption(call: Call) -> Response:
-    """Get the shared folders and the images of the compose project that the stack would adopt. Needs node access."""
+    """Get the shared folders and the images of the compose project that the stack would adopt."""
     name = parse_stack_name(call.path["stack_name"])
     call.identity.authorise_in(SEE_ENV, name)
     services = call.query.words("services")
@@ -23,7 +23,8 @@ ROUTES = (
     Route(
         method="GET",
         path="/stacks/{stack_name}/adoption",
-        access=Access.SELF,
+        access=CHANGE_NODES.access,
+        permission=CHANGE_NODES.permission,
         handler=get_stack_adoption,
         parameters=(
             Parameter("directory", Kind.STRING, "the project's directory, which tells apart projects of one name"),

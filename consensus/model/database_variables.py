@@ -24,7 +24,8 @@ def map_database_variables(databases: Mapping[str, tuple[Engine, str]]) -> dict[
 
     `databases` has the engine and the clients' variable of each. A variable that two of them use stays undefined.
     """
-    variables, uses = {}, Counter(variable for _, variable in databases.values())
+    variables: dict[str, str] = {}
+    uses = Counter(variable for _, variable in databases.values())
     for name, (engine, variable) in databases.items():
         login, url = LOGINS[engine], make_url(name, engine)
         parts = {"URL": url, "HOST": name, "PORT": str(login.port), "USER": login.user}

@@ -78,6 +78,8 @@ STACK = {
     },
 }
 SETTINGS = {**ENV, "KEY": {"value": SECRET, "secret": True}}
+EDITED = {"name": "web", "image": "x", "env": ENV}
+EDIT = {"before": EDITED, "after": {**EDITED, "init_containers": [{**SIDE, "name": "first"}]}}
 MANIFEST = {"kind": "Secret", "apiVersion": "v1", "metadata": {"name": "applied"}, "stringData": {"key": SECRET}}
 CHART = {"chart": "nginx", "repo": "https://charts.test", "username": "ann", "password": SECRET}
 PEM = making.made("own", None, "it.test", now_s=NOW_S, days=60)
@@ -103,6 +105,9 @@ PLANTED: list[tuple[str, Any]] = [
     ("PUT /stacks/stack", STACK),
     ("PATCH /stacks/tuned/settings", {"variables": SETTINGS, "services": {"web": {"variables": SETTINGS}}}),
     ("PUT /stacks/tuned", {**STACK, "variables": ENV}),
+    ("PUT /stacks/patched", STACK),
+    ("PATCH /stacks/patched/settings", {"services": {"web": {"patch": {"sidecars": [SIDE]}}}}),
+    ("PATCH /stacks/patched/settings", {"services": {"web": {"edit": EDIT}}}),
     (
         "PUT /stacks/encrypted",
         {

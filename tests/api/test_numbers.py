@@ -18,7 +18,7 @@ HARMLESS = {
     "is at most a minute, and a backup reports one that is too short": "max_freeze",
     "names something": """container_port host_port service_port target_port terminal_port port port_min port_max status
         uid gid fs_group group_add version pinned skipped revision approve StackUndoBody.number StackRollbackBody.deploy
-        to value chat_id TemplateInstallBody.ports""",
+        StackChangeUndoBody.deploy to value chat_id TemplateInstallBody.ports""",
     "is an order that the next one takes back": """replicas min max gpus cpu memory Resources.cpu_limit
         Defaults.cpu_limit ServiceChange.resources
         memswap_limit oom_score_adj ulimits soft hard weight weights percentage steps completions

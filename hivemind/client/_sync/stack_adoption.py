@@ -15,9 +15,7 @@ class SyncStackAdoptionMethods(SyncOperations):
     def stack_adoption(
         self, name: str, *, directory: str | None = None, services: str | None = None
     ) -> models.AdoptionInputs:
-        """Get the shared folders and the images of the compose project that the stack would adopt. Needs node
-        access.
-        """
+        """Get the shared folders and the images of the compose project that the stack would adopt."""
         return typed(
             self.get(f"/stacks/{path_part(name)}/adoption", directory=directory, services=services),
             models.AdoptionInputs,

@@ -71,7 +71,7 @@ async def test_a_rollback_that_does_not_serve_says_that_the_site_is_down(clock, 
     result = await world.deploy({"web": service(2, "broken", **stop_first)})
     assert result["status"] == "failed"
     assert "the previous version does not start either, so the site is down" in result["message"]
-    assert "`hivemind stack rollback shop --to 1`" in result["message"]
+    assert "`hivemind rollback shop --stack --to 1`" in result["message"]
 
 
 async def test_an_old_version_that_keeps_exiting_with_0_fails_the_rollback_before_the_deadline(clock, world):

@@ -8,8 +8,7 @@ import (
 	"github.com/ao/hivemind/pkg/api/types"
 )
 
-// StackAdoption gets the shared folders and the images of the compose project that the stack would adopt. Needs node
-// access.
+// StackAdoption gets the shared folders and the images of the compose project that the stack would adopt.
 func (c *Client) StackAdoption(ctx context.Context, name string) (*types.AdoptionInputs, error) {
 	return one[types.AdoptionInputs](ctx, c, get, "/stacks/"+part(name)+"/adoption", nil)
 }
